@@ -25,7 +25,9 @@ QUOTED_COMMAND = re.compile(r"""(['"`])(?:pyswarm|docker) .*?\1|\u201c(?:pyswarm
 
 @dataclass(frozen=True)
 class Option:
-    """An option of a command. As a text, it is spelled for a shell, for a message that says what to add."""
+    """An option of a suggested command, with its value or None. ``str`` spells it for a shell, for a message that
+    says which option to add.
+    """
 
     name: str
     value: str | None

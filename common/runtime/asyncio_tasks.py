@@ -12,10 +12,11 @@ T = TypeVar("T")
 
 
 async def until_first_ends(*parts: Coroutine[Any, Any, object]) -> None:
-    """Runs all parts at once; when the first ends, cancels the others, and raises what it raised.
+    """Runs all coroutines at once until the first of them ends, and then cancels the rest. Raises the first one's
+    exception, if any.
 
-    Unlike ``asyncio.TaskGroup``, this does not lose a cancellation that comes while a part fails; a caller that
-    handles the failure would then go on for ever.
+    Unlike ``asyncio.TaskGroup``, this does not lose a cancellation that comes while a coroutine fails. A caller
+    that handles the failure would otherwise go on for ever.
     """
     tasks = [asyncio.ensure_future(part) for part in parts]
     try:
@@ -56,12 +57,14 @@ class TaskGroupOwner:
         self._stopping = False
 
     async def to_the_end(self, coro: Coroutine[Any, Any, T], name: str) -> T:
-        """Awaits ``coro``, which goes on even when the caller is cancelled meanwhile."""
+        """Runs ``coro`` as a background task and returns its result. The task goes on even if the caller is
+        cancelled meanwhile.
+        """
         task: asyncio.Task[T] = self.spawn(coro, name)
         return await asyncio.shield(task)
 
     def spawn(self, coro: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
-        """Runs ``coro`` as a task of this owner."""
+        """Starts ``coro`` as a named background task that ``stop`` will cancel, and returns the task."""
         task = asyncio.get_running_loop().create_task(coro, name=f"{self._name}.{name}")
         self._tasks.add(task)
         task.add_done_callback(self._done)

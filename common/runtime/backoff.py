@@ -2,7 +2,9 @@
 
 
 class Backoff:
-    """Waiting times that double from ``first_s`` to at most ``longest_s``, and start over after a success."""
+    """Gives the delays between retries, which double from ``first_s`` to at most ``longest_s`` until they are
+    reset.
+    """
 
     def __init__(self, first_s: float, longest_s: float) -> None:
         self._first_s = first_s
@@ -10,11 +12,11 @@ class Backoff:
         self._next_s = first_s
 
     def next_s(self) -> float:
-        """Returns the wait before the next try; the one after that waits twice as long."""
+        """Returns the delay before the next retry, and doubles the following delay up to the limit."""
         wait_s = self._next_s
         self._next_s = min(wait_s * 2, self._longest_s)
         return wait_s
 
     def reset(self) -> None:
-        """Starts with the shortest wait again, as the last try succeeded."""
+        """Returns to the shortest delay. Call it after a success."""
         self._next_s = self._first_s

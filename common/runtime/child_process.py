@@ -22,7 +22,9 @@ def write_pid_file(path: Path, pid: int) -> None:
 
 
 class ChildProcess:
-    """One process, from its start to its end."""
+    """A child process of the daemon, which can be signalled, stopped and waited for. It keeps the process's pid
+    file.
+    """
 
     def __init__(self, process: Process, pid_file: Path) -> None:
         self._process = process
@@ -33,10 +35,12 @@ class ChildProcess:
     async def start(
         cls, argv: Sequence[str], pid_file: Path, *, out: IO[bytes] | None = None, fds: Sequence[int] = ()
     ) -> Self:
-        """Starts a process, which inherits ``fds``. It writes to ``out``, or where the daemon does. Raises
-        OSError."""
+        """Starts a process that inherits ``fds``, and writes its pid file. The output goes to ``out``, or else
+        where the daemon's goes. Raises OSError.
+        """
         process = await asyncio.create_subprocess_exec(
-            # In a session of its own, it does not get Ctrl-C from a terminal: the daemon ends it in order.
+            # In a session of its own, the child does not get Ctrl-C from a terminal, so the daemon can stop it in
+            # order.
             *argv,
             stdin=DEVNULL,
             stdout=out,
@@ -60,7 +64,7 @@ class ChildProcess:
 
     def remove_pid_file(self) -> None:
         """Removes the pid file. Only the first call has an effect."""
-        if self._has_pid_file:  # a later one may be of the next process
+        if self._has_pid_file:  # At a later call, the file may belong to the next process.
             self._has_pid_file = False
             with contextlib.suppress(OSError):
                 self._pid_file.unlink()
@@ -70,8 +74,9 @@ class ChildProcess:
         self.send_signal(signal.SIGTERM)
 
     async def end(self, timeout_s: float) -> bool:
-        """Asks the process to end, and kills it after ``timeout_s``. Returns when it has ended, and says whether
-        it did so by itself."""
+        """Stops the process with SIGTERM, kills it after ``timeout_s``, and waits until it has ended. Returns
+        False if it had to be killed.
+        """
         self.ask_to_end()
         try:
             async with asyncio.timeout(timeout_s):

@@ -6,14 +6,14 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """The clock of a component: the machine's or a simulated one."""
+    """The source of time for a component: either the machine's clock, or a simulated clock in tests."""
 
     def now(self) -> float:
-        """Seconds since the epoch, for what is shown to people and stored."""
+        """Returns the seconds since the epoch, for times that are shown to people or stored."""
         ...
 
     def monotonic(self) -> float:
-        """Seconds on a clock that never goes back, for intervals."""
+        """Returns the seconds on a clock that never goes back, for measuring intervals."""
         ...
 
     async def sleep(self, delay_s: float) -> None:
@@ -22,16 +22,13 @@ class Clock(Protocol):
 
 
 class SystemClock:
-    """The machine's clock."""
+    """The ``Clock`` that reads the machine's real time."""
 
     def now(self) -> float:
-        """Seconds since the epoch."""
         return time.time()
 
     def monotonic(self) -> float:
-        """Seconds since some fixed point."""
         return time.monotonic()
 
     async def sleep(self, delay_s: float) -> None:
-        """Waits without blocking the loop."""
         await asyncio.sleep(delay_s)

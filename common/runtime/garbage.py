@@ -1,7 +1,7 @@
-"""Frees reference cycles by the clock, as our processes tell Python to hardly ever do that by itself.
+"""Runs the garbage collector on a timer, because pyswarm's processes tell Python to hardly ever run it by itself.
 
-A failed call leaves a cycle of its exception and frames. That keeps its connection open and, after a change of
-leader, everything that the former leader's loops had.
+A failed call leaves a reference cycle of its exception and frames. That cycle keeps the call's connection open
+and, after a change of leader, everything that the former leader's loops had.
 """
 
 import asyncio
@@ -10,12 +10,15 @@ import gc
 import time
 
 INTERVAL_S = 60.0
-#: A collection stops the process, so one with a large store collects less often.
+#: The share of time that collections may take. A collection stops the process, so a process with a large store
+#: collects less often.
 MAX_TIME_SHARE = 1 / 5000
 
 
 def collect_regularly(interval_s: float = INTERVAL_S) -> None:
-    """Makes full collections for as long as the running event loop lasts."""
+    """Schedules a full garbage collection every ``interval_s``, or less often if collections are slow, for as long
+    as the running event loop lasts.
+    """
     loop = asyncio.get_running_loop()
 
     def collect() -> None:
@@ -28,6 +31,8 @@ def collect_regularly(interval_s: float = INTERVAL_S) -> None:
 
 
 def _return_free_memory() -> None:
-    """By itself, glibc gives back only the end of a heap, so a process would keep what its busiest moment took."""
+    """Makes glibc return its free memory to the operating system. By itself it returns only the end of a heap, so
+    a process would keep what it took at its busiest moment.
+    """
     if malloc_trim := getattr(ctypes.CDLL(None), "malloc_trim", None):  # musl needs none
         malloc_trim(0)

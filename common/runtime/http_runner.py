@@ -12,21 +12,24 @@ from pyswarm.common.runtime.connection_limit import ConnectionLimit
 
 
 class HttpLimits(NamedTuple):
-    """How many connections a server keeps, and for how long."""
+    """The limits of an HTTP server: how many connections it keeps open, and for how long."""
 
     max_open: int
-    #: From the connection to the end of its first request's header.
+    #: The time from a connection's start to the end of its first request's header.
     request_timeout_s: float
-    #: From a response to the next request. aiohttp itself waits for an hour at most.
+    #: The time from a response to the next request. aiohttp itself waits for an hour at most.
     idle_timeout_s: float
     #: Whether a request may take any time. Otherwise its connection counts as idle from the header on, so that
     #: a stranger who sends or reads slowly holds no place.
     has_streams: bool
+    #: The most connections from one source address; None means ``max_open``.
     max_open_each: int | None = None
 
 
 class LimitedConnection(web.RequestHandler):
-    """A connection of a ``LimitedServer``."""
+    """One connection of a ``LimitedServer``. It counts against the server's limit of connections, and closes
+    itself when it is idle for too long.
+    """
 
     def __init__(self, server: "LimitedServer", **options: Any) -> None:
         super().__init__(server, **options)
@@ -74,7 +77,7 @@ class LimitedConnection(web.RequestHandler):
 
 
 class LimitedServer(web.Server):
-    """Closes connections that exceed ``limits``."""
+    """An aiohttp server that closes the connections that exceed ``limits`` in number or in idle time."""
 
     def __init__(
         self,
@@ -93,10 +96,11 @@ class LimitedServer(web.Server):
 
 
 class HttpRunner(web.AppRunner):
-    """Serves an application within ``limits``, and reads a header that is not UTF-8 as Latin-1, as HTTP once did.
+    """An aiohttp runner that serves an application within ``limits``, and reads a header that is not UTF-8 as
+    Latin-1, as HTTP once did.
 
-    aiohttp leaves surrogates in it, on which all code fails that encodes the value. That includes its own answer
-    to ``Expect``, which comes before any middleware.
+    aiohttp leaves surrogates in such a header, on which all code fails that encodes the value. That includes
+    aiohttp's own answer to ``Expect``, which comes before any middleware.
     """
 
     def __init__(

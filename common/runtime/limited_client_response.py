@@ -9,8 +9,10 @@ MAX_ERROR_BYTES = 1024**2
 
 
 class LimitedClientResponse(aiohttp.ClientResponse):
-    """The ``response_class`` of a session. ``read``, ``text`` and ``json`` raise ClientPayloadError for a body
-    that is too large once it is decompressed."""
+    """An aiohttp response with a size limit for its body, to use as a session's ``response_class``.
+
+    ``read``, ``text`` and ``json`` raise ClientPayloadError for a body that is too large once it is decompressed.
+    """
 
     async def read(self) -> bytes:
         if self._body is None:

@@ -12,18 +12,21 @@ from typing import Any
 
 
 class ResponseTooLarge(Exception):
-    """Not an OSError, which urllib3 would report as a broken connection."""
+    """Raised if an HTTP response exceeds its size limit. It is no OSError, which urllib3 would report as a broken
+    connection.
+    """
 
     def __init__(self, max_bytes: int) -> None:
         super().__init__(f"the response is larger than {max_bytes / 1024**2:g} MiB")
 
 
 class LimitedResponse(HTTPResponse):
-    """The ``response_class`` of a connection. It is never decompressed.
+    """An HTTP response with limits of size and time, to use as a connection's ``response_class``. It is never
+    decompressed.
 
     Raises ResponseTooLarge after ``max_bytes``, to which a successful response may add ``content_bytes``. Raises
-    TimeoutError if the socket's timeout passes before the next ``progress_bytes`` have arrived, or without those,
-    before the whole response has.
+    TimeoutError if the socket's timeout passes before the next ``progress_bytes`` have arrived or, if
+    ``progress_bytes`` is 0, before the whole response has arrived.
     """
 
     def __init__(
@@ -42,7 +45,7 @@ class LimitedResponse(HTTPResponse):
 
     def begin(self) -> None:
         super().begin()
-        # We ask for no compression, and a megabyte of it can hold gigabytes.
+        # No compression was asked for, and a compressed megabyte can hold gigabytes.
         del self.headers["Content-Encoding"]
         if self.status in (200, 206):
             self._reader.max_bytes += self._content_bytes
@@ -51,11 +54,13 @@ class LimitedResponse(HTTPResponse):
             raise ResponseTooLarge(self._reader.max_bytes)
 
     def read(self, amt: int | None = None) -> bytes:
-        # The same goes for the announced length of a chunk.
+        # http.client would also allocate the announced length of a chunk at once.
         return super().read(self._reader.max_bytes + 1 if amt is None and self.chunked else amt)
 
 
 class _Reader(io.RawIOBase):
+    """Reads a response from its socket, and enforces the limits of size and time of a ``LimitedResponse``."""
+
     def __init__(self, file: io.RawIOBase, sock: socket.socket, max_bytes: int, progress_bytes: int) -> None:
         self.max_bytes = max_bytes
         self._file = file

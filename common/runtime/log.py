@@ -10,7 +10,9 @@ import structlog
 
 
 class _LossyStream:
-    """Drops the lines that cannot be written, so that a full disk does not fail the code that logs."""
+    """Wraps a log's stream and drops the lines that cannot be written, so that a full disk does not fail the code
+    that logs.
+    """
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
@@ -27,7 +29,7 @@ class _LossyStream:
 def configure_logging(component: str, level: str = "info") -> None:
     """Sets up the logs of this process. Every line names ``component``."""
 
-    # Not a context variable: those do not reach other threads, nor callbacks that start there.
+    # A context variable would not do: it reaches neither other threads, nor the callbacks that start there.
     def name_component(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
         event["component"] = component
         return event
@@ -52,5 +54,5 @@ def configure_logging(component: str, level: str = "info") -> None:
 
 
 def get_logger(name: str) -> structlog.typing.FilteringBoundLogger:
-    """A logger whose lines carry ``source=name``."""
+    """Returns a logger whose lines carry ``source=name``."""
     return cast(structlog.typing.FilteringBoundLogger, structlog.get_logger(source=name))

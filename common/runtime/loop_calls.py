@@ -7,28 +7,31 @@ from typing import Any
 
 
 class LoopCalls:
-    """Bound to one loop with ``bind``; before that, and after ``unbind``, calls are dropped."""
+    """Schedules callbacks on one event loop from any thread. Before ``bind`` and after ``unbind``, the callbacks
+    are dropped.
+    """
 
     def __init__(self) -> None:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread = 0
 
     def bind(self) -> None:
-        """Uses the running loop."""
+        """Sends all further callbacks to the event loop that is running in this thread."""
         self._loop, self._thread = asyncio.get_running_loop(), threading.get_ident()
 
     def unbind(self) -> None:
-        """Drops all further calls."""
+        """Detaches from the event loop, so that all further callbacks are dropped."""
         self._loop = None
 
     @property
     def bound(self) -> bool:
-        """Whether calls reach a loop."""
+        """Whether an event loop is bound, so that callbacks are not dropped."""
         return self._loop is not None
 
     def soon(self, callback: Callable[..., None], *args: Any) -> bool:
-        """Calls back at the loop's next turn, keeping the order of each thread's calls. False when the call is
-        dropped."""
+        """Schedules a callback for the event loop's next turn, in the order of each thread's calls. Returns False
+        if the callback is dropped, because no loop is bound or the loop is closed.
+        """
         loop = self._loop
         if loop is None:
             return False
@@ -38,5 +41,5 @@ class LoopCalls:
         try:
             loop.call_soon_threadsafe(callback, *args)
         except RuntimeError:
-            return False  # the loop closed between the look and the call
+            return False  # the loop was closed meanwhile
         return True

@@ -11,27 +11,32 @@ from prometheus_client import CollectorRegistry, Metric, ProcessCollector, gener
 
 
 def new_collectors(component: str) -> CollectorRegistry:
-    """A set of collectors that begins with this process's CPU, memory and file metrics, named after the
-    component."""
+    """Returns a new Prometheus registry with this process's CPU, memory and file metrics, whose names begin with
+    ``pyswarm_`` and the component.
+    """
     collectors = CollectorRegistry()
     ProcessCollector(namespace=f"pyswarm_{component}", registry=collectors)
     return collectors
 
 
 class CurrentMetrics:
-    """Exports the metrics of something that comes and goes, such as a leadership, each with its own collectors."""
+    """Exports the metrics of something that comes and goes, such as a term of leadership. It forwards to whichever
+    registry is in ``collectors`` at the moment.
+    """
 
     def __init__(self, parent: CollectorRegistry) -> None:
         self.collectors: CollectorRegistry | None = None
         parent.register(self)
 
     def collect(self) -> Iterable[Metric]:
-        """Called by Prometheus; gives nothing while there are no collectors."""
+        """Returns the metrics of the present registry, or nothing while there is none. Prometheus's client calls
+        this.
+        """
         return self.collectors.collect() if self.collectors is not None else ()
 
 
 class _Collected(NamedTuple):
-    """Metrics in the form that ``generate_latest`` takes."""
+    """Wraps metrics that were already collected as the collector that ``generate_latest`` takes."""
 
     metrics: Iterable[Metric]
 
@@ -40,7 +45,9 @@ class _Collected(NamedTuple):
 
 
 async def metrics_text(metrics: Iterable[Metric]) -> bytes:
-    """Prometheus's text format. A thread writes it, as that of a large swarm would hold up Raft's heartbeats."""
+    """Returns the metrics in Prometheus's text format. A thread formats them, because those of a large swarm would
+    hold up Raft's heartbeats.
+    """
     return await asyncio.to_thread(generate_latest, _Collected(tuple(metrics)))
 
 

@@ -2,12 +2,13 @@
 
 
 class Pace:
-    """Lets a loop begin at once while there is little to do, and limits its share of the time while there is much.
+    """Computes the pauses of a control loop, so that the loop reacts at once while there is little to do, and
+    takes a limited share of the time while there is much.
 
     Each second of work adds a debt of ``busy_factor`` seconds of rest, which passing time reduces. Up to
-    ``credit_s`` of debt causes no pause, so that a change after a quiet moment is not delayed by the work before;
-    the rest is waited for, at most ``max_pause_s``. In the long run, work takes one part in ``1 + busy_factor`` of
-    the time.
+    ``credit_s`` of debt causes no pause, so that a change after a quiet moment is not delayed by the work before.
+    The loop waits for the debt beyond that, at most for ``max_pause_s``. In the long run, work takes one part in
+    ``1 + busy_factor`` of the time.
     """
 
     def __init__(self, *, debounce_s: float, busy_factor: float, credit_s: float, max_pause_s: float) -> None:
@@ -19,14 +20,17 @@ class Pace:
         self._at_s = 0.0
 
     def worked(self, began_s: float, now_s: float) -> None:
-        """Records a piece of work; both times are of one monotonic clock."""
+        """Records that the loop has worked from ``began_s`` to ``now_s``, which lengthens its next pause. Both
+        times are of one monotonic clock.
+        """
         left_s = max(self._debt_s - max(began_s - self._at_s, 0.0), 0.0)
         # Debt beyond the longest pause is dropped, so that it does not delay later changes.
         self._debt_s = min(left_s + self._busy_factor * (now_s - began_s), self._credit_s + self._max_pause_s)
         self._at_s = now_s
 
     def pause_s(self, now_s: float) -> float:
-        """How long to wait from now on; at least the debounce time, so that changes that come together are one
-        piece of work."""
+        """Returns how long the loop should wait before its next work. That is at least the debounce time, so that
+        changes that come together are handled together.
+        """
         owed_s = self._debt_s - max(now_s - self._at_s, 0.0) - self._credit_s
         return max(self._debounce_s, min(owed_s, self._max_pause_s))

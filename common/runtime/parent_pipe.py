@@ -10,7 +10,8 @@ from contextlib import suppress
 EXIT_FATAL = 78
 #: The exit code of a child that ended because nobody used it.
 EXIT_IDLE = 79
-#: Asks a child to make way for a new process. It may finish its users' connections after ``report_released``.
+#: The signal that asks a child to make way for a new process. The child may finish its users' connections after
+#: ``report_released``.
 REPLACE_SIGNAL = signal.SIGHUP
 
 

@@ -25,8 +25,12 @@ _INHERITED = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "REQUESTS_CA_BUNDLE", "SS
 
 
 async def call_child(module: str, request: object, reply_type: type[Reply], *, timeout_s: float) -> Reply:
-    """The reply of ``module``, whose main program calls ``serve``. Raises Unavailable, with a message that has
-    nothing of the request, if the process fails or is killed after ``timeout_s``."""
+    """Runs ``module`` in a new Python process, sends it ``request``, and returns its reply. The module's main
+    program must call ``serve``.
+
+    Raises Unavailable if the process fails, or is killed after ``timeout_s``. The message has nothing of the
+    request.
+    """
     env = {name: value for name, value in os.environ.items() if name.upper() in _INHERITED}
     argv = (sys.executable, "-I", "-m", module)
     try:
@@ -46,8 +50,12 @@ async def call_child(module: str, request: object, reply_type: type[Reply], *, t
 
 
 def serve(request_type: type[Request], handle: Callable[[Request], object]) -> None:
-    """Answers one request of ``call_child``. ``handle`` puts the failures that it expects into its reply: of an
-    exception, the parent learns only the class."""
+    """Answers one request of ``call_child`` in the child process: reads it from standard input, calls ``handle``,
+    and writes the reply to standard output.
+
+    ``handle`` should put the failures that it expects into its reply, because the parent learns only the class of
+    an exception.
+    """
     forbid_core_dumps()
     with os.fdopen(os.dup(sys.stdout.fileno()), "wb") as output:
         os.dup2(sys.stderr.fileno(), sys.stdout.fileno())

@@ -14,24 +14,28 @@ from pyswarm.common.security.origin import Origin
 
 
 class QuotaLimit(NamedTuple):
-    """``what`` is counted, in the plural, as errors name it."""
+    """A limit on how many of something, such as requests, may be open at once: in all, and for each user."""
 
+    #: What is counted, in the plural, as errors name it.
     what: str
     total: int
     per_user: int
 
     @property
     def all_users(self) -> int:
-        """How many all users may have together."""
+        """The part of the limit that all users may have together, which is three quarters."""
         return users_share(self.total)
 
 
 def users_share(total: int) -> int:
-    """How much of a limit all users may have together."""
+    """Returns the part of a limit that all users may have together, which is three quarters. The rest is reserved
+    for the hosts' own sockets.
+    """
     return total * 3 // 4
 
 
-#: More than a host has containers; those that are attached to, or whose logs are followed, count as well.
+#: The total is more than a host has containers, because each attachment to a container and each followed log is an
+#: open request.
 REQUESTS: Final = QuotaLimit("open requests on this host", total=4000, per_user=200)
 #: Clients keep idle connections too. What is left of the gateway's open files is for the unix socket.
 CONNECTIONS: Final = QuotaLimit("connections over TCP to this host", total=4000, per_user=400)
@@ -41,7 +45,9 @@ NODE_QUERIES: Final = QuotaLimit("unanswered queries to the node", total=64, per
 
 
 class Quota:
-    """Counts what is in use of one limit."""
+    """Counts how much of one ``QuotaLimit`` is in use, in all and by each user, and refuses callers beyond the
+    limit.
+    """
 
     def __init__(self, limit: QuotaLimit) -> None:
         self._limit = limit
@@ -51,7 +57,9 @@ class Quota:
 
     @contextmanager
     def slot(self, origin: Origin | None) -> Iterator[None]:
-        """Holds one slot for the caller. Raises LimitReached, naming the limit, if there is none left."""
+        """Counts one use by the caller while the block lasts. Raises LimitReached, naming the limit, if the caller
+        may have no more.
+        """
         self._require_free(origin)
         user = origin.certificate if origin is not None else ""
         self._used += 1

@@ -7,7 +7,9 @@ V = TypeVar("V")
 
 
 def remember(recent: dict[K, V], key: K, value: V, limit: int) -> None:
-    """Makes this the newest entry, and drops the oldest ones beyond ``limit``."""
+    """Stores ``value`` under ``key`` as the newest entry of the dictionary, and drops the oldest entries beyond
+    ``limit``.
+    """
     recent.pop(key, None)
     recent[key] = value
     while len(recent) > limit:

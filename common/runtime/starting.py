@@ -12,7 +12,8 @@ from importlib.util import find_spec, module_from_spec
 #: Where OpenSSL looks for the certificates of public authorities.
 _AUTHORITIES = "SSL_CERT_FILE"
 
-#: In new objects that may have cycles, less those that are gone.
+#: The garbage collector's first threshold: the number of new objects that may have cycles, less those that are
+#: gone.
 _GARBAGE_AFTER = 10_000
 
 #: The parameter of ``mallopt`` in glibc's malloc.h.
@@ -23,11 +24,11 @@ _MAX_OPEN_FILES = 65536
 
 @contextmanager
 def importing(deferred: Iterable[str] = ()) -> Iterator[None]:
-    """Wraps the imports of a process, which take two thirds of its start.
+    """Speeds up the imports in the block, which take two thirds of a process's start.
 
-    The garbage collector is off meanwhile and never looks at what was imported, as that stays as long as the
-    process. Afterwards it looks less often than usual, as hardly anything here has cycles. Two slow parts are
-    left out: aiohttp would load the certificates of all public authorities, which are not used here, and structlog
+    The garbage collector is off meanwhile, and never looks at what was imported, as that stays as long as the
+    process. Afterwards it runs less often than usual, as hardly anything here has cycles. Two slow parts are left
+    out: aiohttp would load the certificates of all public authorities, which are not used here, and structlog
     would load rich where that is installed, which is for terminals.
 
     Importing a module of a ``deferred`` package does not run the package's ``__init__``.
@@ -51,15 +52,21 @@ def importing(deferred: Iterable[str] = ()) -> Iterator[None]:
 
 
 def allow_many_open_files() -> None:
-    """Raises the limit of this process and its children, which is 1024 outside the unit of systemd. The limits of
-    connections and streams rely on that."""
+    """Raises the soft limit of open files of this process and its children to 65,536, as far as the hard limit
+    allows.
+
+    Outside the systemd unit the limit is 1024, which is too low for pyswarm's limits of connections and streams.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, _MAX_OPEN_FILES)), hard))
 
 
 def share_one_arena() -> None:
-    """Has all threads allocate from one heap. glibc gives each its own, which keeps what the thread once needed.
-    That is worth it only for threads that allocate at the same time, and Python runs one at a time."""
+    """Makes all threads of the process allocate from one glibc heap, to save memory.
+
+    By default each thread has its own heap, which keeps what the thread once needed. That pays only for threads
+    that allocate at the same time, and Python runs one thread at a time.
+    """
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):  # musl has neither arenas nor this function
         mallopt(_M_ARENA_MAX, 1)
 

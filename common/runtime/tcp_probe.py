@@ -17,9 +17,11 @@ class TcpProbeResult(Enum):
 
 
 async def tcp_probe(addr: str, limit_s: float) -> TcpProbeResult:
-    """Connects to ``host:port`` and closes the connection again.
+    """Tries a TCP connection to ``host:port``, and returns whether it was accepted, refused, or not answered
+    within ``limit_s``.
 
-    The result is read from the socket, so an answer counts even if this process is too slow to see it in time.
+    The connection is closed again. The result is read from the socket, so an answer counts even if this process is
+    too slow to see it in time.
     """
     host, _, port = addr.rpartition(":")
     try:
@@ -42,7 +44,9 @@ async def tcp_probe(addr: str, limit_s: float) -> TcpProbeResult:
 
 
 async def _resolved(host: str, limit_s: float) -> str:
-    """``connect`` would look a name up itself, and stop the event loop for as long as no DNS server answers."""
+    """Returns ``host`` if it is an IP address, and otherwise looks up its IPv4 address. ``connect`` would look up
+    a name itself, but would block the event loop for as long as no DNS server answers.
+    """
     with suppress(ValueError):
         return str(ipaddress.ip_address(host))
     async with asyncio.timeout(limit_s):
@@ -51,6 +55,7 @@ async def _resolved(host: str, limit_s: float) -> str:
 
 
 async def _writable(sock: socket.socket, limit_s: float) -> None:
+    """Waits until the socket is writable, or ``limit_s`` has passed."""
     loop, is_writable = asyncio.get_running_loop(), asyncio.Event()
     loop.add_writer(sock.fileno(), is_writable.set)
     try:

@@ -10,8 +10,11 @@ T = TypeVar("T")
 
 
 async def run_in_own_thread(work: Callable[[], T], name: str) -> T:
-    """Like ``asyncio.to_thread``, but a call that hangs neither takes one of the threads that the rest of the
-    process shares, nor keeps the process from ending."""
+    """Calls ``work`` in a new daemon thread, and returns its result.
+
+    Unlike with ``asyncio.to_thread``, a call that hangs neither takes one of the threads that the rest of the
+    process shares, nor keeps the process from ending.
+    """
     result: Future[T] = Future()
     result.set_running_or_notify_cancel()
 

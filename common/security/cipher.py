@@ -15,12 +15,14 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 KEY_BYTES = 32
 SALT_BYTES = 16
 _NONCE_BYTES = 12
-#: By how much encrypted data is longer.
+#: By how much encryption lengthens the data: the nonce and the authentication tag.
 OVERHEAD_BYTES = _NONCE_BYTES + 16
 
 
 class WrongKeyError(Exception):
-    """The data was encrypted with another key or for another place, or was changed."""
+    """Raised if data cannot be decrypted: it was encrypted with another key or other associated data, or was
+    changed.
+    """
 
 
 class FileCipher:
@@ -29,19 +31,24 @@ class FileCipher:
     def __init__(self, key: bytes, salt: bytes, purpose: str) -> None:
         derived = HKDF(SHA256(), KEY_BYTES, salt, f"pyswarm {purpose}".encode()).derive(key)
         self._cipher = AESGCM(derived)
-        # A file that is written by several processes, one after the other, has a few of these beginnings. The rest
-        # of a nonce counts, and a part that is written again in the same place gets a new one.
+        # Each nonce begins with these random bytes, so that the processes that write a file one after the other
+        # use different nonces. The rest of a nonce is a counter, so a part that is written again gets a new nonce
+        # too.
         self._begin = os.urandom(8)
         self._count = 0
 
     def encrypt(self, data: bytes, associated_data: bytes) -> bytes:
-        """Returns the data as it may lie on the disk."""
+        """Encrypts one part of the file, bound to ``associated_data``. Returns a new nonce followed by the
+        ciphertext.
+        """
         nonce = self._begin + self._count.to_bytes(4, "little")
         self._count += 1
         return nonce + self._cipher.encrypt(nonce, data, associated_data)
 
     def decrypt(self, data: bytes, associated_data: bytes) -> bytes:
-        """Returns what ``encrypt`` was given for the same place. Raises WrongKeyError."""
+        """Decrypts a result of ``encrypt``. Raises WrongKeyError if the key or ``associated_data`` differs, or the
+        data was changed.
+        """
         try:
             return self._cipher.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], associated_data)
         except (InvalidTag, ValueError) as exc:

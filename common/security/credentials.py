@@ -1,11 +1,12 @@
 """What a node reports about its certificate. Pure.
 
-Managers learn from it who follows the replacement of a root, and whose key it is when a node comes back with a
-certificate that is no longer valid. It is reported as one of the node's plugins, like the format that the node
-reads (``common.compatibility.node_formats``), as earlier managers would not know a field for it.
+From these reports, managers learn which nodes have followed the replacement of the root certificate, and whose key
+it is when a node comes back with a certificate that is no longer valid. The report is one of the node's plugins,
+like the format that the node reads (``common.compatibility.node_formats``), because earlier managers would drop a
+new field.
 
-The host of a locked manager has another certificate than its manager, which can be stolen with the disk. So the
-managers keep the two apart, by what the caller's certificate says (``as_reported``).
+While a manager is locked, its host uses a second certificate, which can be stolen with the disk. So the managers
+store the two reports apart, by what the caller's certificate says (``as_reported``).
 """
 
 from typing import NamedTuple
@@ -20,13 +21,14 @@ from pyswarm.common.text import is_number
 from pyswarm.common.types import NodeDescription, PluginDescription
 
 _PREFIX = "certificate/"
-#: What the host of a locked manager has reported. Only managers write this.
+#: Begins the entry that the host of a locked manager has reported. Only managers write this prefix.
 _LOCKED_PREFIX = "locked-certificate/"
 
 
 class Credentials(NamedTuple):
-    """The ids of the node's key, of the root that issued its certificate, and of the roots that it trusts; and
-    when the certificate expires."""
+    """A node's report about its certificate: the IDs of its key, of the root that issued the certificate, and of
+    the roots that the node trusts; and when the certificate expires.
+    """
 
     key: str
     issuer: str
@@ -35,7 +37,7 @@ class Credentials(NamedTuple):
 
 
 def credentials_in(identity: TLSIdentity) -> Credentials:
-    """What a node with this identity reports."""
+    """Returns the report about its certificate and trusted roots that a node with this TLS identity makes."""
     certificate = x509.load_pem_x509_certificate(identity.cert_pem)
     return Credentials(
         key=key_id(certificate),
@@ -46,7 +48,7 @@ def credentials_in(identity: TLSIdentity) -> Credentials:
 
 
 def with_credentials(description: NodeDescription, credentials: Credentials) -> NodeDescription:
-    """``description`` with the node's credentials."""
+    """Returns the node's description with a plugin entry that reports its credentials."""
     name = (
         f"{_PREFIX}{credentials.key}/{credentials.issuer}/{'+'.join(credentials.trusted)}/{credentials.expires_s}"
     )
@@ -55,9 +57,11 @@ def with_credentials(description: NodeDescription, credentials: Credentials) -> 
 
 
 def as_reported(given: NodeDescription, known: NodeDescription, *, is_locked: bool) -> NodeDescription:
-    """What the managers store of a description that a node gives, in place of the ``known`` one.
+    """Returns the description that the managers store when a node reports ``given``, in place of the ``known``
+    description.
 
-    While the manager on the node ``is_locked``, what it reported before that stays.
+    If the node's manager ``is_locked``, the reported credentials are marked as those of a locked host, and the
+    credentials from before the lock are kept. A node cannot set that mark itself.
     """
     plugins = [plugin for plugin in given.engine.plugins if not _has(plugin, _LOCKED_PREFIX)]
     if is_locked:
@@ -67,22 +71,24 @@ def as_reported(given: NodeDescription, known: NodeDescription, *, is_locked: bo
 
 
 def credentials_of(description: NodeDescription) -> Credentials | None:
-    """The credentials that a node uses now. Nodes of the first release report none."""
+    """Returns the credentials that a node uses now, or None if it has reported none, as nodes of the first release
+    do.
+    """
     return _found(description, _LOCKED_PREFIX) or _found(description, _PREFIX)
 
 
 def unlocked_credentials_of(description: NodeDescription) -> Credentials | None:
-    """The credentials that a node had when it last was not the host of a locked manager."""
+    """Returns the credentials that a node last reported while it was not the host of a locked manager, or None."""
     return _found(description, _PREFIX)
 
 
 def is_locked(description: NodeDescription) -> bool:
-    """Whether a node is the host of a locked manager."""
+    """Returns whether a node's stored description shows that it is the host of a locked manager."""
     return any(_has(plugin, _LOCKED_PREFIX) for plugin in description.engine.plugins)
 
 
 def is_credentials(plugin: PluginDescription) -> bool:
-    """Whether an entry in a node's list of plugins is what this module puts there."""
+    """Returns whether an entry in a node's list of plugins reports its credentials."""
     return _has(plugin, _PREFIX) or _has(plugin, _LOCKED_PREFIX)
 
 

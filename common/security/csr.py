@@ -8,8 +8,9 @@ from cryptography.x509.oid import NameOID
 
 
 def new_key_and_request() -> tuple[bytes, bytes]:
-    """Creates a P-256 key and a request for it, both PEM. The request names nobody: the CA decides who the node
-    is."""
+    """Creates a P-256 private key and a certificate signing request for it, and returns both in PEM. The request
+    names no node, because the CA decides who the node is.
+    """
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "swarm-node")])
     request = x509.CertificateSigningRequestBuilder().subject_name(name).sign(key, hashes.SHA256())

@@ -1,4 +1,4 @@
-"""A backup encrypted with a passphrase. Pure but for random numbers.
+"""Encrypts the file of a swarm's backup with a passphrase. Pure but for random numbers.
 
     file = magic, length, head, encrypted backup
 
@@ -18,7 +18,7 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.cipher import KEY_BYTES, SALT_BYTES, FileCipher, WrongKeyError
 
 _LENGTH = struct.Struct("<I")
-#: 64 MiB and a fifth of a second for each guess.
+#: With this cost, each guess of the passphrase takes 64 MiB and a fifth of a second.
 _SCRYPT_COST = 2**16
 #: The year 3000, beyond which not every system can show a date.
 _LATEST_DATE_S = 32_503_680_000
@@ -27,7 +27,11 @@ OpenedBy = Literal["passphrase", "unlock key", "recovery key"]
 
 
 class EncryptionHeader(msgspec.Struct, frozen=True):
-    """What opens a file. It is shown to people before decryption can notice damage, so decoding checks it."""
+    """The plain header of an encrypted backup file, which says what kind of passphrase opens the file, and when it
+    was made.
+
+    It is shown to people before decryption can notice damage, so decoding checks its values.
+    """
 
     opened_by: OpenedBy
     made_at_s: Annotated[float, msgspec.Meta(ge=0, le=_LATEST_DATE_S)]
@@ -35,7 +39,9 @@ class EncryptionHeader(msgspec.Struct, frozen=True):
 
 
 def encrypt_backup(content: bytes, passphrase: str, opened_by: OpenedBy, made_at_s: float) -> bytes:
-    """Returns the encrypted file for the content of a plain one."""
+    """Encrypts the content of a plain backup file with a passphrase, and returns the encrypted file with its
+    header.
+    """
     lock = EncryptionHeader(opened_by, made_at_s, os.urandom(SALT_BYTES))
     head = msgspec.msgpack.encode(lock)
     encrypted = _cipher(lock, passphrase).encrypt(content, head)
@@ -43,8 +49,11 @@ def encrypt_backup(content: bytes, passphrase: str, opened_by: OpenedBy, made_at
 
 
 def lock_of(content: bytes, name: str = "this") -> EncryptionHeader | None:
-    """What opens the file; None if it is not encrypted. Raises InvalidArgument for a damaged one; ``name`` is what
-    the message calls it."""
+    """Returns the header of an encrypted backup file, which says what opens it, or None if the file is not
+    encrypted.
+
+    Raises InvalidArgument if the header is damaged. ``name`` is what the message calls the file.
+    """
     if not content.startswith(ENCRYPTED_MAGIC):
         return None
     try:
@@ -54,7 +63,9 @@ def lock_of(content: bytes, name: str = "this") -> EncryptionHeader | None:
 
 
 def decrypt_backup(content: bytes, passphrase: str, name: str = "this") -> bytes:
-    """Returns the content of the plain file. Raises InvalidArgument."""
+    """Decrypts a backup file, or returns it unchanged if it is not encrypted. Raises InvalidArgument for a wrong
+    passphrase or a damaged file.
+    """
     lock = lock_of(content, name)
     if lock is None:
         return content

@@ -7,7 +7,8 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.system.text_files import text_of
 
 MAX_USERS: Final = 1_000
-#: Each takes about a second. A login waits for one hash of every other domain whose passwords are being guessed.
+#: The highest costs of bcrypt and SHA-crypt, at which a hash takes about a second. A login waits for one hash of
+#: every other domain whose passwords are being guessed.
 MAX_BCRYPT_COST: Final = 14
 MAX_SHA_ROUNDS: Final = 1_000_000
 
@@ -18,8 +19,11 @@ _SHA_CRYPT = re.compile(
 
 
 def read_htpasswd(data: bytes) -> dict[str, str]:
-    """The hash for each user. Raises InvalidArgument, with a text that follows the secret's name and has nothing
-    of its content."""
+    """Parses an htpasswd file, and returns the password hash of each user.
+
+    Raises InvalidArgument for an invalid file. The message is meant to follow the secret's name, and quotes none
+    of its users or hashes.
+    """
     users: dict[str, str] = {}
     for number, line in enumerate(_text(data).splitlines(), 1):
         if not line.strip() or line.lstrip().startswith("#"):

@@ -11,7 +11,7 @@ from pyswarm.common.types import HttpsSettings
 from pyswarm.common.values.ip_networks import parse_network
 
 MAX_TRUSTED_PROXIES: Final = 1_000
-#: A system's whole bundle of roots fits.
+#: The limit for ``--acme-ca``, within which a system's whole bundle of roots fits.
 MAX_ACME_CA_CHARS: Final = 256 * 1024
 
 _EMAIL = re.compile(r"[A-Za-z0-9.!$&'*+/=^_`{|}~-]{1,64}@(?=.{1,253}$)[A-Za-z0-9-]+(?:\.[A-Za-z0-9-]+)+")
@@ -20,7 +20,9 @@ _URL = re.compile(rf"[!-~]{{1,{_MAX_URL_CHARS}}}")
 
 
 def check_https(settings: HttpsSettings) -> None:
-    """Raises InvalidArgument, with the name of the option."""
+    """Raises InvalidArgument if one of the swarm's HTTPS settings is invalid. The message says which setting it
+    is.
+    """
     if settings.acme_email and not _EMAIL.fullmatch(settings.acme_email):
         raise _invalid("--acme-email", settings.acme_email, "give one address in ASCII, such as admin@example.org")
     if settings.acme_directory and not _is_https_url(settings.acme_directory):

@@ -17,12 +17,16 @@ _TOKEN = re.compile(rf"SWMTKN-1-([0-9a-z]{{{_DIGEST_LENGTH}}})-([0-9a-z]{{{_SECR
 
 
 def root_digest(root_ca_pem: bytes) -> str:
-    """SHA-256 of the root certificate (DER) in base 36, 50 characters."""
+    """Returns the digest that join tokens have of a root certificate in PEM: the SHA-256 of its DER, as 50
+    characters of base 36.
+    """
     return digest_of(x509.load_pem_x509_certificate(root_ca_pem))
 
 
 def digest_of(root: x509.Certificate) -> str:
-    """The same of a certificate that has been read already."""
+    """Returns the digest that join tokens have of a parsed root certificate: the SHA-256 of its DER, as 50
+    characters of base 36.
+    """
     der = root.public_bytes(Encoding.DER)
     return base36(int.from_bytes(hashlib.sha256(der).digest(), "big"), _DIGEST_LENGTH)
 
@@ -34,7 +38,8 @@ def new_join_token(root_ca_pem: bytes) -> str:
 
 
 def token_digest(token: str) -> str:
-    """The root digest in a token; raises InvalidArgument for anything that is not a whole token.
+    """Returns the digest of the root certificate in a join token. Raises InvalidArgument for anything that is not
+    a whole token.
 
     The message quotes no part of the token, as all but one character may be right.
     """
@@ -48,5 +53,7 @@ def token_digest(token: str) -> str:
 
 
 def same_token(given: str, expected: str) -> bool:
-    """Compares in constant time, so that the time taken does not tell how much was right."""
+    """Returns whether a given join token equals the expected token, which must not be empty. The comparison takes
+    constant time, so that it does not reveal how much was right.
+    """
     return bool(expected) and hmac.compare_digest(given.encode(), expected.encode())

@@ -9,30 +9,35 @@ import msgspec
 
 ROOT_PATH = "/v1/root"
 CERTIFICATE_PATH = "/v1/certificate"
-#: The same request with a data-path address. Earlier releases would ignore the field, but refuse this path.
+#: The path for a certificate request with a data-path address. Earlier releases would ignore that field, but
+#: refuse this path.
 DATA_PATH_CERTIFICATE_PATH = "/v2/certificate"
 RETURN_PATH = "/v1/return"
 
 
 class RootReply(msgspec.Struct, frozen=True):
-    """The root certificate. It proves nothing by itself: the joining node compares its digest with the token's.
+    """A manager's reply to a joining host that asks for the swarm's root certificate.
 
-    ``roots_pem`` are the roots from which managers' certificates may come now, and ``successors`` prove that they
-    replaced earlier ones (``common.security.roots``). Release 0.1 sends neither these nor ``cluster_id``.
-
-    ``data_path_port`` is the overlay's port, so that a host on which it is taken can say so before it joins. The
-    first release does not send it.
+    The reply proves nothing by itself: the host compares the root's digest with the digest in its token. Release
+    0.1 sends only ``root_ca_pem``.
     """
 
     root_ca_pem: str
+    #: The overlay's port, so that a host on which the port is taken can say so before it joins.
     data_path_port: int = 4789
+    #: The roots from which managers' certificates may come now.
     roots_pem: str = ""
+    #: The certificates which prove that those roots have replaced earlier ones (``common.security.roots``).
     successors: tuple[str, ...] = ()
     cluster_id: str = ""
 
 
 class CertificateRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Sent only over a connection that was verified against the root certificate in the token."""
+    """A host's request to join the swarm and get a node certificate.
+
+    It contains the join token, so it is sent only over a connection that was verified against the root certificate
+    that the token names.
+    """
 
     token: str
     csr_pem: str
@@ -45,7 +50,7 @@ class CertificateRequest(msgspec.Struct, frozen=True, kw_only=True):
     reads: int = 1
     #: Empty if the packets of containers use ``addr``.
     data_path_addr: str = ""
-    #: All addresses of the host. A request from another one has passed NAT.
+    #: All addresses of the host. A request that arrives from another address has passed NAT.
     local_addrs: tuple[str, ...] = ()
 
     def __repr__(self) -> str:
@@ -53,14 +58,16 @@ class CertificateRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ManagerAddress(msgspec.Struct, frozen=True):
-    """A manager and its ``ip:2377``."""
+    """A manager's node ID and its address ``ip:2377``."""
 
     node_id: str
     addr: str
 
 
 class CertificateReply(msgspec.Struct, frozen=True, kw_only=True):
-    """The new member's identity, and the addresses of the managers."""
+    """The reply to a host that has joined: its node ID, role and certificate, and the addresses of the
+    managers.
+    """
 
     node_id: str
     role: str
@@ -72,9 +79,9 @@ class CertificateReply(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReturnRequest(msgspec.Struct, frozen=True):
-    """A member's request for a new certificate, when managers do not accept its old one any more.
+    """A member's request for a new certificate, when managers do not accept its old certificate any more.
 
-    ``proof`` is a signature in base64 by the old certificate's key, for ``to_prove``.
+    ``proof`` is the old key's signature, in base64, of the text that ``to_prove`` returns.
     """
 
     certificate_pem: str
@@ -83,19 +90,23 @@ class ReturnRequest(msgspec.Struct, frozen=True):
 
 
 class ReturnReply(msgspec.Struct, frozen=True):
-    """The member's new certificate, and the roots to trust."""
+    """The reply to a ``ReturnRequest``: the member's new certificate, and the roots to trust."""
 
     certificate_pem: str
     roots_pem: str
 
 
 def to_prove(cluster_id: str, csr_pem: str) -> bytes:
-    """What a member signs with its old key to get a certificate for a new one."""
+    """Returns the text that a member signs with its old key to get a certificate for the new key in
+    ``csr_pem``.
+    """
     return f"pyswarm: a member returns\n{cluster_id}\n{csr_pem}".encode()
 
 
 class ErrorReply(msgspec.Struct, frozen=True):
-    """A refusal. With code ``not_leader``, ``leader`` is the ``ip:port`` of the listener to ask instead."""
+    """A manager's refusal of a joining or returning node's request. With the code ``not_leader``, ``leader`` is
+    the ``ip:port`` of the listener to ask instead.
+    """
 
     code: str
     message: str

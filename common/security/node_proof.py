@@ -26,7 +26,9 @@ MAX_PROOFS = 8
 
 
 class NodeProof(Object, frozen=True):
-    """The statement that the holder of the certificate's key left the swarm at ``left_at``."""
+    """A statement, signed with a node's key, that the node left the swarm at ``left_at``. With it, the host can
+    later prove that it was this node.
+    """
 
     cluster_id: str
     node_id: str
@@ -39,7 +41,9 @@ class NodeProof(Object, frozen=True):
 
 
 def sign_proof(identity: TLSIdentity, left_at: datetime) -> NodeProof:
-    """The proof for a node that leaves. Raises FailedPrecondition for a key that pyswarm did not make."""
+    """Signs and returns the proof with which a host that leaves can later show that it was this node. Raises
+    FailedPrecondition for a kind of key that pyswarm does not make.
+    """
     key = load_pem_private_key(identity.key_pem, password=None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise FailedPrecondition("this node's key is not one of a swarm node")
@@ -49,7 +53,9 @@ def sign_proof(identity: TLSIdentity, left_at: datetime) -> NodeProof:
 
 
 def signer_of(proof: NodeProof) -> x509.Certificate | None:
-    """The proof's certificate, if its key made the signature. The caller has to check whose key that is."""
+    """Verifies a proof's signature, and returns the certificate in the proof, or None if the signature is not by
+    that certificate's key. The caller has to check whose key that is.
+    """
     try:
         certificate = certificates_in(proof.certificate_pem)[0]
         key = certificate.public_key()

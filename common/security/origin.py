@@ -1,6 +1,6 @@
 """The caller and source address of a request. The gateway sends them with each call to the managers.
 
-It is believed only from managers, as only they may make these calls (``proto.roles``).
+An origin is believed only from managers, as only they may make these calls (``proto.roles``).
 """
 
 import base64
@@ -14,12 +14,14 @@ ORIGIN_KEY = "pyswarm-origin"
 
 
 class Origin(msgspec.Struct, frozen=True, array_like=True):
-    """``who`` is for people: ``uid 0 (root)`` or ``user ann``. ``source`` is the client's address, or the socket
-    that it used. ``certificate`` is the fingerprint of that of a user of the swarm, whose rights may be limited;
-    otherwise empty."""
+    """Says who has made an API request, and from where."""
 
+    #: The caller's name for people, such as ``uid 0 (root)`` or ``user ann``.
     who: str
+    #: The client's address, or the socket that it used.
     source: str = ""
+    #: For a user of the swarm, whose rights may be limited, the fingerprint of the user's certificate; otherwise
+    #: empty.
     certificate: str = ""
 
 
@@ -28,7 +30,7 @@ ORIGIN: ContextVar[Origin | None] = ContextVar("origin", default=None)
 
 
 def origin_metadata() -> tuple[tuple[str, str], ...]:
-    """The present origin as metadata of a call."""
+    """Returns the origin of the request that is being answered as gRPC metadata; empty outside a request."""
     origin = ORIGIN.get()
     if origin is None:
         return ()
@@ -37,6 +39,8 @@ def origin_metadata() -> tuple[tuple[str, str], ...]:
 
 
 def origin_in(metadata: Iterable[tuple[str, str]]) -> Origin | None:
-    """The origin in a call's metadata; None if the caller, such as a manager of the first release, sent none."""
+    """Decodes the origin in a gRPC call's metadata. Returns None if the caller, such as a manager of the first
+    release, sent none.
+    """
     text = next((value for key, value in metadata if key == ORIGIN_KEY), "")
     return msgspec.msgpack.decode(base64.b64decode(text), type=Origin) if text else None

@@ -23,21 +23,27 @@ from pyswarm.common.text import abridged, excerpt
 MAX_CHAIN_BYTES = 20 * 1024
 _RSA_BITS = range(2048, 8193)
 _CURVES = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
-#: With RSA's 2048 bits, what OpenSSL's security level 2 requires of each certificate in a chain.
+#: The smallest elliptic curve that OpenSSL's security level 2 accepts in any certificate of a chain. For RSA it
+#: requires 2048 bits.
 _MIN_CURVE_BITS = 224
 _BLOCK = re.compile(r"-----BEGIN ([A-Z ]{1,40})-----([^-]*)-----END \1-----")
 
 
 class OwnCertificate(NamedTuple):
-    """``chain`` begins with the certificate of ``key``, which is in PEM."""
+    """A user's own certificate chain for domains, with its private key in PEM. ``chain`` begins with the
+    certificate of that key.
+    """
 
     chain: tuple[x509.Certificate, ...]
     key: bytes
 
 
 def read_own_certificate(data: bytes, names: Iterable[str]) -> OwnCertificate:
-    """Raises InvalidArgument unless the proxy can serve it for all ``names``. The message goes on from the words
-    "the secret", and has nothing of the key."""
+    """Parses a secret with a user's own certificate chain and private key, and returns them.
+
+    Raises InvalidArgument unless the proxy can serve the certificate for all ``names``. The message is meant to
+    follow the words "the secret", and has nothing of the key.
+    """
     # PEM is ASCII, so without its zero bytes UTF-16 reads the same.
     text = data.replace(b"\0", b"").decode("ascii", errors="ignore")
     if "ENCRYPTED" in text:
@@ -74,6 +80,9 @@ def _key(blocks: list[bytes]) -> rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey:
 
 
 def _chain(blocks: list[bytes], key: str) -> tuple[x509.Certificate, ...]:
+    """Parses and checks the PEM blocks of a chain, and returns the certificates, beginning with the one for the
+    key with this ID. Raises InvalidArgument.
+    """
     pem = b"".join(dict.fromkeys(blocks))
     if not pem:
         raise InvalidArgument("has no certificate: give the chain and its key in PEM")
@@ -92,8 +101,12 @@ def _chain(blocks: list[bytes], key: str) -> tuple[x509.Certificate, ...]:
 
 
 def _check(certificate: x509.Certificate) -> None:
-    """Raises InvalidArgument if haproxy would not load a chain with it. The library parses names and dates only
-    when they are read, so this also raises for malformed ones, before anything else meets them."""
+    """Raises InvalidArgument if haproxy would not load a chain with this certificate, for example because of a
+    weak key or signature.
+
+    The library parses names and dates only when they are read. So this also raises for malformed names and dates,
+    before other code meets them.
+    """
     which = f'"{excerpt(certificate.subject.rfc4514_string())}"'
     if certificate.not_valid_after_utc < certificate.not_valid_before_utc:
         raise InvalidArgument(f"has a certificate that is never valid, {which}")

@@ -10,23 +10,27 @@ from pyswarm.common.text import excerpt
 AUTH_HEADER = "X-Registry-Auth"
 #: What Docker's clients and engines call their own registry where credentials are concerned.
 _HUB_ADDRESS = "https://index.docker.io/v1/"
-#: The fields of which each is enough to be let in.
+#: The fields of the header that hold credentials. Any one of them is enough to log in.
 _SECRETS = ("password", "identitytoken", "registrytoken", "auth")
 
 
 def address_of(registry: str) -> str:
-    """The name of a registry in credentials."""
+    """Returns the server address under which Docker keeps the credentials of a registry: a fixed URL for Docker
+    Hub, and otherwise the registry's name.
+    """
     return _HUB_ADDRESS if registry == HUB else registry
 
 
 def encoded_auth(**fields: str) -> str:
-    """The header's value. Fields without a value are left out."""
+    """Encodes credentials as the value of the header ``X-Registry-Auth``. Fields without a value are left out."""
     given = {name: value for name, value in fields.items() if value}
     return base64.urlsafe_b64encode(json.dumps(given).encode()).decode()
 
 
 def is_blank(value: str) -> bool:
-    """Whether a header lets nobody in: clients send one without credentials for users who are not logged in."""
+    """Returns whether the value of ``X-Registry-Auth`` has no credentials, as clients send it for users who are
+    not logged in. A value that cannot be decoded does not count as blank.
+    """
     try:
         given = json.loads(base64.urlsafe_b64decode(value)) if value else {}
     except (ValueError, RecursionError):
@@ -35,8 +39,10 @@ def is_blank(value: str) -> bool:
 
 
 def registry_named(text: str) -> str:
-    """The registry that a user means: Docker's own if ``text`` is empty, else a host, perhaps in a URL. Raises
-    InvalidArgument for a name that no image's registry can have."""
+    """Returns the host of the registry that a user means by a name or a URL. An empty text means Docker Hub.
+
+    Raises InvalidArgument for a name that no image's registry can have.
+    """
     host = text.removeprefix("https://").removeprefix("http://").partition("/")[0]
     if not text or host in (HUB, "index.docker.io"):
         return HUB

@@ -17,37 +17,40 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 T = TypeVar("T", bound=x509.ExtensionType)
 
-#: A root that is made while the clock is ahead has to be valid after the correction, as nothing can replace it.
+#: How long before its creation a root certificate becomes valid. A root that is made while the clock is ahead has
+#: to be valid after the correction, as nothing can replace it.
 ROOT_BACKDATE = timedelta(days=365)
 #: Enough of a SHA-256 that nobody finds a second key with the same id.
 _ID_CHARS = 40
 
 
 def id_of_key(key: CertificatePublicKeyTypes) -> str:
-    """Names a public key."""
+    """Returns the ID of a public key, which is the first 40 hex digits of its SHA-256."""
     encoded = key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return hashlib.sha256(encoded).hexdigest()[:_ID_CHARS]
 
 
 def key_id(certificate: x509.Certificate) -> str:
-    """Names the key that a certificate is for."""
+    """Returns the ID of the public key in a certificate."""
     return id_of_key(certificate.public_key())
 
 
 def certificates_in(pem: bytes) -> tuple[x509.Certificate, ...]:
-    """The certificates in a PEM text. Raises ValueError when there is none, or one cannot be read."""
+    """Parses the certificates in a PEM text. Raises ValueError if there is none, or one cannot be read."""
     try:
         return tuple(x509.load_pem_x509_certificates(pem))
     except x509.InvalidVersion as exc:
         raise ValueError(str(exc)) from exc
 
 
-#: The same of root certificates, which are looked at often.
+#: ``certificates_in`` with a cache, for root certificates, which are parsed often.
 roots_in = lru_cache(maxsize=64)(certificates_in)
 
 
 def extension_of(certificate: x509.Certificate, kind: type[T]) -> T | None:
-    """An extension of a certificate that somebody else made; None if it is not there, or cannot be read."""
+    """Returns the value of a certificate's extension of this kind. Returns None if the extension is missing or
+    cannot be read, as may happen in a certificate that somebody else made.
+    """
     try:
         return certificate.extensions.get_extension_for_class(kind).value
     except (x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError):
@@ -55,12 +58,12 @@ def extension_of(certificate: x509.Certificate, kind: type[T]) -> T | None:
 
 
 def root_ids(pem: bytes) -> tuple[str, ...]:
-    """The ids of the keys of the roots in a PEM text."""
+    """Returns the ID of the key of each root certificate in a PEM text."""
     return tuple(key_id(root) for root in roots_in(pem))
 
 
 def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
-    """Whether the issuer's key signed the certificate in the issuer's name."""
+    """Returns whether the certificate names ``issuer`` as its issuer, and is signed with that issuer's key."""
     try:
         certificate.verify_directly_issued_by(issuer)
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
@@ -69,17 +72,17 @@ def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> boo
 
 
 def issuer_among(certificate: x509.Certificate, roots: Iterable[x509.Certificate]) -> str:
-    """The id of the root that issued a certificate; empty if none of them did."""
+    """Returns the key ID of the root that has issued the certificate, or "" if none of ``roots`` has."""
     return next((key_id(root) for root in roots if is_issued_by(certificate, root)), "")
 
 
 def succeeds(
     root: x509.Certificate, trusted: Iterable[x509.Certificate], successors: Sequence[x509.Certificate]
 ) -> bool:
-    """Whether ``root`` is a trusted root, or took the place of one.
+    """Returns whether ``root`` is one of the ``trusted`` roots, or has provably replaced one of them.
 
-    Each time a root is replaced, the old one's key signs a certificate for the new one's. ``successors`` are these
-    certificates, oldest first.
+    Each time a root is replaced, the old root's key signs a certificate for the new root's key. ``successors`` are
+    these certificates, the oldest first.
     """
     known = list(trusted)
     for successor in successors:

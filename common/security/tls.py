@@ -1,8 +1,8 @@
 """The identity of a process: certificates of the swarm's CA, and the channels and servers that use them.
 
-A certificate's CN is the node id, OU the role, O the cluster id. Clients check only the server's SANs, so these
-carry the role (``swarm-manager.<cluster>``) and the node (``<node>.<cluster>``), and each channel says which of
-the two it expects; otherwise a worker could pose as a manager.
+A certificate's CN is the node ID, OU the role, and O the cluster ID. Clients check only the server's subject
+alternative names (SANs), so these carry the role (``swarm-manager.<cluster>``) and the node
+(``<node>.<cluster>``). Each channel says which of the two it expects; otherwise a worker could pose as a manager.
 """
 
 import os
@@ -29,10 +29,11 @@ CERTIFICATE, _KEY = "node.crt", "node.key"
 _KEY_BEGIN = b"-----BEGIN PRIVATE KEY-----"
 #: The limit for replies, some of which list all objects.
 MAX_MESSAGE_BYTES = 64 * 1024 * 1024
-#: Requests are decoded on the managers' event loops, so a large one could stop a leader for long. The largest that
-#: are needed are Raft's, with one change of 2 MiB, and a service's spec.
+#: The limit for requests. They are decoded on the managers' event loops, so a large request could stop a leader
+#: for long. The largest that are needed are Raft's, with one change of 2 MiB, and a service's spec.
 MAX_REQUEST_BYTES = 4 * 1024 * 1024
-#: Several for each of 4094 hosts, and half of the open files that the manager may have.
+#: The limit for a server's connections. It allows several for each of 4094 hosts, and is half of the open files
+#: that the manager may have.
 MAX_SERVER_CONNECTIONS = 32_768
 
 CHANNEL_OPTIONS: tuple[tuple[str, Any], ...] = (
@@ -67,29 +68,32 @@ SERVER_OPTIONS: tuple[tuple[str, Any], ...] = (
 
 
 def manager_name(cluster_id: str) -> str:
-    """The SAN every manager of the cluster has."""
+    """Returns the subject alternative name that the certificate of every manager of the cluster has."""
     return f"{MANAGER_OU}.{cluster_id}"
 
 
 def node_name(node_id: str, cluster_id: str) -> str:
-    """The SAN of one node."""
+    """Returns the subject alternative name that only this node's certificate has."""
     return f"{node_id}.{cluster_id}"
 
 
 def locked_name(node_id: str) -> str:
-    """The CN of a manager's host while its manager is locked. It is a worker then, also for etcd, which knows
-    nodes by their CN."""
+    """Returns the common name in the certificate that a manager's host uses while its manager is locked.
+
+    The host counts as a worker then. The name differs from the node's ID so that this also holds for etcd, which
+    knows nodes by their common name.
+    """
     return _LOCKED + node_id
 
 
 @dataclass(frozen=True)
 class PeerIdentity:
-    """The identity in the certificate of the other end of a connection. ``is_locked``: of the host of a locked
-    manager."""
+    """The node, role and cluster that a certificate names, such as that of the other end of a connection."""
 
     node_id: str
     role: str
     cluster_id: str
+    #: Whether it is the certificate that a host uses while its manager is locked.
     is_locked: bool = False
 
 
@@ -113,7 +117,9 @@ def identity_of(certificate: x509.Certificate) -> PeerIdentity:
 
 
 def peer_identity(context: "grpc.aio.ServicerContext[Any, Any]") -> PeerIdentity:
-    """The caller's identity, from the verified certificate of the connection. Raises PermissionDenied."""
+    """Returns the identity of a gRPC caller, from the verified certificate of its connection. Raises
+    PermissionDenied.
+    """
     pems = context.auth_context().get("x509_pem_cert")
     if not pems:
         raise PermissionDenied("a client certificate of this swarm is required")
@@ -122,18 +128,19 @@ def peer_identity(context: "grpc.aio.ServicerContext[Any, Any]") -> PeerIdentity
 
 @lru_cache(maxsize=4096)
 def _identity_in(pem: bytes) -> PeerIdentity:
-    """Parses a certificate. Cached, as every call has its connection's certificate, and parsing costs more than
-    many calls do."""
+    """Returns the node, role and cluster in a PEM certificate. The results are cached, as every gRPC call needs
+    one, and parsing costs more than many calls do.
+    """
     return identity_of(x509.load_pem_x509_certificate(pem))
 
 
 def begins_s(certificate_pem: bytes) -> float:
-    """When a certificate becomes valid, in seconds since the epoch."""
+    """Returns when a certificate becomes valid, in seconds since the epoch."""
     return x509.load_pem_x509_certificate(certificate_pem).not_valid_before_utc.timestamp()
 
 
 def expires_s(certificate_pem: bytes) -> float:
-    """When a certificate expires, in seconds since the epoch."""
+    """Returns when a certificate expires, in seconds since the epoch."""
     return x509.load_pem_x509_certificate(certificate_pem).not_valid_after_utc.timestamp()
 
 
@@ -147,22 +154,22 @@ class TLSIdentity:
 
     @property
     def peer(self) -> PeerIdentity:
-        """The owner's identity in this certificate."""
+        """The node, role and cluster that this certificate names."""
         return _identity_in(self.cert_pem)
 
     @property
     def node_id(self) -> str:
-        """The certificate's CN."""
+        """The ID of the node that the certificate names."""
         return self.peer.node_id
 
     @property
     def role(self) -> str:
-        """``manager`` or ``worker``."""
+        """The role that the certificate gives its node: ``manager`` or ``worker``."""
         return self.peer.role
 
     @property
     def cluster_id(self) -> str:
-        """The certificate's O."""
+        """The ID of the cluster that the certificate names."""
         return self.peer.cluster_id
 
     @property
@@ -175,7 +182,9 @@ class TLSIdentity:
 
     @staticmethod
     def load(folder: str | os.PathLike[str]) -> "TLSIdentity":
-        """Reads what ``save`` wrote; raises FailedPrecondition when that fails."""
+        """Reads a node's certificate, key and trusted roots from the folder that ``save`` wrote. Raises
+        FailedPrecondition if that fails.
+        """
         base = Path(folder)
         try:
             certificate, begin, key = (base / CERTIFICATE).read_bytes().partition(_KEY_BEGIN)
@@ -187,7 +196,8 @@ class TLSIdentity:
         return TLSIdentity(ca, certificate, begin + key)
 
     def save(self, folder: str | os.PathLike[str]) -> None:
-        """Writes the files, readable for their owner only. Raises OSError, and then the old files still work.
+        """Writes the certificate, key and trusted roots to a folder, readable for their owner only. Raises
+        OSError, and then the old files still work.
 
         ``node.crt`` holds the key too, as of two files one could be replaced without the other. ``node.key`` is a
         link to it, for programs that need both names. ``node.crt`` may itself be a link, which stays.
@@ -200,13 +210,17 @@ class TLSIdentity:
             link_durably(base / _KEY, CERTIFICATE)
 
     def server_credentials(self) -> grpc.ServerCredentials:
-        """The credentials of a listener that accepts only certificates of this swarm."""
+        """Returns the credentials for a gRPC server with mutual TLS, which accepts only certificates of this
+        swarm.
+        """
         return grpc.ssl_server_credentials(
             [(self.key_pem, self.cert_pem)], root_certificates=self.ca_pem, require_client_auth=True
         )
 
     def channel(self, addr: str, expect: str = "manager") -> grpc.aio.Channel:
-        """A channel to ``ip:port``. ``expect`` is ``manager`` or the id of the only node that may answer."""
+        """Returns a gRPC channel with mutual TLS to ``ip:port``. ``expect`` is ``manager`` if any manager may
+        answer, or else the ID of the only node that may.
+        """
         cluster = self.cluster_id
         name = manager_name(cluster) if expect == "manager" else node_name(expect, cluster)
         credentials = grpc.ssl_channel_credentials(self.ca_pem, self.key_pem, self.cert_pem)
@@ -214,7 +228,9 @@ class TLSIdentity:
         return grpc.aio.secure_channel(addr, credentials, options=options)
 
     def joining_context(self) -> ssl.SSLContext:
-        """The TLS context of the joining listener, which shows its certificate and asks clients for none."""
+        """Returns the TLS context for the listener at which hosts join. It shows this node's certificate, and asks
+        clients for none.
+        """
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         show_certificate(context, self.cert_pem, self.key_pem)
@@ -222,7 +238,7 @@ class TLSIdentity:
 
 
 def client_context(roots: Iterable[x509.Certificate]) -> ssl.SSLContext:
-    """The TLS context of a client that trusts only servers of these roots."""
+    """Returns the TLS context for a client that trusts only servers with a certificate from these roots."""
     context = ssl.create_default_context(cadata=b"".join(root.public_bytes(Encoding.DER) for root in roots))
     # Python 3.13 and later refuse certificates that do not name their issuer's key. Those of the first release do
     # not, and roots of other people may lack more.
@@ -231,7 +247,9 @@ def client_context(roots: Iterable[x509.Certificate]) -> ssl.SSLContext:
 
 
 def show_certificate(context: ssl.SSLContext, cert_pem: bytes, key_pem: bytes) -> None:
-    """Has a server or a client show this certificate."""
+    """Loads a certificate and its key into a TLS context, so that the server or client presents it. The key is not
+    written to a disk.
+    """
     # The ssl module reads certificates from files only; a memory file never touches a disk.
     fd = os.memfd_create("pyswarm-certificate")
     try:

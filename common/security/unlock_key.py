@@ -11,17 +11,19 @@ _PREFIX = "SWMKEY-1-"
 
 
 def new_unlock_key() -> bytes:
-    """A random key."""
+    """Returns 32 random bytes for a new unlock key."""
     return os.urandom(KEY_BYTES)
 
 
 def unlock_key_text(key: bytes) -> str:
-    """The key to be written down; empty for none."""
+    """Returns the unlock key in the form ``SWMKEY-1-...`` that users write down, or "" for an empty key."""
     return _PREFIX + base64.b64encode(key).decode().rstrip("=") if key else ""
 
 
 def parse_unlock_key(text: str) -> bytes:
-    """Reads what ``unlock_key_text`` returned. Raises InvalidArgument, with Docker's text."""
+    """Returns the bytes of an unlock key in the form ``SWMKEY-1-...``. Raises InvalidArgument, with Docker's
+    message, for any other text.
+    """
     prefix, data = text[: len(_PREFIX)], text[len(_PREFIX) :]
     try:
         key = base64.b64decode(data + "=" * (-len(data) % 4), validate=True)

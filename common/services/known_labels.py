@@ -1,7 +1,7 @@
 """The labels ``pyswarm.*`` that have an effect, and how mistakes in their names are recognized. Pure.
 
-A mistake gets a warning, as the label may be the user's own. Only those that would leave data, a domain or a port
-unprotected are refused.
+A mistake gets only a warning, as the label may be the user's own. A mistake is refused only if it would leave
+data, a domain or a port unprotected.
 """
 
 import re
@@ -32,7 +32,7 @@ from pyswarm.common.types import PREFER_LOCAL_LABEL
 from pyswarm.common.volumes.settings import SETTINGS
 
 _OF_CONTAINERS = (*DOMAIN_LABELS, PORTS_ALLOW_LABEL, IMAGE_VOLUMES_LABEL, KEEP_LABEL)
-#: By the kind of object.
+#: The labels that have an effect, by the kind of object.
 KNOWN_LABELS: Final[dict[str, tuple[str, ...]]] = {
     "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, PREFER_LOCAL_LABEL),
     "container": _OF_CONTAINERS,
@@ -42,9 +42,9 @@ KNOWN_LABELS: Final[dict[str, tuple[str, ...]]] = {
     "secret": (),
     "config": (),
 }
-#: Each with the first kind that has it.
+#: For each known label, the first kind of object that has it.
 _KIND_OF = {label: kind for kind, labels in reversed(KNOWN_LABELS.items()) for label in labels}
-#: The client sets those below ``pyswarm.compose`` itself.
+#: Matches pyswarm's labels, except for those below ``pyswarm.compose``, which the client sets itself.
 _OUR_PREFIX = re.compile(r"pyswarm[._-](?!compose\.)", re.IGNORECASE)
 #: Parts of what other proxies call these options.
 _SYNONYMS = {DOMAIN_AUTH_LABEL: re.compile("auth|passw"), DOMAIN_ALLOW_LABEL: re.compile("allow|whitelist")}
@@ -56,14 +56,18 @@ _MAX_WARNINGS = 10
 
 
 def label_warnings(keys: Iterable[str], kind: str) -> list[str]:
-    """One for each label that seems to be meant for pyswarm, but has no effect on an object of this kind."""
+    """Returns a warning for each label that seems to be meant for pyswarm, but has no effect on an object of this
+    kind. There are at most ten.
+    """
     advised = ((key, _advice(key, kind)) for key in keys if key not in KNOWN_LABELS[kind])
     warnings = (f"the label {excerpt(key)} has no effect: {advice}" for key, advice in advised if advice)
     return list(islice(warnings, _MAX_WARNINGS))
 
 
 def refuse_misspelt_protection(keys: Iterable[str]) -> None:
-    """Raises InvalidArgument for a label that was meant to protect a service, and would leave it open."""
+    """Raises InvalidArgument for a label that looks like a misspelling of one that protects domains or ports, and
+    so would leave the service open.
+    """
     for key in keys:
         meant = PORTS_ALLOW_LABEL if _is_like_ports_allow(key) else _domain_label_like(key)
         if key not in _OF_CONTAINERS and meant in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL):
@@ -71,18 +75,23 @@ def refuse_misspelt_protection(keys: Iterable[str]) -> None:
 
 
 def has_our_prefix(key: str) -> bool:
-    """Whether a user has put the label below ``pyswarm``."""
+    """Returns whether a label's key begins with ``pyswarm`` and a separator. Keys below ``pyswarm.compose.`` do
+    not count, as the client sets those itself.
+    """
     return bool(_OUR_PREFIX.match(key))
 
 
 def similar_label(key: str, known: Iterable[str]) -> str:
-    """The one of ``known`` that ``key`` is or nearly is; empty if there is none."""
+    """Returns the label among ``known`` that equals ``key`` or is spelled nearly like it, or ""."""
     if not key.lower().startswith("py"):
         return ""
     return "".join(get_close_matches(key.lower(), known, 1, _MISSPELT_RATIO))
 
 
 def _advice(key: str, kind: str) -> str:
+    """Returns the advice for a label that has no effect on this kind of object, such as "did you mean ...?".
+    Returns "" if the label does not seem to be meant for pyswarm.
+    """
     meant = key if key in _KIND_OF else _domain_label_like(key) or similar_label(key, _KIND_OF)
     if not meant:
         if not has_our_prefix(key):
@@ -97,6 +106,7 @@ def _advice(key: str, kind: str) -> str:
 
 
 def _domain_label_like(key: str) -> str:
+    """Returns the domain label that ``key`` was probably meant to be, or ""."""
     project, *words = re.split(r"[._-]+", key[:_MAX_LABEL_CHARS].strip().lower())
     if not words or not _is_near(project, "pyswarm"):
         return ""

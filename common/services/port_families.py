@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pyswarm.common.types import ServiceSpec
 
 FAMILY_LABELS: Final = (IPV4_ONLY_LABEL, IPV6_ONLY_LABEL)
-#: Each port takes a process on every host.
+#: The most ports that answer over IPv6, as each takes a process on every host.
 MAX_IPV6_PORTS: Final = 256
 
 
@@ -28,7 +28,9 @@ def port_key(protocol: str, published: int, target: int) -> str:
 
 
 def kept_families(present: "ServiceSpec", following: "ServiceSpec") -> dict[str, str]:
-    """Returns the labels that ``following`` needs so that none of its ports gains a second IP version."""
+    """Returns the labels that the new spec ``following`` needs so that each port that ``present`` limits to IPv4
+    or IPv6 stays limited.
+    """
     ports = following.endpoint_spec.ports if following.endpoint_spec is not None else ()
     with_both_versions = set()
     for port in ports:
@@ -48,7 +50,9 @@ def _named_ports(labels: Mapping[str, str], label: str) -> set[str]:
 
 
 class PortFamilies:
-    """Reads the labels of one service. ``numbered`` has the protocol and number of each port in its spec."""
+    """Tells over which IP versions each published port of one service answers, from the service's labels.
+    ``numbered`` has the protocol and the published number of each port in its spec.
+    """
 
     def __init__(self, labels: Mapping[str, str], numbered: Iterable[tuple[str, int]]) -> None:
         self._ipv4_only = _named_ports(labels, IPV4_ONLY_LABEL)
@@ -56,11 +60,15 @@ class PortFamilies:
         self._numbered = set(numbered)
 
     def has_ipv6(self, protocol: str, published: int, target: int) -> bool:
-        """Returns whether a port of the service's endpoint answers over IPv6 while the setting is on."""
+        """Returns whether a port of the service's endpoint answers over IPv6 while the swarm's setting
+        ``--ipv6-ports`` is on.
+        """
         return self._key(protocol, published, target) not in self._ipv4_only
 
     def has_ipv4(self, protocol: str, published: int, target: int) -> bool:
-        """Returns whether a port of the service's endpoint answers over IPv4 while the setting is on."""
+        """Returns whether a port of the service's endpoint answers over IPv4 while the swarm's setting
+        ``--ipv6-ports`` is on.
+        """
         return self._key(protocol, published, target) not in self._ipv6_only
 
     def _key(self, protocol: str, published: int, target: int) -> str:

@@ -10,7 +10,7 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.port_families import kept_families
 from pyswarm.common.types import Endpoint, PortConfig, ServiceSpec, Task
 
-#: By the TCP port on which they listen by default.
+#: The names of database servers, by the TCP port on which they listen by default.
 _DATABASES = {
     1433: "SQL Server",
     1521: "Oracle Database",
@@ -34,13 +34,19 @@ OPEN_PORT_REMEDY = (
 
 
 def allowed_networks(labels: Mapping[str, str]) -> tuple[str, ...]:
-    """The networks of the clients that may reach the published ports; empty for all. Raises InvalidArgument."""
+    """Returns the networks whose clients may reach a service's published ports, from its label
+    ``pyswarm.ports.allow``. Empty means all clients. Raises InvalidArgument.
+    """
     text = labels.get(PORTS_ALLOW_LABEL, "").strip()
     return parse_allow(text, f"label {PORTS_ALLOW_LABEL}") if text else ()
 
 
 def allowed_by(spec: ServiceSpec) -> tuple[str, ...]:
-    """``allowed_networks`` of a service. Raises InvalidArgument also if the list would not hold for some port."""
+    """Returns the networks whose clients may reach the service's published ports. Empty means all clients.
+
+    Raises InvalidArgument if the label is invalid, or cannot protect a port in mode ``host`` because the engine
+    chooses its number.
+    """
     allow = allowed_networks(labels_of(spec))
     for port in spec.endpoint_spec.ports if allow and spec.endpoint_spec is not None else ():
         if port.publish_mode == "host" and not port.published_port:
@@ -52,7 +58,12 @@ def allowed_by(spec: ServiceSpec) -> tuple[str, ...]:
 
 
 def kept_by_rollback(present: ServiceSpec, previous: ServiceSpec) -> dict[str, str]:
-    """``lost_protection``, and the labels without which the published ports would be open to more clients."""
+    """Returns the labels that a rollback from ``present`` to ``previous`` must keep, so that it opens no domain or
+    published port to more clients.
+
+    They are the labels that protect domains, that limit ports to some networks, and that limit ports to one IP
+    version.
+    """
     kept, allow = lost_protection(present, previous), labels_of(present).get(PORTS_ALLOW_LABEL, "").strip()
     kept |= kept_families(present, previous)
     has_ports = previous.endpoint_spec is not None and previous.endpoint_spec.ports
@@ -72,13 +83,17 @@ def opened_ports(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
 
 
 def restricted_host_ports(task: Task) -> list[PortConfig]:
-    """The task's ports in mode ``host``, if it was created with the label."""
+    """Returns the task's ports in mode ``host`` if the task was created with the label ``pyswarm.ports.allow``;
+    otherwise an empty list.
+    """
     ports = [port for port in task.ports if port.publish_mode == "host"]
     return ports if ports and _labels_of(task).get(PORTS_ALLOW_LABEL, "").strip() else []
 
 
 def allowed_at_creation(task: Task) -> tuple[str, ...]:
-    """``allowed_networks`` of the labels that the task was created with."""
+    """Returns the networks whose clients may reach a task's published ports, by the labels that the task was
+    created with. Empty means all clients, and is also the result for an invalid label.
+    """
     try:
         return allowed_networks(_labels_of(task))
     except InvalidArgument:
@@ -90,7 +105,9 @@ def _labels_of(task: Task) -> dict[str, str]:
 
 
 def open_databases(endpoint: Endpoint) -> Iterator[tuple[PortConfig, str]]:
-    """The published ports that lead to a database and that everybody may reach, each with that database."""
+    """Yields each published port that everybody may reach and whose target is the default port of a database
+    server, with the name of that server.
+    """
     for port in () if endpoint.ports_allow else endpoint.ports:
         addr = ip_address(port.host_ip) if port.host_ip else None
         is_open = addr is None or addr.is_unspecified or addr.is_global

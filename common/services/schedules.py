@@ -1,5 +1,13 @@
 """The schedule of a job: reads it from labels, and finds the time of its next run. Pure.
 
+The rules:
+
+- A schedule is a cron expression of five fields, or a nickname such as ``@daily``. It must match some day.
+- Its time zone is UTC unless a second label names another. A time zone without a schedule is refused, and so is
+  any other label that begins like the schedule's.
+- As with Debian's cron, a fixed time that daylight saving time repeats counts once, and a time that it skips is
+  moved to the end of the gap.
+
 The libraries are imported only for a service that has a schedule, as most commands meet none.
 """
 
@@ -12,9 +20,9 @@ from pyswarm.common.docker.labels import SCHEDULE_LABEL, SCHEDULE_LABELS, SCHEDU
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 
-#: Enough to list every value of every field.
+#: The longest cron expression, which is enough to list every value of every field.
 MAX_EXPRESSION_CHARS = 500
-#: As in crontab(5).
+#: The nicknames of crontab(5), with their expressions.
 _NICKNAMES = {
     "@hourly": "0 * * * *", "@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@weekly": "0 0 * * 0",
     "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *",
@@ -23,14 +31,13 @@ _HOW = 'write minute, hour, day of month, month and day of week, as in "0 3 * * 
 
 
 class Schedule(NamedTuple):
-    """A valid cron expression of five fields, and the name of its time zone."""
+    """The schedule of a job: a valid cron expression of five fields, and the name of its time zone."""
 
     expression: str
     timezone: str
 
     def next_after(self, moment: datetime) -> datetime:
-        """The first time after ``moment``, in UTC. As with Debian's cron, a fixed time that daylight saving time
-        repeats counts once, and one that it skips is moved to the end of the gap."""
+        """Returns the schedule's first time after ``moment``, in UTC."""
         from zoneinfo import ZoneInfo
 
         from cronsim import CronSim
@@ -41,7 +48,9 @@ class Schedule(NamedTuple):
 
 
 def read_schedule(labels: Mapping[str, str]) -> Schedule | None:
-    """The schedule in a service's labels; None without one. Raises InvalidArgument."""
+    """Parses the schedule in a service's labels, or returns None if they have none. Raises InvalidArgument for an
+    invalid schedule.
+    """
     for label in labels:
         if label.startswith(SCHEDULE_LABEL) and label not in SCHEDULE_LABELS:
             raise InvalidArgument(f"unknown label {excerpt(label)}: there are {' and '.join(SCHEDULE_LABELS)}")
@@ -54,6 +63,7 @@ def read_schedule(labels: Mapping[str, str]) -> Schedule | None:
 
 
 def _expression(text: str) -> str:
+    """Checks a schedule, and returns it as a cron expression of five fields. Raises InvalidArgument."""
     from cronsim import CronSim, CronSimError
 
     if len(text) > MAX_EXPRESSION_CHARS:
@@ -80,7 +90,10 @@ def _timezone(name: str) -> str:
 
 @cache
 def _timezones() -> dict[str, str]:
-    """By their names in lower case. A host's own list has names that other managers lack, such as localtime."""
+    """Returns the names of the time zones in the package tzdata, by their spelling in lower case.
+
+    The host's own list is not used, because it has names that other managers lack, such as ``localtime``.
+    """
     from importlib import resources
 
     import tzdata  # type: ignore[import-untyped]

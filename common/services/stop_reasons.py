@@ -1,4 +1,4 @@
-"""What clients read from the reason for which a task was stopped."""
+"""The texts in a task's stop reason or error that other components and clients recognize."""
 
 from typing import Final
 

@@ -18,9 +18,9 @@ _AT_FDCWD, _RENAME_EXCHANGE = -100, 2
 
 
 def read_struct(path: Path, of: type[T], remedy: str) -> T | None:
-    """Decodes a MessagePack file; None if it does not exist.
+    """Reads a MessagePack file as the type ``of``. Returns None if the file does not exist.
 
-    Raises FailedPrecondition, whose message ends with ``remedy``, when the file is damaged.
+    Raises FailedPrecondition, whose message ends with ``remedy``, if the file is damaged.
     """
     try:
         data = path.read_bytes()
@@ -33,21 +33,23 @@ def read_struct(path: Path, of: type[T], remedy: str) -> T | None:
 
 
 def write_durably(path: Path, data: bytes, mode: int = 0o600) -> None:
-    """Replaces ``path`` in one step: after a crash it holds the old content or the new, never part of it."""
+    """Writes a file atomically and syncs it to disk. After a crash, ``path`` has the old content or the new
+    content, never a part.
+    """
     aside = path.with_name(path.name + ".new")
     try:
         fd = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode)
         try:
             left = memoryview(data)
             while left:
-                # A write may take only a part, of what is large or when a disk is nearly full.
+                # A write may take only a part of the data, if the data is large or the disk is nearly full.
                 left = left[os.write(fd, left) :]
             os.fsync(fd)
         finally:
             os.close(fd)
         aside.rename(path)
     except OSError:
-        # What is there of it takes the room that a full disk lacks.
+        # The partial file would take the room that a full disk lacks.
         with suppress(OSError):
             aside.unlink()
         raise
@@ -55,7 +57,7 @@ def write_durably(path: Path, data: bytes, mode: int = 0o600) -> None:
 
 
 def link_durably(path: Path, target: str) -> None:
-    """Makes ``path`` a symbolic link, replacing what it was in one step."""
+    """Makes ``path`` a symbolic link to ``target``, replacing what it was in one step, and syncs that to disk."""
     aside = path.with_name(path.name + ".new")
     aside.unlink(missing_ok=True)
     aside.symlink_to(target)

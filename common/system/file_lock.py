@@ -1,5 +1,4 @@
-"""An exclusive lock for directories that one process may use at a time. It is waited for, as its last holder may
-be about to end."""
+"""An exclusive lock for a directory that only one process may use at a time."""
 
 import asyncio
 import fcntl
@@ -12,8 +11,12 @@ POLL_S = 0.05
 
 
 async def take_lock(path: Path, what: str, wait_s: float = 10.0) -> int:
-    """Holds ``path`` until the returned file descriptor is closed; raises Unavailable after ``wait_s`` seconds,
-    FailedPrecondition when the folder cannot be written."""
+    """Takes an exclusive lock on the file ``path``, and returns a file descriptor that holds the lock until it is
+    closed.
+
+    It waits up to ``wait_s`` seconds, as the last holder may be about to end. Then it raises Unavailable, whose
+    message calls the holder ``what``. Raises FailedPrecondition if the file cannot be opened or created.
+    """
     try:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as exc:

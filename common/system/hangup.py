@@ -7,9 +7,10 @@ from collections.abc import Callable
 
 
 class Hangup:
-    """Watches a connection on which the event loop neither reads nor writes: then it would not notice.
+    """Calls ``on_closed`` when the peer of a connection has closed its socket.
 
-    ``on_closed`` is called once the other end has closed. Raises OSError if the socket is closed here.
+    It is for a connection on which the event loop neither reads nor writes, and so would not notice the close.
+    Raises OSError if the socket is already closed on this side.
     """
 
     def __init__(self, sock: socket.socket, on_closed: Callable[[], None]) -> None:
@@ -27,7 +28,7 @@ class Hangup:
         return bool(self._watch.poll(0))
 
     def stop(self) -> None:
-        """Stops watching; may be repeated."""
+        """Stops watching the connection. Calling it again has no effect."""
         if not self._watch.closed:
             asyncio.get_running_loop().remove_reader(self._watch.fileno())
             self._watch.close()

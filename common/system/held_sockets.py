@@ -13,8 +13,9 @@ _ANSWER_LIMIT_S = 5.0
 
 
 def received_from(control_path: Path, connection: socket.socket, count: int) -> list[socket.socket]:
-    """Connects to ``control_path``, and returns the ``count`` sockets that are held there. Returns none if nothing
-    holds them. Blocks."""
+    """Fetches up to ``count`` sockets from the holder process that listens at ``control_path``, using
+    ``connection`` to reach it. Returns an empty list if no holder answers. Blocks.
+    """
     connection.settimeout(_ANSWER_LIMIT_S)
     try:
         connection.connect(str(control_path))
@@ -28,8 +29,12 @@ def received_from(control_path: Path, connection: socket.socket, count: int) -> 
 
 
 def start_holder(script: Path, held: Sequence[socket.socket], control_path: Path, *arguments: str) -> int:
-    """Starts ``script`` with the descriptors of the sockets and of a listener at ``control_path``, then
-    ``arguments``. Returns its process id."""
+    """Starts the Python ``script`` as a detached process that keeps the ``held`` sockets open, and returns its
+    process ID.
+
+    The script's arguments are the descriptors of those sockets, that of a new listener at ``control_path``, and
+    then ``arguments``.
+    """
     with bind_socket(control_path, group="") as listener:
         fds = tuple(each.fileno() for each in (*held, listener))
         return start_detached([sys.executable, "-I", "-S", str(script), *map(str, fds), *arguments], fds).pid

@@ -11,7 +11,9 @@ _DISCARD_PORT = 9
 
 
 def links() -> list[dict[str, Any]]:
-    """The interfaces that are up, with their addresses, as ``ip -j addr`` shows them. Blocking; raises OSError."""
+    """Returns this host's network interfaces that are up, with their addresses, as ``ip -j addr`` shows them.
+    Blocks. Raises OSError.
+    """
     command = ["ip", "-j", "addr", "show", "up"]
     try:
         output = subprocess.run(command, capture_output=True, check=True, timeout=_TIMEOUT_S, text=True).stdout

@@ -12,7 +12,8 @@ DOCKER_GROUP = "docker"
 
 
 def bind_socket(path: Path, group: str = DOCKER_GROUP) -> socket.socket:
-    """Listens at ``path``, for root and for ``group`` if it exists, in place of an earlier socket.
+    """Returns a unix socket that listens at ``path``, in place of any earlier socket. Only its owner and
+    ``group``, if that exists, may connect.
 
     The socket appears at ``path`` only once its owner and mode are right.
     """

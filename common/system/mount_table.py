@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 MOUNTINFO, FSTAB = Path("/proc/self/mountinfo"), Path("/etc/fstab")
-#: Those whose source means the same files on every host.
+#: The types of network file systems, whose source means the same files on every host.
 _NETWORK_TYPES = frozenset(
     {"afs", "ceph", "cifs", "glusterfs", "lustre", "nfs", "nfs4", "smb3", "smbfs", "sshfs"}
     | {f"fuse.{name}" for name in ("glusterfs", "juicefs", "rclone", "sshfs")}
@@ -16,7 +16,9 @@ _NETWORK_TYPES = frozenset(
 
 
 class MountEntry(NamedTuple):
-    """``device`` is ``MAJOR:MINOR``, which fstab does not have."""
+    """One mount in the kernel's mount table or in fstab. ``device`` is ``MAJOR:MINOR``, and is empty for an entry
+    of fstab.
+    """
 
     point: str
     type: str
@@ -26,12 +28,12 @@ class MountEntry(NamedTuple):
 
     @property
     def is_network(self) -> bool:
-        """Whether its files are on a server."""
+        """Whether the mount is a network file system, such as NFS."""
         return self.type in _NETWORK_TYPES
 
 
 def read_mounts(table: Path = MOUNTINFO) -> list[MountEntry]:
-    """What is mounted, the latest last. See proc_pid_mountinfo(5)."""
+    """Returns the present mounts from the kernel's table, the latest last. See proc_pid_mountinfo(5)."""
     found = []
     for line in table.read_bytes().splitlines():
         row = [_unescaped(field) for field in line.split(b" ")]
@@ -41,7 +43,7 @@ def read_mounts(table: Path = MOUNTINFO) -> list[MountEntry]:
 
 
 def read_fstab(table: Path = FSTAB) -> list[MountEntry]:
-    """The entries that have a mount point. See fstab(5)."""
+    """Returns the entries of fstab that have a mount point; empty if there is no such file. See fstab(5)."""
     try:
         rows = [[_unescaped(field) for field in line.split()] for line in table.read_bytes().splitlines()]
     except FileNotFoundError:

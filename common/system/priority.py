@@ -1,4 +1,4 @@
-"""Keeps the priority that the daemon's unit has over containers from its programs that work on their data."""
+"""Starts the daemon's helper programs without the priority that the daemon's systemd unit has over containers."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,9 +10,11 @@ _WRITE_ZERO = '{ echo 0 >"$0"; } 2>/dev/null; exec "$@"'
 
 
 def without_priority(root: Path = Path("/")) -> list[str]:
-    """What precedes a command so that it runs in ``pyswarm-jobs.service``; nothing outside the daemon's unit.
+    """Returns the words to put before a command so that it runs without the daemon's priority: in the cgroup of
+    ``pyswarm-jobs.service``, and without protection from the OOM killer.
 
-    The program moves itself, so nothing that it starts stays behind.
+    The result is empty outside the daemon's unit. The process moves itself before the program starts, so none of
+    its children stays behind.
     """
     cgroups = list(_jobs_cgroups(root))
     files = [*cgroups, root / "proc/self/oom_score_adj"] if cgroups else []
@@ -20,7 +22,11 @@ def without_priority(root: Path = Path("/")) -> list[str]:
 
 
 def _jobs_cgroups(root: Path) -> Iterator[Path]:
-    """Version 2 has one hierarchy, which names no controller, and version 1 has several."""
+    """Yields the ``cgroup.procs`` file of ``pyswarm-jobs.service`` for each cgroup hierarchy in which this process
+    belongs to the daemon's unit.
+
+    Version 2 has one hierarchy, which names no controller, and version 1 has several.
+    """
     for line in (root / "proc/self/cgroup").read_text().splitlines():
         _, controllers, path = line.split(":", 2)
         procs = root / "sys/fs/cgroup" / controllers / _JOBS_CGROUP / "cgroup.procs"

@@ -1,6 +1,7 @@
-"""Runs the programs that volumes and backups need. A host without them does everything else.
+"""Runs the external programs that volumes and backups need. A host without them can still do everything else.
 
-A program ends with its caller or the daemon, so that it never works beside the one that the next daemon starts.
+A program is killed when its caller is cancelled or the daemon ends, so that it never works beside the program that
+the next daemon starts.
 """
 
 import asyncio
@@ -32,7 +33,7 @@ VOLUME_PACKAGES = {
     "setpriv": "util-linux",
     "sync": "coreutils",
 }
-#: With those that only synchronous volumes need.
+#: The package of every program, including the programs that only synchronous volumes need.
 PACKAGES = VOLUME_PACKAGES | {
     "drbdadm": "drbd-utils",
     "drbdmeta": "drbd-utils",
@@ -45,12 +46,13 @@ PIECE_BYTES = 256 * 1024
 MAX_ERROR_CHARS = 240
 _MAX_COMPLAINT_CHARS = 300
 _MAX_LINE_BYTES = 1024 * 1024
-#: Of a long standard error, the start has the first failure, and the end the reason for giving up.
+#: How much is kept of the start and of the end of a long standard error. The start has the first failure, and the
+#: end has the reason for giving up.
 _ERROR_START_BYTES, _ERROR_END_BYTES = 16 * 1024, 8 * 1024
 
 
 class ProgramMissing(FailedPrecondition):
-    """A program is not installed on this host."""
+    """Raised if a program is not installed on this host. The message names the package to install."""
 
     def __init__(self, program: str) -> None:
         super().__init__(
@@ -59,7 +61,7 @@ class ProgramMissing(FailedPrecondition):
 
 
 class ProgramFailed(FailedPrecondition):
-    """A program ended with an exit code other than 0, which is negative for a signal."""
+    """Raised if a program has ended with an exit code other than 0. The code is negative for a signal."""
 
     def __init__(self, message: str, exit_code: int, stderr: str) -> None:
         super().__init__(message)
@@ -69,18 +71,22 @@ class ProgramFailed(FailedPrecondition):
 
 @dataclass(frozen=True, kw_only=True)
 class Confinement:
-    """What a program is kept from. The default takes nothing away."""
+    """The restrictions under which an external program runs. The default restricts nothing."""
 
-    #: It has a session of its own, which is killed with it, of the daemon's environment only ``PATH``, and no
-    #: priority over containers.
+    #: Whether the program has a session of its own, which is killed with it; gets only ``PATH`` of the daemon's
+    #: environment; and has no priority over containers.
     is_isolated: bool = False
-    #: Without CAP_MKNOD it creates no device, whether or not the daemon runs under its systemd unit.
+    #: Whether the program loses CAP_MKNOD, so that it creates no device even if the daemon runs outside its
+    #: systemd unit.
     drops_mknod: bool = False
-    #: For untrusted input: it has no network, gains no privileges, and keeps only this bounding set of setpriv.
+    #: For a program with untrusted input: the bounding set of capabilities that it keeps, in setpriv's syntax. If
+    #: this is set, the program also has no network and gains no privileges.
     capabilities: str = ""
 
     def command(self, argv: Sequence[str | Path]) -> list[str]:
-        """The command line that runs ``argv`` in this way. Raises ProgramMissing."""
+        """Returns the command line that runs ``argv`` under these restrictions, and kills it when its parent ends.
+        Raises ProgramMissing without setpriv.
+        """
         line = [require_program("setpriv"), "--pdeathsig", "KILL"]
         if self.drops_mknod:
             line += ["--bounding-set", "-mknod"]
@@ -91,7 +97,9 @@ class Confinement:
         return [*line, *map(str, argv)]
 
     def environment(self) -> dict[str, str]:
-        """The variables that the program starts with. Its messages are in English, as callers search them."""
+        """Returns the environment variables for the program. The locale makes its messages English, because
+        callers search them.
+        """
         if self.is_isolated:
             return {"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C.UTF-8"}
         return {**os.environ, "LC_ALL": "C"}
@@ -103,13 +111,15 @@ NO_DEVICES = Confinement(is_isolated=True, drops_mknod=True)
 
 
 class Program:
-    """A running program. Its output has to be read."""
+    """A running external program, as ``started`` yields it. The caller has to read its ``stdout``, or the program
+    may block.
+    """
 
     def __init__(self, process: Process, *, has_session: bool) -> None:
         self.stdout = cast(asyncio.StreamReader, process.stdout)
         self._process = process
         self._has_session = has_session
-        #: Its result is the exit code and the standard error.
+        #: The task that ends with the program. Its result is the exit code and the standard error.
         self.ended = asyncio.create_task(self._until_ended(), name="program")
 
     async def write(self, data: bytes) -> bool:
@@ -124,7 +134,7 @@ class Program:
 
     @property
     def written_bytes(self) -> int:
-        """How much the program has written; 0 once it has ended."""
+        """How many bytes the program has written so far, to files and pipes alike; 0 once it has ended."""
         with suppress(OSError):
             lines = Path(f"/proc/{self._process.pid}/io").read_text().splitlines()
             return int(dict(line.split(": ") for line in lines)["wchar"])
@@ -133,12 +143,12 @@ class Program:
     async def _until_ended(self) -> tuple[int, str]:
         kept = await _read_all(self._process.stderr, _ERROR_START_BYTES, _ERROR_END_BYTES)
         exit_code = await self._process.wait()
-        # What it has started would keep open the socket that it was given.
+        # The program's children would keep open the socket that the program was given.
         self.kill()
         return exit_code, kept.decode(errors="replace")
 
     def kill(self) -> None:
-        """Kills the program, and all in its session if it has one."""
+        """Kills the program, together with its process group if it has a session of its own."""
         if self._process.returncode is not None and self._process.stdout is not None:
             return  # a pipe may be read long after the end, when the process id may be another's
         with suppress(ProcessLookupError):
@@ -149,19 +159,21 @@ class Program:
 
 
 def find_program(program: str) -> str | None:
-    """The program's path, if it is installed."""
+    """Returns the path of a program in ``PATH``, /usr/sbin or /sbin, or None if it is not installed."""
     return shutil.which(program, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
 
 
 def require_program(program: str) -> str:
-    """The program's path. Raises ProgramMissing."""
+    """Returns the path of a program. Raises ProgramMissing if it is not installed."""
     if (path := find_program(program)) is None:
         raise ProgramMissing(program)
     return path
 
 
 def command(program: str, *args: str | Path) -> list[str]:
-    """The command line for a program that is killed when its parent ends. Raises ProgramMissing."""
+    """Returns the command line that runs a program so that it is killed when its parent ends. Raises
+    ProgramMissing.
+    """
     return UNCONFINED.command([require_program(program), *args])
 
 
@@ -175,7 +187,11 @@ async def started(
     stdin: int = DEVNULL,
     stdout: int = PIPE,
 ) -> AsyncIterator[Program]:
-    """Runs a program. The end of the block waits for it and raises ProgramFailed; an exception kills it."""
+    """Starts a program, and yields it for the duration of the block.
+
+    At the end of the block, it waits for the program, and raises ProgramFailed unless the exit code is 0. An
+    exception in the block kills the program.
+    """
     process = await asyncio.create_subprocess_exec(
         *confinement.command(argv),
         stdin=stdin,
@@ -208,14 +224,17 @@ async def started(
 
 
 async def output_of(argv: Sequence[str | Path], *, cwd: Path | None = None) -> bytes:
-    """Runs a program on the files of a volume, and returns the end of its output. Raises ProgramFailed."""
+    """Runs a program in isolation and unable to create devices, as fits work on a volume's files. Returns the last
+    MiB of its output. Raises ProgramFailed.
+    """
     async with started(argv, NO_DEVICES, cwd=cwd) as program:
         return await _read_all(program.stdout, end_bytes=_MAX_LINE_BYTES)
 
 
 async def run_program(program: str, *args: str | Path, confinement: Confinement = UNCONFINED) -> str:
-    """Runs one of ``PACKAGES``, and returns its output. Raises ProgramMissing, and ProgramFailed with the
-    program's name."""
+    """Runs one of the programs in ``PACKAGES`` to its end, and returns its output. Raises ProgramMissing, or
+    ProgramFailed with a message that names the program.
+    """
     try:
         async with started([require_program(program), *args], confinement) as running:
             return (await running.stdout.read()).decode(errors="replace")
@@ -225,13 +244,15 @@ async def run_program(program: str, *args: str | Path, confinement: Confinement 
 
 
 def _complaint(program: str, stderr: str) -> str:
-    """The first line that a program wrote to its standard error, after its name; empty if it wrote nothing."""
+    """Returns the first line of a program's standard error, with the program's name before it. Returns "" if the
+    program wrote nothing.
+    """
     line = stderr.strip().partition("\n")[0][:_MAX_COMPLAINT_CHARS].rstrip(". ")
     return line if not line or line.startswith(f"{program}:") else f"{program}: {line}"
 
 
 async def _read_all(pipe: asyncio.StreamReader | None, start_bytes: int = 0, end_bytes: int = 0) -> bytes:
-    """Reads a pipe until it closes, and returns its start and its end."""
+    """Reads a pipe until it closes, and returns only its first ``start_bytes`` and its last ``end_bytes``."""
     kept = bytearray()
     while pipe is not None and (data := await pipe.read(PIECE_BYTES)):
         kept += data

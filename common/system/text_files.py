@@ -4,7 +4,7 @@ import codecs
 
 
 def is_utf16(content: bytes) -> bool:
-    """Whether it begins with the byte-order mark of UTF-16."""
+    """Returns whether a file's content begins with a byte-order mark of UTF-16."""
     return content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
 
 

@@ -10,7 +10,7 @@ _MAX_INT64 = 2**63 - 1
 
 
 def go_duration(nanoseconds: int) -> str:
-    """``90000000000`` -> ``1m30s``, as Go writes it."""
+    """Formats nanoseconds as Go writes a duration: ``1m30s`` for 90 seconds."""
     if nanoseconds < 0:
         return "-" + go_duration(-nanoseconds)
     for unit in ("ns", "µs", "ms"):
@@ -26,7 +26,7 @@ def _in_unit(nanoseconds: int, unit: str) -> str:
 
 
 def parse_duration(text: str) -> int:
-    """``1m30s`` -> nanoseconds; raises ValueError with Go's message."""
+    """Parses a Go duration such as ``1m30s`` into nanoseconds. Raises ValueError with Go's message."""
     if text == "0":
         return 0
     total, end = 0.0, 0

@@ -11,7 +11,7 @@ from pyswarm.common.text import excerpt
 
 
 class ComposeKey(NamedTuple):
-    """A key of a service in stack files."""
+    """The key under which a stack file sets a plain option of a service."""
 
     name: str
     #: The minor version of format 3 that introduced it.
@@ -20,7 +20,11 @@ class ComposeKey(NamedTuple):
 
 
 class PlainOption(NamedTuple):
-    """One option. Zero, false and the empty string mean the engine's default, and are always valid."""
+    """One row of the table of plain service options: the option's flag, its places in the API and in the engine's
+    ``HostConfig``, its valid values, and the permission that it needs.
+
+    Zero, false and the empty string mean the engine's default, and are always valid.
+    """
 
     flag: str
     kind: Literal["switch", "int", "bytes", "text"]
@@ -45,14 +49,16 @@ class PlainOption(NamedTuple):
     title: str = ""
 
     def value_in(self, task_spec: object) -> Any:
-        """The option's value in a ``TaskSpec``."""
+        """Returns the option's value in a ``TaskSpec``."""
         value: Any = task_spec
         for name in self.api_path:
             value = getattr(value, _attributes(value.__class__)[name])
         return value
 
     def check(self, value: Any, noun: str = "") -> None:
-        """Raises ValueError for a value that is not allowed."""
+        """Raises ValueError if the value is outside the option's range or choices, or is a negative size. ``noun``
+        is what the message calls the option.
+        """
         if not value:
             return
         invalid = f"invalid {noun or self.noun or self.flag}"
@@ -65,13 +71,15 @@ class PlainOption(NamedTuple):
             raise ValueError(f'{invalid} "{excerpt(value)}": it must be {allowed}')
 
     def needs_permission(self, value: Any) -> bool:
-        """Whether the policy must allow this value."""
+        """Returns whether a service may have this value only if the swarm's policy grants the option's
+        permission.
+        """
         return bool(self.permission and (value == self.restricted_value if self.restricted_value else value))
 
 
 @cache
 def _attributes(struct: Any) -> dict[str, str]:
-    """The attributes of a msgspec struct by their names in the API."""
+    """Returns the Python name of each field of a msgspec struct, by the field's name in the API."""
     return dict(zip(struct.__struct_encode_fields__, struct.__struct_fields__, strict=True))
 
 

@@ -9,7 +9,9 @@ _MAX_INT64 = 2**63 - 1
 
 
 def parse_size(text: str) -> int:
-    """``64m`` -> bytes, in powers of 1024; raises ValueError with Docker's message."""
+    """Parses a size such as ``64m`` into bytes, with units in powers of 1024. Raises ValueError with Docker's
+    message.
+    """
     match = _SIZE.fullmatch(text)
     if match is None:
         raise ValueError(f"invalid size: '{text}'")
@@ -20,19 +22,19 @@ def parse_size(text: str) -> int:
 
 
 def human_size(size: int) -> str:
-    """The size of an image, as docker shows it: ``7230000`` -> ``7.23MB``."""
+    """Formats bytes in decimal units, as Docker shows the size of an image: ``7.23MB`` for 7230000."""
     value, unit = _scaled(size, 1000, ("B", "kB", "MB", "GB", "TB", "PB"))
     return f"{value:.3g}{unit}"
 
 
 def human_bytes(size: int) -> str:
-    """``67108864`` -> ``64MiB``."""
+    """Formats bytes in binary units: ``64MiB`` for 67108864."""
     value, unit = _scaled(size, 1024, ("B", "KiB", "MiB", "GiB", "TiB", "PiB"))
     return f"{value:.4g}{unit}"
 
 
 def _scaled(size: int, base: int, units: Sequence[str]) -> tuple[float, str]:
-    """The size in the largest unit of which there is at least one."""
+    """Returns a size converted to the largest of ``units`` in which it is at least 1, and that unit."""
     value, unit = float(size), 0
     while value >= base and unit < len(units) - 1:
         value, unit = value / base, unit + 1

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from pyswarm.common.errors import InvalidArgument
 
 BLOCK_BYTES = tarfile.BLOCKSIZE
-#: The comment's own header and its text.
+#: The size of the comment at the start of an archive: its own tar header, and its text.
 HEADER_BYTES = 2 * BLOCK_BYTES
 TRUNCATED = "the archive is truncated; download or copy it again"
 
@@ -22,31 +22,35 @@ _TRAILER_PREFIX = b"pyswarm sha256 "
 
 
 class ArchivedVolume(NamedTuple):
-    """The settings of the volume that an archive was made from. A plain volume has neither."""
+    """The size and file system of the volume that an archive was made from. A plain volume has neither."""
 
     size_bytes: int = 0
     filesystem: str = ""
 
 
 def header(volume: ArchivedVolume) -> bytes:
-    """The start of an archive, which the output of tar follows."""
+    """Returns the tar comment with a volume's settings that begins its archive. The output of tar follows it."""
     comment = f"pyswarm volume size={volume.size_bytes} fs={volume.filesystem}"
     return tarfile.TarInfo.create_pax_global_header({"comment": comment})
 
 
 def read_header(start: bytes) -> ArchivedVolume | None:
-    """The settings in the first ``HEADER_BYTES`` of an archive; None if another program made it."""
+    """Returns the volume's settings from the first ``HEADER_BYTES`` of an archive, or None if another program made
+    the archive.
+    """
     match = _COMMENT.match(start, BLOCK_BYTES)
     return ArchivedVolume(int(match[1]), match[2].decode()) if match else None
 
 
 class Checksum:
-    """Follows an archive that is written or read, in constant memory."""
+    """Computes the SHA-256 of a volume's archive while that is written or read, in constant memory. It makes or
+    verifies the trailer that has the checksum.
+    """
 
     def __init__(self) -> None:
         self._start = b""
         self._hash = hashlib.sha256()
-        #: Not hashed yet, because it may be the trailer.
+        #: The last block is not hashed yet, because it may be the trailer.
         self._last_block = b""
 
     def update(self, data: bytes) -> None:
@@ -57,7 +61,7 @@ class Checksum:
         self._last_block = pending[-BLOCK_BYTES:]
 
     def trailer(self) -> bytes:
-        """The block that ends an archive of the bytes so far."""
+        """Returns the block to append to the archive, which has the checksum of all bytes so far."""
         whole = self._hash.copy()
         whole.update(self._last_block)
         return _trailer(whole.hexdigest())
@@ -68,7 +72,9 @@ class Checksum:
         return self._last_block.startswith(_TRAILER_PREFIX)
 
     def verify(self) -> None:
-        """Raises InvalidArgument unless the bytes so far are a whole archive, or that of another program."""
+        """Raises InvalidArgument if the archive that was read is truncated, or its checksum is wrong. An archive
+        that another program made has no checksum, and passes.
+        """
         if self.has_trailer:
             if self._last_block != _trailer(self._hash.hexdigest()):
                 raise InvalidArgument("the archive is corrupt: its checksum does not match; download it again")

@@ -1,6 +1,6 @@
-"""How a client and a node compare the files of a directory with those of its volume.
+"""The digests with which a client and a node compare the files of a directory with the files of its volume.
 
-Names are relative, and bytes, as they need not be text. The top is the empty name.
+File names are relative, and are bytes, as they need not be text. The top directory has the empty name.
 """
 
 import hashlib
@@ -19,11 +19,13 @@ T = TypeVar("T")
 #: The largest directory that is compared. Every ``up`` reads all of it, and its baseline takes 14 bytes a file.
 MAX_FILES, MAX_BYTES = 75_000, 2 * 1024**3
 _MAX_UNPACKED_BYTES = 64 * 1024**2
-#: A digest is compared only with others of the same file, so a short one will do. The managers store them all.
+#: The length of a file's hash. It is compared only with other hashes of the same file, so a short one will do, and
+#: the managers store them all.
 _HASH_BYTES = 6
 _READ_BYTES = 256 * 1024
 
-#: ``EMPTY`` is a directory with nothing but directories and placeholders, ``UNREAD`` anything that was not hashed.
+#: The digests that are no hash. ``EMPTY`` is a directory with nothing but directories and placeholders, and
+#: ``UNREAD`` is anything that was not hashed.
 ABSENT, DIRECTORY, EMPTY, UNREAD = b"", b"d", b"e", b"?"
 #: Files that only keep an empty directory in a repository, or that a file manager has left.
 PLACEHOLDERS = frozenset({b".gitkeep", b".keep", b".gitignore", b".empty", b".DS_Store"})
@@ -32,23 +34,30 @@ EXPECTED_NAME = "expected"
 
 
 class Expected(msgspec.Struct, frozen=True):
-    """The digests that a volume should have. ``sent`` are the names to write if it has, parents first."""
+    """The digests that a client expects the files of a volume to have, by name."""
 
     digests: dict[bytes, bytes]
+    #: The names of the files to write if the volume has these digests, parents first.
     sent: list[bytes] = []
-    #: If set, the node also says which of the names were modified later.
+    #: If set, the node also reports which of the files were modified after this time.
     since_s: float | None = None
 
 
 class Differences(msgspec.Struct, frozen=True):
-    """``digests`` are those that a volume has in place of the expected ones."""
+    """A node's result of comparing the files of a volume with ``Expected``."""
 
+    #: The actual digest of each file that has another than the expected digest.
     digests: dict[bytes, bytes] = {}
+    #: The names of the files that were modified after ``Expected.since_s``.
     modified: set[bytes] = set()
 
 
 def digest_of(path: str | bytes, mode: int) -> bytes:
-    """The digest of what has this ``st_mode``. Owners, permissions and times are no part of it. Raises OSError."""
+    """Returns a short digest of the file, link or directory at ``path``, whose ``st_mode`` is ``mode``. Raises
+    OSError.
+
+    It covers the type, and a file's content or a link's target. Owners, permissions and times are no part of it.
+    """
     if stat.S_ISDIR(mode):
         return DIRECTORY
     if stat.S_ISLNK(mode):
@@ -56,7 +65,7 @@ def digest_of(path: str | bytes, mode: int) -> bytes:
     if not stat.S_ISREG(mode):
         return UNREAD
     content = hashlib.sha256()
-    # It may have been replaced by a link or a pipe meanwhile.
+    # The file may have been replaced by a link or a pipe meanwhile.
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
     try:
         while data := os.read(descriptor, _READ_BYTES):
@@ -67,12 +76,12 @@ def digest_of(path: str | bytes, mode: int) -> bytes:
 
 
 def packed(value: msgspec.Struct) -> bytes:
-    """The value as it is sent and stored."""
+    """Encodes a struct as compressed MessagePack, the form in which lists of files are sent and stored."""
     return zlib.compress(msgspec.msgpack.encode(value))
 
 
 def unpacked(data: bytes, of: type[T]) -> T:
-    """Undoes ``packed``. Raises InvalidArgument."""
+    """Decodes compressed MessagePack, as ``packed`` makes it, into the type ``of``. Raises InvalidArgument."""
     try:
         return msgspec.msgpack.decode(zlib.decompressobj().decompress(data, _MAX_UNPACKED_BYTES), type=of)
     except (zlib.error, *UNREADABLE_DATA) as exc:

@@ -2,19 +2,23 @@
 
 
 def is_path(name: str) -> bool:
-    """Whether it is a path of a host. No volume's name begins with a slash."""
+    """Returns whether a volume's name is a path of a host. No named volume begins with a slash."""
     return name.startswith("/")
 
 
 def on_host(host: str, name: str) -> str:
-    """``HOST/NAME`` or ``HOST:/PATH``; without a host, the name alone."""
+    """Returns how users name a volume or a path on a host: ``HOST/NAME`` or ``HOST:/PATH``. Without a host,
+    returns the name alone.
+    """
     if not host:
         return name
     return f"{host}:{name}" if is_path(name) else f"{host}/{name}"
 
 
 def split_ref(ref: str) -> tuple[str, str]:
-    """The inverse of ``on_host``. The host is empty if ``ref`` has none."""
+    """Splits ``HOST/NAME`` or ``HOST:/PATH`` into the host and the name or normalized path. The host is empty if
+    ``ref`` has none.
+    """
     host, colon, rest = ref.partition(":/")
     if is_path(ref):
         host, rest = "", ref

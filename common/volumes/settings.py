@@ -24,7 +24,7 @@ SYNC = "sync"
 #: The smallest volume of each file system that can be made and grown.
 MIN_SIZE_BYTES = {BTRFS: 256 * MIB, XFS: 300 * MIB}
 MAX_SIZE_BYTES = 1024 * 1024 * GIB
-#: The default schedule leaves out what is larger.
+#: The largest volume that the swarm's default schedule backs up.
 MAX_DEFAULT_BACKUP_BYTES = 20 * 10**9
 FILE_SYSTEM_PACKAGES = {BTRFS: "btrfs-progs", XFS: "xfsprogs"}
 #: The names that the engine accepts; each is a safe name for a directory.
@@ -33,21 +33,25 @@ _DAY_S = 24 * 3600
 
 
 class Setting(NamedTuple):
-    """``parse`` turns a text into the value of ``field``, or raises ValueError with what the text must be."""
+    """One row of the table of volume settings: the name that users write, and the field of ``VolumeSettings`` that
+    it sets.
+    """
 
     name: str
     field: str
+    #: Converts a text to the field's value, or raises ValueError with what the text must be.
     parse: Callable[[str], Any]
     metavar: str
     help: str
 
     @property
     def label(self) -> str:
-        """The label that stands for it on a volume of a Compose or stack file."""
+        """The label that gives this setting to a volume in a Compose or stack file, such as ``pyswarm.size``."""
         return f"pyswarm.{self.name}"
 
 
 def _size(text: str) -> int:
+    """Parses a volume's size, and returns it in bytes, rounded up to whole MiB."""
     try:
         size_bytes = parse_size(text)
     except ValueError:
@@ -64,7 +68,9 @@ def _file_system(text: str) -> str:
 
 
 def _seconds(text: str) -> float:
-    """A duration as Docker writes it, or a number of days; -1 for any other text."""
+    """Parses a duration as Docker writes it, or a number of days such as ``7d``, into seconds. Returns -1 for any
+    other text.
+    """
     if days := re.fullmatch(r"([0-9]{1,4})d", text):
         return int(days[1]) * _DAY_S
     try:
@@ -74,14 +80,18 @@ def _seconds(text: str) -> float:
 
 
 def parse_interval(text: str) -> int:
-    """The seconds between scheduled backups. Raises ValueError with what the text must be."""
+    """Parses the interval between scheduled backups into seconds; 0 means no schedule. Raises ValueError with what
+    the text must be.
+    """
     if (interval_s := _seconds(text)) and not 60 <= interval_s <= 365 * _DAY_S:
         raise ValueError("a duration from 1m to 365d, such as 6h, or 0 for no schedule")
     return int(interval_s)
 
 
 def parse_pause(text: str) -> float:
-    """The seconds for which a backup may pause containers. Raises ValueError with what the text must be."""
+    """Parses for how long a backup may pause containers, into seconds. Raises ValueError with what the text must
+    be.
+    """
     if not 0 <= (pause_s := _seconds(text)) <= MAX_PAUSE_S:
         raise ValueError("a duration of at most 1h, such as 30s")
     return pause_s
@@ -92,7 +102,7 @@ def _keep(text: str) -> str:
 
 
 def is_sync(standby: str) -> bool:
-    """Whether this value of the setting asks for a synchronous standby."""
+    """Returns whether this value of the setting ``standby`` asks for a synchronous standby."""
     return standby.strip().lower() == SYNC
 
 
@@ -124,7 +134,9 @@ _BY_NAME = {setting.name: setting for setting in SETTINGS}
 
 
 def with_options(settings: VolumeSettings, options: Mapping[str, str]) -> VolumeSettings:
-    """``settings`` with the given ones changed. Raises InvalidArgument for an unknown name or an invalid value."""
+    """Returns ``settings`` with the changes that ``options`` name, such as ``size=10G``. Raises InvalidArgument
+    for an unknown name or an invalid value.
+    """
     values = {}
     for name, text in options.items():
         if (setting := _BY_NAME.get(name)) is None:
@@ -139,22 +151,24 @@ def with_options(settings: VolumeSettings, options: Mapping[str, str]) -> Volume
 
 
 def own_options(options: Mapping[str, str]) -> dict[str, str]:
-    """Those of a mount's volume options that are settings."""
+    """Returns those of a mount's volume options that are pyswarm's settings, such as ``size``."""
     return {name: text for name, text in options.items() if name in _BY_NAME}
 
 
 def engine_options(options: Mapping[str, str]) -> dict[str, str]:
-    """Those of a mount's volume options that are for the engine."""
+    """Returns those of a mount's volume options that are not pyswarm's settings, and so are for the engine."""
     return {name: text for name, text in options.items() if name not in _BY_NAME}
 
 
 def has_snapshots(settings: VolumeSettings) -> bool:
-    """Whether the volume can be copied without pausing its containers."""
+    """Returns whether a volume is a btrfs file system of its own, so that a snapshot can copy it without pausing
+    its containers.
+    """
     return bool(settings.size_bytes) and settings.file_system == BTRFS
 
 
 def check_size(size_bytes: int, file_system: str) -> None:
-    """Raises InvalidArgument if the file system cannot have that size."""
+    """Raises InvalidArgument if the size is below the minimum for a volume with this file system."""
     if size_bytes < MIN_SIZE_BYTES[file_system]:
         raise InvalidArgument(
             f"a volume with {file_system} needs a size of at least {human_bytes(MIN_SIZE_BYTES[file_system])}"
