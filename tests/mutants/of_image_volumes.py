@@ -8,7 +8,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "successor-without-image-volume",
         "a task that was prepared before its slot had data is replaced",
-        "record_written",
+        "_pass_on_to_later_tasks",
         "            outdated.append(other)\n",
         "            pass\n",
         f"{_MANAGERS}::test_a_successor_that_was_prepared_without_the_data_never_starts",

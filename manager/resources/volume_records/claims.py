@@ -57,25 +57,27 @@ def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
     for spec in named_volumes(task):
         object_id = volume_id(node_id, spec.name)
         if claim.slot:
-            changed += _moved_away(view, spec.name, claim, object_id)
+            changed += _released_on_other_nodes(view, spec.name, claim, object_id)
         volume = view.volumes.get(object_id) or Volume(id=object_id, spec=spec, node_id=node_id)
-        mine = next((c for c in volume.claims if replace(c, first_task="") == claim), None)
-        kept = tuple(c for c in volume.claims if not is_same_slot(c, claim))
-        if mine is None or len(kept) + 1 != len(volume.claims):
+        own_claim = next((c for c in volume.claims if replace(c, first_task="") == claim), None)
+        other_claims = tuple(c for c in volume.claims if not is_same_slot(c, claim))
+        if own_claim is None or len(other_claims) + 1 != len(volume.claims):
             # The data of an earlier service of this name stays known even if the task is rejected.
-            first_task = task.id if len(kept) == len(volume.claims) else ""
-            changed.append(replace(volume, claims=(*kept, mine or replace(claim, first_task=first_task))))
+            first_task = task.id if len(other_claims) == len(volume.claims) else ""
+            changed.append(
+                replace(volume, claims=(*other_claims, own_claim or replace(claim, first_task=first_task)))
+            )
     return changed
 
 
-def _moved_away(view: View, name: str, claim: VolumeClaim, here: str) -> list[Volume]:
+def _released_on_other_nodes(view: View, name: str, claim: VolumeClaim, own_id: str) -> list[Volume]:
     """Returns the records of this name that the slot has claimed, each without that claim. The record with the id
-    ``here`` is left out.
+    ``own_id`` is left out.
     """
     return [
         replace(volume, claims=tuple(c for c in volume.claims if not is_same_slot(c, claim)))
         for volume in view.volumes.claimed_by(claim, name)
-        if volume.id != here
+        if volume.id != own_id
     ]
 
 
@@ -98,34 +100,57 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
     """
     if not task.service_id or not task.spec.container_spec.mounts:
         return
-    before = (tx.view.volumes.get(volume_id(node_id, spec.name)) for spec in named_volumes(task))
-    optional = {v.spec.name for v in before if v is not None and v.has_data and may_be_made(tx.view, task, v)}
+    replaceable = _replaceable_names(tx.view, task, node_id)
     for volume in claims_for(tx.view, task, node_id):
         put_volume(tx, volume)
     service = tx.view.services.get(task.service_id)
     managed = {spec.name: spec for spec in managed_volumes(task, service.managed_volumes if service else ())}
-    known = []
+    for_agent = []
     for spec in named_volumes(task):
         stored = tx.view.volumes.find(volume_id(node_id, spec.name))
         volume = stored if is_path(spec.name) else without_former_cache(stored, spec)
         if spec.name in managed:
             volume = with_mount_settings(volume, managed[spec.name])
-        if not volume.uid and (removed := predecessor_for(tx.view, task, spec.name)) is not None:
-            volume = as_successor(volume, removed.uid)
-        if not volume.uid and (spec.name in managed or tx.can_store(features.KEPT_VOLUMES)):
-            volume = replace(volume, uid=volume_id(task.id, spec.name))
-        if spec.name in optional and volume.is_missing:
+        volume = _with_uid(tx, task, spec.name, volume, is_managed=spec.name in managed)
+        if spec.name in replaceable and volume.is_missing:
             volume = replace(volume, has_data=False, is_missing=False)
         volume = replace(volume, last_used_on="")
         if volume != stored:
             tx.update(volume)
-        # Agents hide the option size from the engine for each volume that they are told of.
-        told = _for_task(tx, volume)
-        is_needed = spec.name not in optional if volume.has_data else told.epoch and "size" not in spec.options
-        if spec.name in managed or volume.settings.size_bytes or is_needed:
-            known.append(told)
-    if known:
-        tx.update(replace(task, volumes=tuple(known)))
+        task_volume = _for_task(tx, volume)
+        if volume.has_data:
+            agent_must_know = spec.name not in replaceable
+        else:
+            # Agents hide the option size from the engine for each volume that they are told of.
+            agent_must_know = bool(task_volume.epoch) and "size" not in spec.options
+        if spec.name in managed or volume.settings.size_bytes or agent_must_know:
+            for_agent.append(task_volume)
+    if for_agent:
+        tx.update(replace(task, volumes=tuple(for_agent)))
+
+
+def _replaceable_names(view: View, task: Task, node_id: str) -> set[str]:
+    """Returns the names of the task's volumes that have data on the node, but may be made again if it is lost."""
+    names = set()
+    for spec in named_volumes(task):
+        volume = view.volumes.get(volume_id(node_id, spec.name))
+        if volume is not None and volume.has_data and may_be_made(view, task, volume):
+            names.add(volume.spec.name)
+    return names
+
+
+def _with_uid(tx: Transaction, task: Task, name: str, volume: Volume, *, is_managed: bool) -> Volume:
+    """Returns the record, with a ``uid`` if it had none: that of a removed volume's successor, or else a new one.
+
+    A plain volume gets no new ``uid`` until all managers can store it.
+    """
+    if volume.uid:
+        return volume
+    if (removed := predecessor_for(tx.view, task, name)) is not None:
+        return as_successor(volume, removed.uid)
+    if is_managed or tx.can_store(features.KEPT_VOLUMES):
+        return replace(volume, uid=volume_id(task.id, name))
+    return volume
 
 
 def may_be_made(view: View, task: Task, volume: Volume) -> bool:
@@ -139,10 +164,10 @@ def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
     """Returns what a task's agent is told about the volume. If the volume is yet to be created in place of a
     removed volume, that includes its ``uid`` and epoch.
     """
-    told = for_task(volume.spec.name, volume.settings, has_data=volume.has_data)
+    task_volume = for_task(volume.spec.name, volume.settings, has_data=volume.has_data)
     if volume.has_data or not (volume.replication.epoch and tx.can_store(features.OUTDATED_COPIES)):
-        return replace(told, is_labelled=volume.is_labelled, mount_point=volume.mount_point)
-    return replace(told, uid=volume.uid, epoch=volume.replication.epoch)
+        return replace(task_volume, is_labelled=volume.is_labelled, mount_point=volume.mount_point)
+    return replace(task_volume, uid=volume.uid, epoch=volume.replication.epoch)
 
 
 def note_created(tx: Transaction, task: Task) -> None:
@@ -188,12 +213,12 @@ def release_service(tx: Transaction, service: Service) -> None:
     for stored in list(tx.view.volumes.values()):
         volume = with_shadowing(stored, service)
         if any(claim.service_id == service.id for claim in volume.claims):
-            volume = replace(volume, claims=_released(volume.claims, service))
+            volume = replace(volume, claims=_claims_after_removal(volume.claims, service))
         if volume != stored:
             tx.update(volume)
 
 
-def _released(claims: tuple[VolumeClaim, ...], service: Service) -> tuple[VolumeClaim, ...]:
+def _claims_after_removal(claims: tuple[VolumeClaim, ...], service: Service) -> tuple[VolumeClaim, ...]:
     """Returns the claims as they are once the service is removed: the service's own claims keep its name, but lose
     its id. The claims of a one-off service (``compose run``) are dropped, unless the volume has no others.
     """
@@ -293,10 +318,11 @@ def give_up_volume(tx: Transaction, node_id: str, name: str) -> None:
     The tasks that may still use it there are given up too, if they are no longer wanted or the node is gone.
     """
     volume = tx.view.volumes.get(volume_id(node_id, name))
-    for claim in volume.claims if volume is not None else ():
-        for task in users_of(tx.view, claim, node_id):
-            if not task.is_wanted or is_gone(tx.view, node_id):
-                tx.update(given_up(task, tx.now, f"the data of volume {name} was given up"))
+    if volume is not None:
+        for claim in volume.claims:
+            for task in users_of(tx.view, claim, node_id):
+                if not task.is_wanted or is_gone(tx.view, node_id):
+                    tx.update(given_up(task, tx.now, f"the data of volume {name} was given up"))
     release_volume(tx, node_id, name, is_given_up=True)
 
 

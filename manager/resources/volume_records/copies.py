@@ -63,13 +63,15 @@ def copies_of(view: View, volume: Volume, backups: Iterable[Backup] | None = Non
     Copies of data that has since been replaced are left out. A caller that asks about many volumes passes each
     volume's ``backups``, which saves a search through all backups.
     """
-    found = [
-        RecoveryCopy(backup.fresh_at, "" if backup.repository.store else backup.repository.node_id, backup)
-        for backup in (view.backups.values() if backups is None else backups)
-        if backup.repository.volume_id == volume.uid
-        and backup.is_good
-        and not volume.is_superseded(backup.fresh_at, backup.original_id)
-    ]
+    if backups is None:
+        backups = view.backups.values()
+    found = []
+    for backup in backups:
+        if backup.repository.volume_id != volume.uid or not backup.is_good:
+            continue
+        if not volume.is_superseded(backup.fresh_at, backup.original_id):
+            node_id = "" if backup.repository.store else backup.repository.node_id
+            found.append(RecoveryCopy(backup.fresh_at, node_id, backup))
     state = volume.replication
     if state.standby_node_id and state.copied_at is not None and not volume.is_superseded(state.copied_at):
         found.insert(0, RecoveryCopy(state.copied_at, state.standby_node_id))
@@ -171,25 +173,23 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
         # No other recovery is accepted while that newer copy exists.
         what = f"continue from its newer copy on {newer.description.hostname}"
         return [(what, later_epoch_command(view, volume))]
-    found = [each for each in volume.found_on if volume.is_missing and not is_gone(view, each)]
-    others = (replace(volume, node_id=each, removed_node=None) for each in found if each != volume.node_id)
-    ways = [
-        (
-            f"if {on_host(hostname_of(view, other), name)} has its data, as after a move, use that",
-            _adoption(view, other),
-        )
-        for other in others
-    ]
+    found_on = [node_id for node_id in volume.found_on if volume.is_missing and not is_gone(view, node_id)]
+    ways = []
+    for node_id in found_on:
+        if node_id != volume.node_id:
+            candidate = replace(volume, node_id=node_id, removed_node=None)
+            what = f"if {on_host(hostname_of(view, candidate), name)} has its data, as after a move, use that"
+            ways.append((what, _adopt_command(view, candidate)))
     if (copy := newest_copy(view, volume)) is not None:
         what = f"continue from {'its standby' if copy.backup is None else 'its newest backup'}"
-        if copy.backup is None and (other := _without_copy(view, volume)) is not None:
+        if copy.backup is None and (other := _member_without_copy(view, volume)) is not None:
             # The failover is refused until that other volume is given up.
             removal = removal_command(view, other)
             what = f"give up {other.spec.name}, which has no copy, with {in_quotes(removal)} and then {what}"
         command = node_failover_command(view, volume) or recovery_command(view, volume, copy)
         ways.append((what, command))
-    if volume.node_id in found:
-        ways.append(("if you have put its data into the new volume there, use that", _adoption(view, volume)))
+    if volume.node_id in found_on:
+        ways.append(("if you have put its data into the new volume there, use that", _adopt_command(view, volume)))
     return ways
 
 
@@ -200,18 +200,20 @@ def later_epoch_command(view: View, volume: Volume) -> str:
     That is ``volume failover``. If other volumes of its group have no copy on that node, ``node failover`` is
     preferred, because only that command also restores backups.
     """
-    states = (each.replication for each in group_of(view, volume).beside_first)
+    states = (member.replication for member in group_of(view, volume).beside_first)
     has_all = all((s.newer_node_id or s.any_standby_id) == volume.replication.newer_node_id for s in states)
     of_node = "" if has_all else node_failover_command(view, volume)
     return of_node or command_line("pyswarm volume failover", volume_ref(view, volume))
 
 
-def _without_copy(view: View, volume: Volume) -> Volume | None:
+def _member_without_copy(view: View, volume: Volume) -> Volume | None:
     """Returns a volume of this volume's group that was lost with the same node and needs a copy, but has no
     standby or backup. None if there is no such volume, or if the node is not gone.
     """
-    others = group_of(view, volume).beside_first if is_gone(view, volume.node_id) else ()
-    return next((each for each in others if _needs_copy(each) and not copies_of(view, each)), None)
+    if not is_gone(view, volume.node_id):
+        return None
+    others = group_of(view, volume).beside_first
+    return next((other for other in others if _needs_copy(other) and not copies_of(view, other)), None)
 
 
 def _needs_copy(lost: Volume) -> bool:
@@ -234,12 +236,12 @@ def node_failover_command(view: View, volume: Volume) -> str:
     if list(left_behind(view, volume)) or not all(copies):
         return ""
     # The command brings a group together on one node, and moves neither standbys nor volumes that are not lost.
-    in_place = {each.node_id for each in volumes if not is_lost(view, each)}
+    in_place = {member.node_id for member in volumes if not is_lost(view, member)}
     if in_place and len(in_place | {copy.node_id for copy in copies if copy and copy.backup is None}) > 1:
         return ""
     return command_line("pyswarm node failover", volume.node_id)
 
 
-def _adoption(view: View, volume: Volume) -> str:
+def _adopt_command(view: View, volume: Volume) -> str:
     """Returns the ``volume adopt`` command line for the volume."""
     return command_line("pyswarm volume adopt", volume_ref(view, volume))

@@ -129,11 +129,11 @@ def left_behind(view: GroupView, volume: Volume) -> Iterator[Service]:
         service = view.services.get(claim.service_id)
         if service is None or (claim.slot and follows(service.spec.pyswarm)):
             continue
-        if volume.spec.name in _names(next_task(service, claim.slot, volume.node_id), [volume]):
+        if volume.spec.name in _volume_names(next_task(service, claim.slot, volume.node_id), [volume]):
             yield service
 
 
-def _names(task: Task, of_images: Iterable[Volume]) -> list[str]:
+def _volume_names(task: Task, of_images: Iterable[Volume]) -> list[str]:
     """Returns the names of the volumes and recorded paths in which the task keeps data, including its image's
     volumes among ``of_images``.
     """
@@ -150,22 +150,22 @@ class Groups:
     def __init__(self, services: Iterable[Service] = (), volumes: Iterable[Volume] = ()) -> None:
         self._all_services = services
         self._all_volumes = volumes
-        self._found: dict[Slot, Group] = {}
+        self._groups_by_slot: dict[Slot, Group] = {}
 
     def of_volume(self, volume: Volume) -> Group:
         """Returns the group of a volume. The volume is the first of the group's ``volumes``."""
-        return self._joined(self._users(volume.spec.name, volume), {volume.id: volume})
+        return self._group_of(self._users(volume.spec.name, volume), {volume.id: volume})
 
     def of_slot(self, slot: Slot) -> Group:
         """Returns the group of a slot. The group is empty if the slot's service was removed."""
-        if slot not in self._found:
-            group = self._joined([slot] if slot.service_id in self._services else [], {})
-            self._found |= dict.fromkeys((slot, *group.slots), group)
-        return self._found[slot]
+        if slot not in self._groups_by_slot:
+            group = self._group_of([slot] if slot.service_id in self._services else [], {})
+            self._groups_by_slot |= dict.fromkeys((slot, *group.slots), group)
+        return self._groups_by_slot[slot]
 
     def shares_network(self, service_id: str) -> bool:
         """Returns whether the service is a sidecar or has a sidecar. Global services do not count."""
-        return service_id in self._networks
+        return service_id in self._sidecar_links
 
     @cached_property
     def proxied(self) -> dict[str, list[str]]:
@@ -181,11 +181,13 @@ class Groups:
         """
         if not self.proxied:
             return self
-        groups = Groups(self._services.values(), [volume for named in self._named.values() for volume in named])
+        groups = Groups(
+            self._services.values(), [volume for named in self._volumes_by_name.values() for volume in named]
+        )
         groups.proxied = {}
         return groups
 
-    def _joined(self, first: Iterable[Slot], volumes: dict[str, Volume]) -> Group:
+    def _group_of(self, first: Iterable[Slot], volumes: dict[str, Volume]) -> Group:
         """Returns the group of the ``first`` slots. Its volumes begin with ``volumes``, which is added to."""
         slots = find_group(
             first,
@@ -198,9 +200,9 @@ class Groups:
 
     def _network_peers(self, slot: Slot) -> set[Slot]:
         """Returns the slots with the same number in the service's owner or sidecars."""
-        if not slot.number or slot.service_id not in self._networks:
+        if not slot.number or slot.service_id not in self._sidecar_links:
             return set()
-        return {Slot(service_id, slot.number) for service_id in self._networks[slot.service_id]}
+        return {Slot(service_id, slot.number) for service_id in self._sidecar_links[slot.service_id]}
 
     def _proxy_peers(self, slot: Slot) -> set[Slot]:
         """Returns all slots of the proxies in front of the slot's service, and of the services behind it."""
@@ -218,37 +220,37 @@ class Groups:
         Adds each such volume to ``volumes``, or its name to ``uncreated_names`` if the slot has no volume for it.
         """
         users = []
-        for name in self._mounted(slot):
-            volume = self._volume(slot, name)
+        for name in self._mounted_names(slot):
+            volume = self._volume_for(slot, name)
             if volume is not None and volume.id not in volumes:
                 volumes[volume.id] = volume
-            elif volume is None and name not in uncreated_names and self._is_by_name(slot):
+            elif volume is None and name not in uncreated_names and self._follows_by_name(slot):
                 uncreated_names.add(name)
             else:
                 continue
             users.append(self._users(name, volume))
         return users
 
-    def _mounted(self, slot: Slot) -> list[str]:
+    def _mounted_names(self, slot: Slot) -> list[str]:
         """Returns the names of the volumes and recorded paths that the slot's next task would mount. Empty for a
         removed, global or free service, whose tasks do not follow their data.
         """
         service = self._services.get(slot.service_id)
         if service is None or not slot.number or not follows(service.spec.pyswarm):
             return []
-        return _names(next_task(service, slot.number), self._of_images.get(service.spec.name, ()))
+        return _volume_names(next_task(service, slot.number), self._image_volumes.get(service.spec.name, ()))
 
-    def _is_by_name(self, slot: Slot) -> bool:
+    def _follows_by_name(self, slot: Slot) -> bool:
         return follows_by_name(self._services[slot.service_id])
 
-    def _volume(self, slot: Slot, name: str) -> Volume | None:
+    def _volume_for(self, slot: Slot, name: str) -> Volume | None:
         """Returns the volume of this name that the slot's next task would use. None if no such volume exists yet,
         or if a user has to choose among several.
         """
         if (claimed := self._claimed.get((slot, name))) is not None:
             return claimed
         task = next_task(self._services[slot.service_id], slot.number)
-        found = locate(task, self._named.get(name, ()), self._services.get)
+        found = locate(task, self._volumes_by_name.get(name, ()), self._services.get)
         return found[0] if len(found) == 1 else None
 
     def _users(self, name: str, volume: Volume | None) -> set[Slot]:
@@ -259,13 +261,13 @@ class Groups:
         if volume is not None:
             for claim in volume.claims:
                 slot = Slot(claim.service_id, claim.slot)
-                if name in self._mounted(slot):
+                if name in self._mounted_names(slot):
                     users.add(slot)
-        for slot in self._sharing.get(name, ()):
+        for slot in self._slots_by_volume_name.get(name, ()):
             if slot in users:
                 continue
-            found = self._volume(slot, name)
-            if (found and found.id) == (volume and volume.id) and name in self._mounted(slot):
+            found = self._volume_for(slot, name)
+            if (found and found.id) == (volume and volume.id) and name in self._mounted_names(slot):
                 users.add(slot)
         return users
 
@@ -274,7 +276,7 @@ class Groups:
         return {service.id: service for service in self._all_services}
 
     @cached_property
-    def _networks(self) -> dict[str, list[str]]:
+    def _sidecar_links(self) -> dict[str, list[str]]:
         """The ids of the owner of each sidecar and of the sidecars of each owner, by service id. Global services
         are left out, because their tasks' nodes are fixed.
         """
@@ -289,7 +291,7 @@ class Groups:
         return found
 
     @cached_property
-    def _sharing(self) -> dict[str, list[Slot]]:
+    def _slots_by_volume_name(self) -> dict[str, list[Slot]]:
         """The slots of the services that follow volumes by name (``follows_by_name``), by the name of what they
         mount. A service without replicas counts with its first slot, which has to start on the same node later.
         """
@@ -300,7 +302,7 @@ class Groups:
                 continue
             names_differ_from_sources = any(map(has_template, sources)) or bool(service.paths)
             for slot in _slots_of(service):
-                names = self._mounted(slot) if names_differ_from_sources else sources
+                names = self._mounted_names(slot) if names_differ_from_sources else sources
                 for name in names:
                     found.setdefault(name, []).append(slot)
         return found
@@ -308,20 +310,20 @@ class Groups:
     @cached_property
     def _claimed(self) -> dict[tuple[Slot, str], Volume]:
         """The volume that a slot has claimed, by the slot and the volume's name."""
-        volumes = ((name, volume) for name, named in self._named.items() for volume in named)
+        volumes = ((name, volume) for name, named in self._volumes_by_name.items() for volume in named)
         return {(Slot(c.service_id, c.slot), name): volume for name, volume in volumes for c in volume.claims}
 
     @cached_property
-    def _of_images(self) -> dict[str, list[Volume]]:
+    def _image_volumes(self) -> dict[str, list[Volume]]:
         """The volumes that were made for a ``VOLUME`` of an image, by the name of their service."""
         found: dict[str, list[Volume]] = {}
-        for volume in (volume for named in self._named.values() for volume in named):
+        for volume in (volume for named in self._volumes_by_name.values() for volume in named):
             if volume.spec.image_mount is not None:
                 found.setdefault(volume.spec.image_mount.service_name, []).append(volume)
         return found
 
     @cached_property
-    def _named(self) -> dict[str, list[Volume]]:
+    def _volumes_by_name(self) -> dict[str, list[Volume]]:
         """The volume records of all nodes, by name."""
         found: dict[str, list[Volume]] = {}
         for volume in self._all_volumes:

@@ -27,14 +27,16 @@ def recorded_volumes(volumes: Iterable[Volume], task: Task) -> dict[str, str]:
 
     They are found by the service's name instead of its id, so they outlast ``compose down``.
     """
-    return {
-        mount.target: volume.spec.name
-        for volume in volumes
-        if (mount := volume.spec.image_mount) is not None
-        and (mount.service_name, mount.slot) == (task.service_name, task.slot)
-        and volume.spec.labels.get(STACK_LABEL) == task.service_labels.get(STACK_LABEL)
-        and (task.slot or volume.node_id == task.node_id)
-    }
+    names = {}
+    for volume in volumes:
+        mount = volume.spec.image_mount
+        if mount is None or (mount.service_name, mount.slot) != (task.service_name, task.slot):
+            continue
+        is_same_stack = volume.spec.labels.get(STACK_LABEL) == task.service_labels.get(STACK_LABEL)
+        # A global service, whose slot is 0, has separate volumes on each node.
+        if is_same_stack and (task.slot or volume.node_id == task.node_id):
+            names[mount.target] = volume.spec.name
+    return names
 
 
 def with_shadowing(volume: Volume, removed: Service) -> Volume:

@@ -45,19 +45,31 @@ def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> l
     # Where two tasks of a slot ran side by side, the first one to write counts.
     known = recorded_volumes(view.volumes.values(), task)
     is_misplaced = any(path in known and path not in added_volumes(task.spec) for path in new)
-    new = dict([item for item in new.items() if item[0] not in known][: MAX_VOLUMES_OF_SLOT - len(known)])
+    unrecorded = [(path, name) for path, name in new.items() if path not in known]
+    new = dict(unrecorded[: MAX_VOLUMES_OF_SLOT - len(known)])
     if not new:
         # The task must not go on writing to a volume that its successor will not get, as happens after a restore.
-        wanted = [other for other in view.tasks.by_slot(task.service_id, task.slot_key) if _goes_on(other)]
+        wanted = [other for other in view.tasks.by_slot(task.service_id, task.slot_key) if _is_active(other)]
         return wanted if is_misplaced and task.service_id in view.services and wanted == [task] else []
     task = with_volumes(task, {**added_volumes(task.spec), **new})
     tx.update(task)
     for path, name in new.items():
         _record(tx, task, service, path, name)
+    if service is None:
+        return []
+    return _pass_on_to_later_tasks(tx, task, service)
+
+
+def _pass_on_to_later_tasks(tx: Transaction, task: Task, service: Service) -> list[Task]:
+    """Gives the slot's recorded image volumes to its tasks that are not older than ``task`` and not placed yet.
+
+    Returns those later tasks that lack the volumes but are placed already, and so have to be replaced.
+    """
+    view = tx.view
     outdated = []
-    for other in list(view.tasks.by_slot(service.id, task.slot_key)) if service is not None else ():
+    for other in list(view.tasks.by_slot(service.id, task.slot_key)):
         # An older task serves until the reporting task runs, and then ends anyway.
-        if other.id == task.id or other.created_at < task.created_at or not _goes_on(other):
+        if other.id == task.id or other.created_at < task.created_at or not _is_active(other):
             continue
         changed = with_image_volumes(view.volumes.values(), other)
         if added_volumes(changed.spec) == added_volumes(other.spec):
@@ -69,7 +81,7 @@ def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> l
     return outdated
 
 
-def _goes_on(task: Task) -> bool:
+def _is_active(task: Task) -> bool:
     """Returns whether the task is wanted and has not ended."""
     return task.is_wanted and not task.status.state.ended
 
@@ -90,12 +102,12 @@ def _may_record(view: View, task: Task, path: str, name: str) -> bool:
 
     It may not if it has such a record already. A node must also not claim a volume that belongs to something else.
     """
-    here = view.volumes.get(volume_id(task.node_id, name))
-    if here is not None and here.spec.image_mount is not None:
+    record = view.volumes.get(volume_id(task.node_id, name))
+    if record is not None and record.spec.image_mount is not None:
         return False
     if added_volumes(task.spec).get(path) == name:
         # The volume was removed while the task waited, and has been made again.
-        return here is not None
+        return record is not None
     if path != clean_path(path) or path == "/" or len(path) > MAX_PATH_CHARS or not is_made_for(task, path, name):
         return False
     return not any(other.claims or other.node_id != task.node_id for other in volumes_named(view, name))
@@ -110,4 +122,7 @@ def _record(tx: Transaction, task: Task, service: Service | None, path: str, nam
     claim = replace(claim_of(task), service_id=service.id if service is not None else "")
     uid = volume.uid or volume_id(task.id, name)
     volume = replace(volume, spec=spec, claims=volume.claims or (claim,), uid=uid, has_data=True)
-    (tx.create if stored is None else tx.update)(volume)
+    if stored is None:
+        tx.create(volume)
+    else:
+        tx.update(volume)

@@ -99,7 +99,9 @@ class VolumeIndex:
 
     def place(self, task: Task, node_id: str) -> None:
         """Notes that the task is about to be placed on the node, so that its volumes count as claimed there."""
-        for spec in named_volumes(task) if task.service_id else ():
+        if not task.service_id:
+            return
+        for spec in named_volumes(task):
             if (task.service_id, task.slot) not in self._summary(spec.name).claimed:
                 planned = self._planned.setdefault(spec.name, {})
                 planned[node_id] = planned.get(node_id, False) or self._follows(task)
@@ -139,10 +141,12 @@ class VolumeIndex:
         if not volumes:
             return None
         held = frozenset(volume.node_id for volume in volumes)
-        is_usable = len(held) == 1 and not any(v.restore.is_incomplete or self._awaits(task, v) for v in volumes)
+        is_usable = len(held) == 1 and not any(
+            v.restore.is_incomplete or self._must_wait_for(task, v) for v in volumes
+        )
         return held if is_usable else frozenset()
 
-    def _awaits(self, task: Task, volume: Volume) -> bool:
+    def _must_wait_for(self, task: Task, volume: Volume) -> bool:
         """Returns whether the task has to wait for the volume, because it is missing on its node and the task may
         not start with an empty volume.
         """
@@ -169,8 +173,10 @@ class VolumeIndex:
         found = locate(task, self._volumes.get(spec.name, {}).values(), self._services.get)
         if found or not follows_by_name(self._services[task.service_id]):
             return found
-        planned = (node_id for node_id, binds in self._planned.get(spec.name, {}).items() if binds)
-        return [Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id) for node_id in planned][:1]
+        for node_id, is_binding in self._planned.get(spec.name, {}).items():
+            if is_binding:
+                return [Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id)]
+        return []
 
     def preferred(self, task: Task) -> frozenset[str]:
         """Returns the ids of the nodes to prefer for a task that may go to any node.
@@ -183,11 +189,11 @@ class VolumeIndex:
             return frozenset()
         summaries = {spec.name: self._summary(spec.name) for spec in named_volumes(task)}
         slot = (task.service_name, task.slot)
-        left = frozenset(node_id for each in summaries.values() for node_id in each.left.get(slot, ()))
+        left = frozenset(node_id for summary in summaries.values() for node_id in summary.left.get(slot, ()))
         return left or frozenset(
             node_id
-            for name, each in summaries.items()
-            for node_id in each.unclaimed
+            for name, summary in summaries.items()
+            for node_id in summary.unclaimed
             if node_id not in self._planned.get(name, ())
         )
 
@@ -199,21 +205,22 @@ class VolumeIndex:
         if not volumes:
             return ""
         for volume in volumes:
-            name, host = volume.spec.name, _host(volume, find)
+            name, host = volume.spec.name, _host_name(volume, find)
             if volume.restore.is_incomplete:
                 return restore_problem(volume, host)
-            if self._awaits(task, volume) and not why_closed(find(volume.node_id)):
+            if self._must_wait_for(task, volume) and not why_closed(find(volume.node_id)):
                 return f"volume {name} is missing on {host}{self._advice(volume)}"
-            if len(hosts := sorted(_host(each, find) for each in volumes if each.spec.name == name)) > 1:
+            hosts = sorted(_host_name(other, find) for other in volumes if other.spec.name == name)
+            if len(hosts) > 1:
                 return (
                     f"there is a volume {name} on each of {', '.join(hosts)}: remove those with the wrong data "
                     f"by {quoted_command('pyswarm volume rm', on_host('HOST', name))}"
                 )
         if len({volume.node_id for volume in volumes}) > 1:
-            where = ", ".join(f"{volume.spec.name} on {_host(volume, find)}" for volume in volumes)
+            where = ", ".join(f"{volume.spec.name} on {_host_name(volume, find)}" for volume in volumes)
             return f"the data of slot {task.slot_name} is on different nodes: {where}{self.remedy(volumes, find)}"
         volume, node = volumes[0], find(volumes[0].node_id)
-        text = f"the data of volume {volume.spec.name} (slot {task.slot_name}) is on {_host(volume, find)}"
+        text = f"the data of volume {volume.spec.name} (slot {task.slot_name}) is on {_host_name(volume, find)}"
         if state := why_closed(node):
             text += f", which is {state}"
         return text + self._advice(volume) if node is None else text
@@ -225,8 +232,10 @@ class VolumeIndex:
         Empty if ``reason`` gives the advice already, and for a node that is down, whose advice comes from the plan
         for its loss.
         """
-        volumes = self.volumes_for(task) if self.nodes_for(task) else []
-        node = find(volumes[0].node_id) if volumes and volumes[0].uid else None
+        if not self.nodes_for(task):
+            return ""
+        volumes = self.volumes_for(task)
+        node = find(volumes[0].node_id) if volumes[0].uid else None
         return self._advice(volumes[0]) if node is not None and not node.status.is_away else ""
 
     def remedy(self, volumes: Sequence[Volume], find: Callable[[str], Node | None]) -> str:
@@ -237,17 +246,21 @@ class VolumeIndex:
         """
         if (lost := next((volume for volume in volumes if find(volume.node_id) is None), None)) is not None:
             return self._advice(lost)
-        target = min(volumes, key=lambda v: (bool(why_closed(find(v.node_id))), bool(self._taken(v, volumes))))
+
+        def obstacles(volume: Volume) -> tuple[bool, bool]:
+            return bool(why_closed(find(volume.node_id))), bool(self._conflicting_name(volume, volumes))
+
+        target = min(volumes, key=obstacles)
         if (other := next((volume for volume in volumes if volume.node_id != target.node_id), None)) is None:
             return ""
-        ref, host = on_host(_host(other, find), other.spec.name), _host(target, find)
-        if name := self._taken(target, volumes):
+        ref, host = on_host(_host_name(other, find), other.spec.name), _host_name(target, find)
+        if name := self._conflicting_name(target, volumes):
             move = quoted_command("pyswarm volume move", ref, "NODE")
             return f": {host} has another volume {name}, so bring them to a third node, first with {move}"
         target_ref = self._node_ref(target.node_id) if self._node_ref is not None else host
         return f": bring them together with {quoted_command('pyswarm volume move', ref, target_ref)}"
 
-    def _taken(self, target: Volume, volumes: Sequence[Volume]) -> str:
+    def _conflicting_name(self, target: Volume, volumes: Sequence[Volume]) -> str:
         """Returns the name of one of the ``volumes`` that cannot move to the node of ``target``, because that node
         has another volume of this name. Empty if there is no such conflict.
         """
@@ -261,13 +274,15 @@ class VolumeIndex:
         return f": {self._remedies(volume)}" if self._remedies is not None else ""
 
 
-def _host(volume: Volume, find: Callable[[str], Node | None]) -> str:
+def _host_name(volume: Volume, find: Callable[[str], Node | None]) -> str:
     """Returns the name of a volume's node for messages, also if the node was removed. Falls back to the node's
     id.
     """
     if (node := find(volume.node_id)) is not None:
         return node.display_name
-    return (volume.removed_node.hostname if volume.removed_node is not None else "") or volume.node_id
+    if volume.removed_node is not None and volume.removed_node.hostname:
+        return volume.removed_node.hostname
+    return volume.node_id
 
 
 def restore_problem(volume: Volume, hostname: str) -> str:

@@ -94,6 +94,23 @@ def locate(task: Task, volumes: Collection[Volume], find: FindService) -> list[V
     restored = [v for v in volumes if v.restore is not RestoreState.NONE and v.removed_node is None]
     if not follows_by_name(find(task.service_id)):
         return _newest(restored) or (_of_slot(task, volumes) if in_project(task, find) else [])
+    return _shared_by_name(task, volumes, restored, find)
+
+
+def _shared_by_name(
+    task: Task, volumes: Collection[Volume], restored: Collection[Volume], find: FindService
+) -> list[Volume]:
+    """Returns the volumes that a name may mean for a Compose project's task whose slot has no claim yet.
+
+    The first of these that exists is returned:
+
+    1. the newest restored volume, unless existing services use only other volumes,
+    2. the volumes that this slot has claimed in an earlier service of the same name,
+    3. the volumes that existing services use, or else those that have claims, or else the remaining volumes.
+
+    In step 3, a volume with a claim under the name of the task's service is preferred. After step 1, volumes that
+    only global and free services have used do not count.
+    """
     used = [v for v in volumes if any(is_binding(claim, find) for claim in v.claims)]
     known = [v for v in volumes if not is_per_node(v, find)]
     return (
@@ -129,7 +146,10 @@ def is_of_project(volume: Volume, project: str) -> bool:
 
 def _newest(volumes: Collection[Volume]) -> list[Volume]:
     """Returns a list with only the newest of the volumes, or an empty list."""
-    return sorted(volumes, key=lambda volume: (volume.created_at, volume.node_id))[-1:]
+    if not volumes:
+        return []
+    oldest_first = sorted(volumes, key=lambda volume: (volume.created_at, volume.node_id))
+    return [oldest_first[-1]]
 
 
 def _of_slot(task: Task, volumes: Collection[Volume]) -> list[Volume]:
@@ -144,5 +164,9 @@ def _of_service(task: Task, volumes: Collection[Volume]) -> list[Volume]:
     """Returns a list with the volume that the lowest slot has claimed under the name of the task's service, or an
     empty list.
     """
-    slots = {c.slot: v for v in volumes for c in v.claims if c.slot and c.service_name == task.service_name}
-    return [slots[min(slots)]] if slots else []
+    by_slot = {}
+    for volume in volumes:
+        for claim in volume.claims:
+            if claim.slot and claim.service_name == task.service_name:
+                by_slot[claim.slot] = volume
+    return [by_slot[min(by_slot)]] if by_slot else []

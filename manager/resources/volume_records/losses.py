@@ -23,7 +23,9 @@ def slots_of_node(view: View, node_id: str) -> str:
     """
     found: dict[tuple[str, int], list[str]] = {}
     for volume in view.volumes.values():
-        for claim in volume.claims if volume.node_id == node_id else ():
+        if volume.node_id != node_id:
+            continue
+        for claim in volume.claims:
             if binds(view, claim):
                 found.setdefault((claim.service_name, claim.slot), []).append(volume.spec.name)
     shown = [f"{name}.{slot} (volume {', '.join(sorted(found[name, slot]))})" for name, slot in sorted(found)]
@@ -48,15 +50,14 @@ def last_copies_on(view: View, node_id: str, *, of_lost: bool) -> str:
 
     With ``of_lost`` it lists only volumes that are lost, and otherwise only volumes that are not.
     """
-    names = sorted(
-        on_host(hostname_of(view, volume), volume.spec.name)
-        for volume in view.volumes.values()
-        if volume.node_id != node_id
-        and is_lost(view, volume) is of_lost
-        and any(copy.node_id == node_id for copy in copies_of(view, volume))
-        and newest_copy(view, volume, without=node_id) is None
-    )
-    return abridged(names, MAX_SHOWN) if names else ""
+    names = []
+    for volume in view.volumes.values():
+        if volume.node_id == node_id or is_lost(view, volume) is not of_lost:
+            continue
+        has_copy_on_node = any(copy.node_id == node_id for copy in copies_of(view, volume))
+        if has_copy_on_node and newest_copy(view, volume, without=node_id) is None:
+            names.append(on_host(hostname_of(view, volume), volume.spec.name))
+    return abridged(sorted(names), MAX_SHOWN) if names else ""
 
 
 def removal_notes(view: View, volume: Volume, *, keeps_standby: bool) -> Iterator[str]:

@@ -39,8 +39,8 @@ def _with_settings(service: Service, *, previous: bool = True) -> Iterator[Mount
     a rollback would bring back.
     """
     for spec in (service.spec, service.previous_spec if previous else None):
-        mounts = spec.task_template.container_spec.mounts if spec is not None else ()
-        yield from filter(can_be_managed, mounts)
+        if spec is not None:
+            yield from filter(can_be_managed, spec.task_template.container_spec.mounts)
 
 
 def can_be_managed(mount: Mount) -> bool:

@@ -27,7 +27,7 @@ from pyswarm.common.types import Service, ServiceExtras, ServiceSpec, Task, Volu
 from pyswarm.common.types.container import Mount
 
 #: Made-up values with which the template in a volume's name is filled in, to see which fields it reads.
-_SOMEWHERE = TemplateValues(service_id="s", service_name="s", task_slot="1")
+_SAMPLE_VALUES = TemplateValues(service_id="s", service_name="s", task_slot="1")
 #: The fields of templates that differ from one task of a slot to the next.
 _OF_ONE_TASK = frozenset({".Task.ID", ".Task.Name"})
 #: The value of ``volume_placement`` with which tasks do not follow their data.
@@ -145,7 +145,7 @@ def outlives_task(mount: Mount) -> bool:
 @lru_cache(maxsize=1024)
 def _fields_in(source: str) -> frozenset[str]:
     """Returns the fields that the template in a volume's name reads, such as ``.Task.Slot``."""
-    (name,) = expand_names((source,), _SOMEWHERE)
+    (name,) = expand_names((source,), _SAMPLE_VALUES)
     return name.read if name is not None else frozenset()
 
 
@@ -163,7 +163,7 @@ def _names(mounts: tuple[Mount, ...], task: Task) -> Iterable[str | None]:
     sources = tuple(mount.source for mount in mounts)
     if not any(map(has_template, sources)):
         return sources
-    names = expand_names(sources, _surroundings(task))
+    names = expand_names(sources, _slot_values(task))
     return [None if name is None or _is_fleeting(name.read) else name.text for name in names]
 
 
@@ -188,7 +188,7 @@ def _volume_of(mount: Mount, name: str, task: Task) -> VolumeSpec:
     )
 
 
-def _surroundings(task: Task) -> TemplateValues:
+def _slot_values(task: Task) -> TemplateValues:
     """Returns the template values that are the same for all tasks of the task's slot."""
     return TemplateValues(
         service_id=task.service_id,

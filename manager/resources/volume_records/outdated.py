@@ -156,7 +156,7 @@ def remember_removed(tx: Transaction, removed: Volume, *, is_given_up: bool) -> 
     )
     volumes = [*cluster.removed_volumes, kept]
     if len(volumes) > MAX_REMOVED:
-        volumes.remove(next((each for each in volumes if not each.outdated), volumes[0]))
+        volumes.remove(next((candidate for candidate in volumes if not candidate.outdated), volumes[0]))
     tx.update(replace(cluster, removed_volumes=tuple(volumes)))
 
 
@@ -183,13 +183,13 @@ def given_up_on(view: View, node_id: str, name: str) -> RemovedVolume | None:
 
 def forget_given_up(tx: Transaction, removed: RemovedVolume) -> None:
     """Records that the node on which a removed volume was given up no longer has data under the volume's name."""
-    _change_given_up(tx, lambda each: "" if each == removed else each.given_up_on)
+    _change_given_up(tx, lambda other: "" if other == removed else other.given_up_on)
 
 
 def _change_given_up(tx: Transaction, node_of: Callable[[RemovedVolume], str]) -> None:
     """Sets ``given_up_on`` of each removed volume to the node id that ``node_of`` returns for it."""
     if (cluster := tx.view.cluster) is not None:
-        removed = tuple(replace(each, given_up_on=node_of(each)) for each in cluster.removed_volumes)
+        removed = tuple(replace(volume, given_up_on=node_of(volume)) for volume in cluster.removed_volumes)
         if removed != cluster.removed_volumes:
             tx.update(replace(cluster, removed_volumes=removed))
 
@@ -198,7 +198,7 @@ def forget_copy(tx: Transaction, uid: str, copy: OutdatedCopy) -> None:
     """Removes an outdated copy from the record of the volume with this ``uid``. Call it once the node no longer
     has the copy under the volume's name.
     """
-    _change_copies(tx, lambda volume: (each for each in volume.outdated if (volume.uid, each) != (uid, copy)))
+    _change_copies(tx, lambda volume: (known for known in volume.outdated if (volume.uid, known) != (uid, copy)))
 
 
 def move_copies(tx: Transaction, former_id: str, node_id: str) -> None:
@@ -208,7 +208,7 @@ def move_copies(tx: Transaction, former_id: str, node_id: str) -> None:
     _change_copies(
         tx, lambda v: (replace(c, node_id=node_id) if c.node_id == former_id else c for c in v.outdated)
     )
-    _change_given_up(tx, lambda each: node_id if each.given_up_on == former_id else each.given_up_on)
+    _change_given_up(tx, lambda removed: node_id if removed.given_up_on == former_id else removed.given_up_on)
 
 
 def _change_copies(tx: Transaction, copies: Callable[[Volume | RemovedVolume], Iterable[OutdatedCopy]]) -> None:

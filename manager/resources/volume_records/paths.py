@@ -110,7 +110,7 @@ def record_paths(tx: Transaction, node_id: str, uses: Uses) -> None:
             with suppress(InvalidArgument):  # the user was told when it was recorded
                 records[path] = with_path_options(tx.view, records[path], options)
     for name, own in uses.items():
-        for path in {innermost(records, each) for each in own} - {""}:
+        for path in {innermost(records, used_path) for used_path in own} - {""}:
             records[path] = _with_claims(records[path], _claims_of(tx.view, name, node_id))
     for volume in with_stacks(tx.view, records):
         if volume != tx.view.volumes.get(volume.id):
@@ -164,8 +164,8 @@ def _claims_of(view: View, service_name: str, node_id: str) -> list[VolumeClaim]
 def _with_claims(volume: Volume, claims: Iterable[VolumeClaim]) -> Volume:
     """Returns the record with these claims added. Each replaces an earlier claim of the same slot."""
     for claim in claims:
-        if all(replace(each, first_task="") != claim for each in volume.claims):
-            others = (each for each in volume.claims if not is_same_slot(each, claim))
+        if all(replace(other, first_task="") != claim for other in volume.claims):
+            others = (other for other in volume.claims if not is_same_slot(other, claim))
             volume = replace(volume, claims=(*others, claim))
     return volume
 
@@ -178,14 +178,14 @@ def regroup(tx: Transaction, node_id: str) -> None:
     view, records = tx.view, paths_on(tx.view, node_id)
     names = sorted({claim.service_name for volume in records.values() for claim in volume.claims})
     services = [s for s in map(view.services.by_name, names) if s is not None and PATHS_LABEL in s.spec.labels]
-    locked = {each for op in view.operations.values() if not op.state.ended for each in op.spec.volumes}
+    locked = {record_id for op in view.operations.values() if not op.state.ended for record_id in op.spec.volumes}
     settled = {path: v for path, v in records.items() if not (is_lost(view, v) or v.restore.is_incomplete)}
     uses: dict[str, dict[str, PathUse]] = {}
     for service in filter(follows_by_name, services):
         own = [path for path, volume in settled.items() if _is_claimed(volume, service.spec.name)]
         given = _uses_of(service.spec).items()
         uses[service.spec.name] = {
-            p: use for p, use in given if innermost(own, p) and not _is_apart(view, service, p, node_id)
+            p: use for p, use in given if innermost(own, p) and not _is_on_other_node(view, service, p, node_id)
         }
     record_paths(tx, node_id, uses)
     for volume in paths_on(view, node_id).values():
@@ -196,7 +196,7 @@ def regroup(tx: Transaction, node_id: str) -> None:
     _forget_bound_volumes(tx, node_id)
 
 
-def _is_apart(view: View, service: Service, path: str, node_id: str) -> bool:
+def _is_on_other_node(view: View, service: Service, path: str, node_id: str) -> bool:
     """Returns whether the service keeps ``path`` in a record that is on another node than ``node_id``, as after an
     inner path has moved away from its outer path.
     """
@@ -213,7 +213,7 @@ def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Servic
     user has deleted.
     """
     view, path = tx.view, volume.spec.name
-    others = {name: each for name, each in paths_on(view, volume.node_id).items() if name != path}
+    others = {name: record for name, record in paths_on(view, volume.node_id).items() if name != path}
     outer = others.get(innermost(others, path))
     if outer is not None and volume.claims and _takes_over(view, outer, volume):
         tx.update(_with_claims(outer, (replace(claim, first_task="") for claim in volume.claims)))
@@ -266,10 +266,10 @@ def _may_roll_back(view: View, service: Service) -> bool:
     if service.update_status is not None and service.update_status.state == "updating":
         return True
     wanted = (task for task in view.tasks.by_service(service.id) if task.is_wanted and not task.status.state.ended)
-    return service.update_status is None and any(_differs(task, service) for task in wanted)
+    return service.update_status is None and any(_differs_beyond_mounts(task, service) for task in wanted)
 
 
-def _differs(task: Task, service: Service) -> bool:
+def _differs_beyond_mounts(task: Task, service: Service) -> bool:
     """Returns whether the task's container spec differs from its service's in anything but the mounts."""
     own, wanted = task.spec.container_spec, service.spec.task_template.container_spec
     return replace(own, mounts=wanted.mounts) != wanted

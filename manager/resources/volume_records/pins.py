@@ -19,7 +19,8 @@ def only_unpins(spec: ServiceSpec, present: ServiceSpec) -> bool:
         return False
     template, placement = present.task_template, present.task_template.placement
     labels = {key: value for key, value in present.labels.items() if key != HOST_LABEL or key in spec.labels}
-    labels |= {PATHS_LABEL: paths} if paths is not None else {}
+    if paths is not None:
+        labels[PATHS_LABEL] = paths
     kept = tuple(
         text for text in placement.constraints if text != added or text in spec.task_template.placement.constraints
     )

@@ -105,21 +105,12 @@ class PresenceWatcher(StoreLoop):
         listed = {node_id: _present(found) for node_id, found in answers.replies.items()}
         can_mark = self.store.can_store(features.MISSING_VOLUMES)
         can_record_links = self.store.can_store(features.PATHS_IN_PLACE)
-        infos, silent = await self._inspect([volume for volume in volumes if is_path(volume.spec.name)])
+        infos, failed_for_paths = await self._inspect([volume for volume in volumes if is_path(volume.spec.name)])
 
         def changed(view: View, volume: Volume) -> Volume:
             if is_path(volume.spec.name):
-                if volume.id not in infos or (volume.mount_point and _is_busy(view, volume)):
-                    return volume
-                volume = as_inspected(volume, infos[volume.id])
-                return with_first_target(view, volume, infos[volume.id]) if can_record_links else volume
-            if volume.node_id in listed:
-                info = listed[volume.node_id].get(volume.spec.name)
-                is_there = info is not None and not is_substitute(volume, info)
-                volume = as_seen(view, volume, is_there=is_there, can_mark=can_mark)
-                if can_mark and info is not None and is_there and volume.has_data:
-                    volume = replace(volume, is_labelled=info.usage is None and VOLUME_LABEL in info.labels)
-            return replace(volume, found_on=_found_on(view, volume, listed))
+                return _updated_path(view, volume, infos.get(volume.id), can_record_links=can_record_links)
+            return _updated_volume(view, volume, listed, can_mark=can_mark)
 
         def store(tx: Transaction, volume: Volume) -> bool:
             # The answer may be older than a change of the record.
@@ -131,10 +122,15 @@ class PresenceWatcher(StoreLoop):
         outdated = [volume for volume in known.values() if changed(self.store.view, volume) != volume]
         if outdated:
             await self.store.update_each(outdated, store, reason="volume presence")
-        if again := {*answers.failed, *silent, *(volume.node_id for volume in volumes if volume.is_missing)}:
-            if not self._retried:
-                self._retry_at_s = self.clock.monotonic() + RETRY_S
-            self._retried |= again
+        self._retry_soon(
+            {*answers.failed, *failed_for_paths, *(volume.node_id for volume in volumes if volume.is_missing)}
+        )
+
+    def _retry_soon(self, node_ids: set[str]) -> None:
+        """Schedules these nodes to be asked again within ``RETRY_S``."""
+        if node_ids and not self._retried:
+            self._retry_at_s = self.clock.monotonic() + RETRY_S
+        self._retried |= node_ids
 
     async def _inspect(self, volumes: Iterable[Volume]) -> tuple[dict[str, PathInfo], list[str]]:
         """Asks the nodes of these path records what they have at the paths. Returns the answers by record id, and
@@ -147,14 +143,41 @@ class PresenceWatcher(StoreLoop):
         return by_volume_id(requests, answers.replies), list(answers.failed)
 
 
+def _updated_path(view: View, record: Volume, info: PathInfo | None, *, can_record_links: bool) -> Volume:
+    """Returns a path's record, updated from its node's report, if there is a report.
+
+    While an operation works on the path, only its first report counts.
+    """
+    if info is None or (record.mount_point and _is_busy(view, record)):
+        return record
+    record = as_inspected(record, info)
+    return with_first_target(view, record, info) if can_record_links else record
+
+
+def _updated_volume(
+    view: View, volume: Volume, listed: Mapping[str, Mapping[str, VolumeInfo]], *, can_mark: bool
+) -> Volume:
+    """Returns a named volume's record, updated from the volumes ``listed`` by node id and by name."""
+    if volume.node_id in listed:
+        info = listed[volume.node_id].get(volume.spec.name)
+        is_there = info is not None and not is_substitute(volume, info)
+        volume = as_seen(view, volume, is_there=is_there, can_mark=can_mark)
+        if can_mark and info is not None and is_there and volume.has_data:
+            volume = replace(volume, is_labelled=info.usage is None and VOLUME_LABEL in info.labels)
+    return replace(volume, found_on=_found_on(view, volume, listed))
+
+
 def by_volume_id(
     asked: Mapping[str, Sequence[str]], replies: Mapping[str, Sequence[PathInfo]]
 ) -> dict[str, PathInfo]:
     """Returns the nodes' replies about paths, keyed by the id that the record of each path on that node has or
     would have. ``asked`` and ``replies`` are by node id, and list the paths in the same order.
     """
-    pairs = ((key, pair) for key, infos in replies.items() for pair in zip(asked[key], infos, strict=False))
-    return {volume_id(node_id, path): info for node_id, (path, info) in pairs}
+    by_id = {}
+    for node_id, infos in replies.items():
+        for path, info in zip(asked[node_id], infos, strict=False):
+            by_id[volume_id(node_id, path)] = info
+    return by_id
 
 
 async def ask_about_paths(
@@ -244,7 +267,7 @@ def _present(listed: Iterable[VolumeInfo]) -> dict[str, VolumeInfo]:
     """Returns a node's listed volumes by name, without the sized volumes whose files are gone. A node still lists
     such a volume, but with a size of 0.
     """
-    return {each.name: each for each in listed if each.usage is None or each.usage.size_bytes}
+    return {info.name: info for info in listed if info.usage is None or info.usage.size_bytes}
 
 
 def is_substitute(volume: Volume, listed: VolumeInfo) -> bool:
@@ -266,7 +289,8 @@ def _found_on(view: View, volume: Volume, listed: Mapping[str, Collection[str]])
     if not volume.is_missing:
         return ()
     name = volume.spec.name
-    found = {*volume.found_on} - listed.keys() | {node_id for node_id in listed if name in listed[node_id]}
+    found = set(volume.found_on) - listed.keys()
+    found |= {node_id for node_id in listed if name in listed[node_id]}
     found -= {other.node_id for other in volumes_named(view, name) if other.claims and other.id != volume.id}
     found -= {copy.node_id for copy in volume.outdated}
     return tuple(sorted(found, key=lambda node_id: (node_id != volume.node_id, node_id))[:_MAX_FOUND])

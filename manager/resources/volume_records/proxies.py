@@ -34,14 +34,16 @@ def _behind(proxy: Service, services: Collection[Service]) -> Iterator[Service]:
     """
     named = {service.spec.name: service for service in services}
     networks = _networks(proxy, named)
-    near = [s for s in services if s is not proxy and _stays_together(s) and networks & _networks(s, named)]
-    yield from filter(_is_routed, near)
+    neighbours = [s for s in services if s is not proxy and _stays_together(s) and networks & _networks(s, named)]
+    yield from filter(_is_routed, neighbours)
     if not _has_socket(proxy):
         # The proxy asks the engine through another container, such as docker-socket-proxy. If that container has
         # the swarm's API and there are no routes, the proxy may use the swarm provider, for which any manager will
         # do.
-        has_routes = any(map(_is_routed, (proxy, *near)))
-        yield from (s for s in near if _has_socket(s) and (has_routes or s.spec.labels.get(KEEP_LABEL) == "true"))
+        has_routes = any(map(_is_routed, (proxy, *neighbours)))
+        yield from (
+            s for s in neighbours if _has_socket(s) and (has_routes or s.spec.labels.get(KEEP_LABEL) == "true")
+        )
 
 
 def _is_routed(service: Service) -> bool:

@@ -77,7 +77,7 @@ class RejoinWatcher(StoreLoop):
         await self._ask_for_proofs([node.id for node in newer if node.id not in self._proofs])
         for node in newer:
             for proof in [proof for proof in self._proofs.get(node.id, ()) if proof.node_id in gone]:
-                if await self._use(node, proof):
+                if await self._use_proof(node, proof):
                     self._proofs[node.id].remove(proof)
 
     async def _ask_for_proofs(self, node_ids: Sequence[str]) -> None:
@@ -90,7 +90,7 @@ class RejoinWatcher(StoreLoop):
             else:
                 self._proofs[node_id] = []  # an earlier release does not know the query
 
-    async def _use(self, node: Node, proof: NodeProof) -> bool:
+    async def _use_proof(self, node: Node, proof: NodeProof) -> bool:
         """Moves to ``node`` the claims to which its proof entitles it. Returns False if that has to be retried,
         and True if it is done or has failed for good.
         """

@@ -42,20 +42,23 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
             reason = f"{HELD}failover of volume {volume.spec.name}, until its outdated copy is set aside"
             found.append((Volume(id="", spec=volume.spec, node_id=copy.node_id), reason))
     # On a node that is gone, the reason to wait is the data that is still recorded there.
-    for path, node_id in sorted(each for each in outdated_paths(view) if not is_gone(view, each[1])):
+    for path, node_id in sorted(outdated_paths(view)):
+        if is_gone(view, node_id):
+            continue
         remedy = f"use what is there with {quoted_command('pyswarm volume adopt', on_host(node_id, path))}"
         reason = f"{HELD}failover of {path}, which is outdated on its node: {remedy}"
         found.append((Volume(id="", spec=VolumeSpec(name=path), node_id=node_id), reason))
     for volume, backup in moved_since_restore(view):
-        found.append((volume, f"{HELD}failover of {volume.spec.name}, {_later_host(view, volume, backup)}"))
-    for removed in view.cluster.removed_standbys if view.cluster is not None else ():
+        found.append((volume, f"{HELD}failover of {volume.spec.name}, {_later_host_advice(view, volume, backup)}"))
+    removed_standbys = view.cluster.removed_standbys if view.cluster is not None else ()
+    for removed in removed_standbys:
         if not is_gone(view, removed.node_id):
             reason = f"{HELD}removal of the former standby of volume {removed.name}"
             found.append((Volume(id="", spec=VolumeSpec(name=removed.name), node_id=removed.node_id), reason))
     return found
 
 
-def _later_host(view: View, volume: Volume, backup: Backup) -> str:
+def _later_host_advice(view: View, volume: Volume, backup: Backup) -> str:
     """Returns the end of the message for a path that a restored swarm has recorded on an earlier host. It names
     the later host, and the ways to continue that the present nodes allow.
     """

@@ -21,8 +21,12 @@ def stranded_volumes(view: View) -> list[Volume]:
     """Returns the volumes with data whose node is gone. Volumes that only global services have claimed are left
     out.
     """
-    held = (v for v in view.volumes.values() if any(c.slot for c in v.claims) or (v.has_data and not v.claims))
-    return [volume for volume in held if is_gone(view, volume.node_id)]
+    stranded = []
+    for volume in view.volumes.values():
+        keeps_data = any(claim.slot for claim in volume.claims) if volume.claims else volume.has_data
+        if keeps_data and is_gone(view, volume.node_id):
+            stranded.append(volume)
+    return stranded
 
 
 def is_needed(view: View, volume: Volume) -> bool:

@@ -53,15 +53,17 @@ def _generation(uid: str) -> int:
 
 def _removed(view: View, name: str) -> list[RemovedVolume]:
     """Returns the removed volumes of this name that the swarm remembers, the most recently removed first."""
-    return [each for each in reversed(view.cluster.removed_volumes if view.cluster else ()) if each.name == name]
+    if view.cluster is None:
+        return []
+    return [removed for removed in reversed(view.cluster.removed_volumes) if removed.name == name]
 
 
-def _vacancies(view: View, name: str) -> list[RemovedVolume]:
+def _removed_without_successor(view: View, name: str) -> list[RemovedVolume]:
     """Returns the removed volumes of this name that have no existing successor, the most recently removed
     first.
     """
     taken = {_lineage(volume.uid) for volume in view.volumes.named(name)}
-    return [each for each in _removed(view, name) if _lineage(each.uid) not in taken]
+    return [removed for removed in _removed(view, name) if _lineage(removed.uid) not in taken]
 
 
 def predecessor_for(view: View, task: Task, name: str) -> RemovedVolume | None:
@@ -70,13 +72,13 @@ def predecessor_for(view: View, task: Task, name: str) -> RemovedVolume | None:
     """
     if not follows_data(task, view.services.get):
         return None
-    found = _vacancies(view, name)
-    own = [each for each in found if any((c.service_name, c.slot) == _slot(task) for c in each.claims)]
-    return next(iter(own or (found if follows_by_name(view.services.get(task.service_id)) else ())), None)
-
-
-def _slot(task: Task) -> tuple[str, int]:
-    return task.service_name, task.slot
+    candidates = _removed_without_successor(view, name)
+    for removed in candidates:
+        if any((claim.service_name, claim.slot) == (task.service_name, task.slot) for claim in removed.claims):
+            return removed
+    if candidates and follows_by_name(view.services.get(task.service_id)):
+        return candidates[0]
+    return None
 
 
 def as_successor(volume: Volume, removed_uid: str) -> Volume:
@@ -93,15 +95,17 @@ def as_restored(view: View, volume: Volume, backup: Backup | None) -> Volume:
     If ``backup`` is from that removed volume, the new volume gets its next epoch. If the data comes from an
     archive or from a volume of another name, the new volume becomes its successor, but only in a stack.
     """
-    name, removed = volume.spec.name, _vacancies(view, volume.spec.name)
+    name, removed = volume.spec.name, _removed_without_successor(view, volume.spec.name)
     if backup is None or backup.spec.name != name:
         is_successor = removed and STACK_LABEL in volume.spec.labels
         return replace(volume, uid=successor_uid(removed[0].uid)) if is_successor else volume
     uid = backup.repository.volume_id
-    if (same := next((each for each in removed if _lineage(each.uid) == _lineage(uid)), None)) is None:
+    if (
+        original := next((candidate for candidate in removed if _lineage(candidate.uid) == _lineage(uid)), None)
+    ) is None:
         return volume
-    spec = replace(volume.spec, labels=volume.spec.labels | epoch_label(uid, same.epoch + 1, name))
-    return replace(volume, spec=spec, replication=Replication(epoch=same.epoch + 1))
+    spec = replace(volume.spec, labels=volume.spec.labels | epoch_label(uid, original.epoch + 1, name))
+    return replace(volume, spec=spec, replication=Replication(epoch=original.epoch + 1))
 
 
 def succeeded_by(view: View, uid: str, name: str) -> Volume | None:
@@ -125,9 +129,10 @@ def outdated_record(view: View, uid: str, name: str) -> Volume | None:
     if restored_at is None:
         return None
     named = [volume for volume in view.volumes.named(name) if volume.spec.name == name]
-    found = next((each for each in named if each.created_at < restored_at and succeeds(uid, each.uid)), None)
-    known = [each.uid for each in named] + [each.uid for each in _removed(view, name)]
-    is_known = any(each == uid or succeeds(each, uid) for each in known)
+    earlier = (volume for volume in named if volume.created_at < restored_at)
+    found = next((volume for volume in earlier if succeeds(uid, volume.uid)), None)
+    known_uids = [volume.uid for volume in named] + [removed.uid for removed in _removed(view, name)]
+    is_known = any(known_uid == uid or succeeds(known_uid, uid) for known_uid in known_uids)
     return None if is_known else found
 
 

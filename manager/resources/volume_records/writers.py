@@ -35,18 +35,22 @@ def joined(volumes: Iterable[Volume], keys_of: Callable[[Volume], Iterable[Hasha
     """Divides the volumes into lists, so that volumes which share a key of ``keys_of``, directly or through other
     volumes, are in the same list. Each list is sorted by name.
     """
-    keys = {volume.id: (volume, list(keys_of(volume))) for volume in volumes}
-    sharing: dict[Hashable, list[str]] = {}
-    for volume_id, (_, own) in keys.items():
-        for key in own:
-            sharing.setdefault(key, []).append(volume_id)
+    unassigned = {volume.id: volume for volume in volumes}
+    keys = {volume_id: list(keys_of(volume)) for volume_id, volume in unassigned.items()}
+    ids_by_key: dict[Hashable, list[str]] = {}
+    for volume_id, own_keys in keys.items():
+        for key in own_keys:
+            ids_by_key.setdefault(key, []).append(volume_id)
     parts = []
-    for first in list(keys):
-        part, unvisited = [], [first]
+    for first_id in keys:
+        part, unvisited = [], [first_id]
         while unvisited:
-            if (found := keys.pop(unvisited.pop(), None)) is not None:
-                part.append(found[0])
-                unvisited += (other for key in found[1] for other in sharing.pop(key, ()))
+            volume = unassigned.pop(unvisited.pop(), None)
+            if volume is None:
+                continue
+            part.append(volume)
+            for key in keys[volume.id]:
+                unvisited += ids_by_key.pop(key, ())
         if part:
             parts.append(sorted(part, key=lambda volume: volume.spec.name))
     return parts
