@@ -1,6 +1,8 @@
-"""Stack files: from YAML to the specs of Docker's API. Only ``load`` reads files.
+"""Reads stack files and Compose projects, and turns them into the specs of Docker's API.
 
-``document`` parses the text into values that know their line, ``interpolation`` replaces variables, ``shapes`` and
-``schema`` say what is allowed where and what it means, ``merge`` combines several files, ``references`` checks
-names that must exist, ``support`` refuses what this version does not do, ``convert`` makes the specs.
+- ``syntax`` parses YAML into values that know their line, replaces variables, and reads short forms.
+- ``stack`` loads stack files, as ``docker stack deploy`` does, into a *configuration* of plain dicts.
+- ``project`` loads Compose files, as Docker Compose does, into the project's *model*.
+- ``cluster`` translates that model, which is written for one host, into a configuration like a stack's.
+- ``convert`` turns a configuration into specs.
 """

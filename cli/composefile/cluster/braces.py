@@ -1,4 +1,6 @@
-"""Keeps double braces as text where a swarm would read them as a template, as Compose has none. Pure."""
+"""Escapes double braces in a service's spec that the swarm would read as a Go template. Docker Compose has no
+templates, so such text is meant literally. Pure.
+"""
 
 import re
 from collections.abc import Callable, Mapping
@@ -7,7 +9,8 @@ from typing import Any
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.common.docker.escaped_braces import escaped, escaped_before_action
 
-#: An action that can only be meant for the swarm. Other text is for the program in the container.
+#: Matches a template action that can only be meant for the swarm, such as ``{{.Task.Slot}}``. Other text in braces
+#: is for the program in the container.
 _SWARM_ACTION = re.compile(
     r"(\{\{-?\s*(?:index\s+)?\.(?:Service\.(?:ID|Name|Labels)|Node\.(?:ID|Hostname|Platform)|Task\.(?:ID|Name|Slot))\b"
     r".*?(?:\}\}|\Z))",
@@ -17,7 +20,12 @@ _SWARM_FIELD = re.compile(r"\.(?:Service|Node|Task)\b")
 
 
 def escape_braces(name: str, spec: dict[str, Any], notices: Notices) -> None:
-    """Changes the spec of the service called ``name`` in place."""
+    """Escapes the double braces in the hostname, variables and mounts of a service's spec, in place, so that the
+    swarm keeps them as text.
+
+    Valid templates that are meant for the swarm stay, and so does any valid template in a mount. ``name`` is the
+    service's name for notices.
+    """
 
     def is_valid(text: str) -> bool:
         return _is_valid(text, spec["Name"], spec["Labels"])
@@ -47,19 +55,21 @@ def escape_braces(name: str, spec: dict[str, Any], notices: Notices) -> None:
 
 
 def is_template(text: str) -> bool:
-    """Whether the swarm fills something in where a mount has this text."""
+    """Returns whether the swarm would fill in a template if a mount had this text."""
     return "{{" in text and (bool(_SWARM_FIELD.search(text)) or _is_valid(text, "", {}))
 
 
 def _escaped(text: str) -> str:
-    """Leaves the swarm's actions, which are every second part."""
+    """Returns the text with its double braces escaped, except for the template actions that are meant for the
+    swarm.
+    """
     parts = _SWARM_ACTION.split(text)
     parts[:-1:2] = map(escaped_before_action, parts[:-1:2])
     return "".join(parts[:-1]) + escaped(parts[-1])
 
 
 def _is_valid(text: str, service_name: str, labels: Mapping[str, str]) -> bool:
-    """Tries it as the managers do."""
+    """Returns whether the text is a valid template, by filling it in with sample values as the managers do."""
     # Imported here, as few projects have such text, and commands start faster.
     from pyswarm.common.docker.templates import sample_values, try_expand
     from pyswarm.common.gotemplate import StepBudget
@@ -68,9 +78,12 @@ def _is_valid(text: str, service_name: str, labels: Mapping[str, str]) -> bool:
 
 
 def _change_mount(mount: dict[str, Any], change: Callable[[str], str]) -> None:
+    """Applies ``change`` to the texts of a mount that can be templates, in place: its source, its target, and the
+    values of its volume's labels and driver options.
+    """
     mount |= {field: change(mount[field]) for field in ("Source", "Target") if field in mount}
     options = mount.get("VolumeOptions", {})
     for holder, field in ((options, "Labels"), (options.get("DriverConfig", {}), "Options")):
         if field in holder:
-            # A new dict, as services share that of a volume.
+            # This has to be a new dict, because all services that mount a volume share the old dict.
             holder[field] = {key: change(value) for key, value in holder[field].items()}

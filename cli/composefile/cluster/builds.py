@@ -1,4 +1,4 @@
-"""The builds that a project's services ask for. Pure."""
+"""Lists the image builds that a project's services ask for. Pure."""
 
 from typing import Any, NamedTuple
 
@@ -9,8 +9,11 @@ _SERVICE_PREFIX = "service:"
 
 
 class Build(NamedTuple):
-    """``image`` has a tag. ``options`` is the service's ``build`` in the project's model, with the service's
-    platform. Each of its secrets has ``id``, and ``file`` or ``content``."""
+    """The build of one image for a service.
+
+    ``image`` is the image's name with a tag. ``options`` is the service's ``build`` in the project's model, with
+    the service's platform. Each entry of ``options["secrets"]`` has an ``id``, and a ``file`` or ``content``.
+    """
 
     service: str
     image: str
@@ -28,7 +31,7 @@ class Build(NamedTuple):
 
     @property
     def ulimits(self) -> list[tuple[str, int, int]]:
-        """The name, soft limit and hard limit of each."""
+        """The name, soft limit and hard limit of each ulimit of the build."""
         return [
             (name, limit.get("soft", 0), limit.get("hard", 0)) if isinstance(limit, dict) else (name, limit, limit)
             for name, limit in self.options.get("ulimits", {}).items()
@@ -36,12 +39,14 @@ class Build(NamedTuple):
 
     @property
     def extra_hosts(self) -> list[str]:
-        """``NAME:ADDRESS`` of each, which all engines understand."""
+        """The build's extra hosts, each as ``NAME:ADDRESS``, which is the form that all engines understand."""
         return [entry.replace("=", ":", 1) for entry in self.options.get("extra_hosts", ())]
 
 
 def builds_of(project: Project) -> list[Build]:
-    """One build for each image. Raises ComposeError."""
+    """Returns one build for each image that the selected services build. Raises ComposeError, for example if two
+    services build the same image differently.
+    """
     builds: dict[str, Build] = {}
     for key, service in project.model["services"].items():
         if "build" not in service:
@@ -55,7 +60,9 @@ def builds_of(project: Project) -> list[Build]:
 
 
 def build_of(project: Project, image: str) -> Build | None:
-    """The build that makes an image, also that of a service which was not selected. Raises ComposeError."""
+    """Returns the build that makes an image, or None. Services that were not selected count too. Raises
+    ComposeError.
+    """
     for key, service in project.all_services.items():
         if "build" in service and with_tag(project.image_of(key)) == with_tag(image):
             return Build(key, _tag(project, key), _options(project, key))
@@ -63,11 +70,16 @@ def build_of(project: Project, image: str) -> Build | None:
 
 
 def is_remote(context: str) -> bool:
-    """Whether a build context is a URL or an image. The model's paths are absolute."""
+    """Returns whether a build context is a URL or an image instead of a directory. The paths in a project's model
+    are always absolute.
+    """
     return not context.startswith("/")
 
 
 def _tag(project: Project, key: str) -> str:
+    """Returns the name and tag for the image that the service builds. Raises ComposeError if its ``image`` cannot
+    be a tag.
+    """
     image = project.image_of(key)
     if "@" in image or not is_image_reference(image):
         raise project.error("services", key, "image", message=f'a build cannot be tagged "{image[:200]}"')
@@ -75,6 +87,9 @@ def _tag(project: Project, key: str) -> str:
 
 
 def _options(project: Project, key: str) -> dict[str, Any]:
+    """Returns the service's ``build`` options without empty values, with its platform, its secrets and its
+    additional contexts resolved.
+    """
     service = project.all_services[key]
     given = service["build"]
     options = {
@@ -89,6 +104,9 @@ def _options(project: Project, key: str) -> dict[str, Any]:
 
 
 def _secret(project: Project, key: str, reference: dict[str, Any]) -> dict[str, str]:
+    """Returns a build secret's ``id`` with its ``file`` or ``content``. Raises ComposeError if the secret has
+    neither a file nor a variable.
+    """
     name = reference["source"]
     secret, id_ = project.model.get("secrets", {}).get(name, {}), reference.get("target") or name
     if "file" in secret:
@@ -100,7 +118,9 @@ def _secret(project: Project, key: str, reference: dict[str, Any]) -> dict[str, 
 
 
 def _context(project: Project, key: str, context: str) -> str:
-    """Another service's image is in the engine by the time it is needed."""
+    """Returns an additional build context, with ``service:NAME`` replaced by a reference to that service's image.
+    That image is in the engine by the time it is needed. Raises ComposeError.
+    """
     if not context.startswith(_SERVICE_PREFIX):
         return context
     other = context.removeprefix(_SERVICE_PREFIX)

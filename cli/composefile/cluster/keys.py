@@ -1,4 +1,4 @@
-"""What becomes of each key of the Compose specification in a cluster. Pure.
+"""Lists for each key of the Compose specification whether a swarm applies, adapts, ignores or refuses it. Pure.
 
 ``docs/reference/compose.md`` has the same table for users, and a test compares the two.
 """
@@ -12,13 +12,19 @@ from pyswarm.cli.composefile.syntax.value import InvalidValue
 
 
 class KeySupport(NamedTuple):
-    """``applied``: as on one host. ``adapted``: the code that translates the key says what differs. ``no effect``:
-    nothing that runs depends on it. ``ignored``: with a notice. ``refused``: with an error."""
+    """How a swarm treats one key of a Compose file. ``effect`` is one of:
+
+    - ``applied``: the key works as on one host.
+    - ``adapted``: it works differently, and the code that translates the key says how.
+    - ``no effect``: nothing that runs depends on it.
+    - ``ignored``: the user gets a notice.
+    - ``refused``: the user gets an error.
+    """
 
     effect: Literal["applied", "adapted", "no effect", "ignored", "refused"]
-    #: For the notice or the error: the reason, or what to do instead.
+    #: The end of the notice or the error: the reason, or what to do instead.
     advice: str = ""
-    #: Values for which the decision does not hold, as they need nothing or are translated.
+    #: The values that are neither refused nor ignored, because they need no support or are translated.
     exceptions: tuple[Any, ...] = ()
 
 
@@ -33,11 +39,12 @@ _NO_DRIVERS = KeySupport("refused", "the swarm stores secrets itself; use file o
 
 
 def _all(decision: KeySupport, keys: str) -> dict[str, KeySupport]:
+    """Returns a table that gives the same decision to each of the ``keys``, which are separated by spaces."""
     return dict.fromkeys(keys.split(), decision)
 
 
-#: Path of a mapping -> its keys. ``*`` stands for any name or list item. A decision covers all that is below its
-#: key, except for mappings that are listed themselves.
+#: The decisions, by the path of a mapping in the file and then by key. ``*`` stands for any name or list item. A
+#: decision covers everything below its key, except for mappings that are listed themselves.
 KEYS: dict[str, dict[str, KeySupport]] = {
     "": {
         **_all(APPLIED, "configs include name networks secrets services volumes"),
@@ -133,7 +140,9 @@ _UNKNOWN = KeySupport("refused", "leave it out")
 
 
 def check_keys(model: Config, notices: Notices) -> None:
-    """Adds a notice for each key that is ignored; raises InvalidValue for the first that is refused."""
+    """Adds a notice for each key of the model that a swarm ignores. Raises InvalidValue for the first key that it
+    refuses.
+    """
     for pattern, decisions in KEYS.items():
         for path, mapping in _matching(model, pattern.split(".") if pattern else [], ()):
             for key, value in mapping.items():
@@ -148,7 +157,9 @@ def check_keys(model: Config, notices: Notices) -> None:
 
 
 def _matching(value: Any, pattern: list[str], path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], Config]]:
-    """The mappings whose path matches, with their paths."""
+    """Yields the path and content of each mapping below ``value`` whose path matches the pattern. ``*`` matches
+    any name or list item.
+    """
     members = {str(index): item for index, item in enumerate(value)} if isinstance(value, list) else value
     if not isinstance(members, dict):
         return

@@ -13,19 +13,21 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.common.docker.object_names import check_alias, check_network_name
 
-#: The address on which a bridge's ports are published unless they name one.
+#: The option of a bridge network that names the address on which ports are published, unless a port names its own.
 BINDING_OPTION = "com.docker.network.bridge.host_binding_ipv4"
 #: Options that isolate containers when they are false. Ignoring them would allow what the author forbade.
 _ISOLATING = ("com.docker.network.bridge.enable_icc", "com.docker.network.bridge.enable_ip_masquerade")
-#: The keys of a service with which it may name another one's address.
+#: The keys of a service whose values may contain another service's fixed address.
 _USING_ADDRESSES = ("command", "dns", "entrypoint", "environment", "extra_hosts", "healthcheck", "labels")
 
-#: Aliases by service and network.
+#: The aliases that ``links`` ask for, by the linked service and the key of the network.
 Links = dict[tuple[str, str], list[str]]
 
 
 def network(key: str, given: Config, notices: Notices) -> Config:
-    """The network called ``key``; raises InvalidValue."""
+    """Translates the top-level network ``key`` of a Compose file into an overlay network. Raises InvalidValue for
+    what a swarm cannot do.
+    """
     if given.get("external"):
         return picked(given, ("name", "external"))
     check_at(check_network_name, given["name"], "networks", key, "name")
@@ -51,6 +53,9 @@ def network(key: str, given: Config, notices: Notices) -> Config:
 
 
 def _options(key: str, given: Config, notices: Notices) -> dict[str, str]:
+    """Returns the network's ``driver_opts`` that overlay networks have, and adds a notice for unknown options.
+    Raises InvalidValue for an option that isolates containers.
+    """
     options = given.get("driver_opts", {})
     for option, value in options.items():
         if option in _ISOLATING and value.lower() in ("false", "f", "0"):
@@ -62,6 +67,9 @@ def _options(key: str, given: Config, notices: Notices) -> dict[str, str]:
 
 
 def _subnets(key: str, given: Config, notices: Notices) -> list[Config]:
+    """Returns a list with the network's first IPv4 subnet, if it has any, and adds a notice for each other subnet.
+    Raises InvalidValue for an invalid subnet.
+    """
     found: list[Config] = []
     for index, pool in enumerate(given.get("ipam", {}).get("config", [])):
         if not pool.get("subnet"):
@@ -78,7 +86,9 @@ def _subnets(key: str, given: Config, notices: Notices) -> list[Config]:
 
 
 def network_mode(name: str, model: Config, notices: Notices) -> str:
-    """The engine's network that the service uses instead of the swarm's, if any; raises InvalidValue."""
+    """Returns the engine's own network, such as ``host`` or ``none``, that the service uses instead of the swarm's
+    networks. Empty if it uses none. Raises InvalidValue.
+    """
     service = model["services"][name]
     mode = str(service.get("network_mode", ""))
     if mode.startswith("container:"):
@@ -93,8 +103,11 @@ def network_mode(name: str, model: Config, notices: Notices) -> str:
 
 
 def links(project: Project, notices: Notices) -> Links:
-    """The aliases that ``links`` ask for; raises InvalidValue. Links of services that are left out count too, so
-    that starting a service alone does not change it."""
+    """Returns the network aliases that the services' ``links`` ask for. Raises InvalidValue if two linked services
+    share no network.
+
+    The links of services that are left out count too, so that starting a service alone does not change its spec.
+    """
     services = project.model["services"]
     found: Links = {}
     for name, service in {**project.disabled, **services}.items():
@@ -119,8 +132,10 @@ def links(project: Project, notices: Notices) -> Links:
 def attachments(
     name: str, services: dict[str, Config], further_aliases: dict[str, list[str]], notices: Notices
 ) -> dict[str, Config]:
-    """Returns ``networks`` of the service called ``name``. ``further_aliases`` are by the key of the network.
-    Raises InvalidValue."""
+    """Returns the translated ``networks`` of the service ``name``: its aliases and driver options on each network.
+
+    ``further_aliases`` are added, by the key of the network. Raises InvalidValue.
+    """
     service, found = services[name], {}
     for key, settings in service.get("networks", {}).items():
         given = settings or {}
@@ -138,7 +153,9 @@ def attachments(
 
 
 def _check_unused(address: str, services: dict[str, Config], *where: str) -> None:
-    """Refuses a fixed address that a service relies on."""
+    """Raises InvalidValue for the value under the keys ``where`` if any service's settings mention this fixed IP
+    address, which a swarm would not assign.
+    """
     pattern = re.compile(rf"(?<![0-9.]){re.escape(address)}(?![0-9])")
     for name, service in services.items():
         for key, value in picked(service, _USING_ADDRESSES).items():

@@ -1,16 +1,20 @@
-"""What the user is told where a cluster differs from one host. Pure."""
+"""Collects the notices that tell a user where a project behaves differently in a swarm than on one host. Pure."""
 
 
 class Notices:
-    """Collects notices. Those with the same text share a line, however many services they concern."""
+    """Collects notices for the user. Notices with the same text share a line, however many services they
+    concern.
+    """
 
     def __init__(self) -> None:
         self._subjects: dict[str, dict[str, None]] = {}
 
     def add(self, text: str, subject: str) -> None:
-        """``subject`` is the name of a service, or a kind and a name, such as ``network back``."""
+        """Adds a notice about ``subject``, which is the name of a service, or a kind and a name such as ``network
+        back``.
+        """
         self._subjects.setdefault(text, {})[subject] = None
 
     def lines(self) -> list[str]:
-        """One line for each text, after its subjects."""
+        """Returns one line for each distinct text, in the form ``web, db: text``."""
         return [f"{', '.join(subjects)}: {text}" for text, subjects in self._subjects.items()]

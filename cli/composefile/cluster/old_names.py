@@ -1,4 +1,5 @@
-"""Lets the services of a project that has moved in keep the DNS names of their containers. Pure.
+"""Lets the services of a project that has moved in from Docker Compose keep the DNS names of their containers.
+Pure.
 
 A name such as ``shop-db-1`` becomes an alias of the service. The names of several replicas become the host names
 of their tasks, so that ``shop-web-2`` still means the second replica. If the service needs another host name,
@@ -15,12 +16,12 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.common.docker.hostname import MAX_BYTES
 
-#: Room in a host name for the number of a replica.
+#: How many characters of a host name are kept free for the number of a replica.
 _MAX_NUMBER_CHARS = 4
 
 
 class OldNames(NamedTuple):
-    """The names of a service's former containers."""
+    """The DNS names that a service's containers had under Docker Compose."""
 
     #: The names that mean the whole service, by the key of the network.
     aliases: dict[str, list[str]]
@@ -29,7 +30,9 @@ class OldNames(NamedTuple):
 
 
 def old_names_of(project: Project, name: str) -> OldNames:
-    """Returns the names that the record of the project's move has for the service called ``name``."""
+    """Returns the DNS names that the containers of the service ``name`` had before the project moved in from
+    Docker Compose. There are none if the project has not moved in.
+    """
     recorded = {} if project.moved_in is None else project.moved_in.aliases.get(name, {})
     by_key = {}
     for key in project.model["services"][name].get("networks", ()):
@@ -42,8 +45,9 @@ def old_names_of(project: Project, name: str) -> OldNames:
 
 
 def add_replica_names(name: str, given: Config, translated: Config, names: list[str], notices: Notices) -> None:
-    """Gives the ``translated`` service called ``name`` the names of its former replicas, in place. ``given`` is
-    the service in the project."""
+    """Makes the ``translated`` service reachable under the ``names`` of its former containers, in place: by a
+    hostname for each replica if possible, or else by aliases. ``given`` is the service in the project's model.
+    """
     if not names:
         return
     prefix = _split(names[0])[0]

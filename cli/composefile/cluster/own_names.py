@@ -9,13 +9,16 @@ import re
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.syntax.merge import Config
 
-# In postgres://postgres:5secret@db, the name before the colon is a user's.
+# Matches a host name after ``://``, ``@`` or an option for a host. In ``postgres://postgres:5secret@db``, the name
+# before the colon is a user's, and does not match.
 _AFTER_PREFIX = re.compile(r"(?:://|@|(?<!\S)-h ?|host(?:name)?[= ])(?=([\w.-]+)(?![\w.-])(?!:[^\s/@]*@))")
 _BEFORE_PORT = re.compile(r"(?<![\w./-])([\w.-]+)(?=:[0-9]{2,5}(?![\w.@]))")
 
 
 def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
-    """Changes the translated service called ``name`` in place, if it uses one of its own names as a host."""
+    """Makes a service's own name or alias resolve to its own container, if its command, variables or health check
+    use that name as a host. Sets ``hostname`` or adds to ``extra_hosts`` of the translated service, in place.
+    """
     if not service["networks"]:
         return
     names = sorted({name, *(alias for each in service["networks"].values() for alias in each["aliases"])})
@@ -36,7 +39,9 @@ def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
 
 
 def _hosts_in(text: str, names: list[str]) -> list[str]:
-    """Those of the names that the text has in a URL, before a port, or as the value of an option for a host."""
+    """Returns the ``names`` that the text uses as a host: in a URL, before a port, or as the value of an option
+    for a host.
+    """
     lower = text.lower()
     hosts = {*_AFTER_PREFIX.findall(lower), *_BEFORE_PORT.findall(lower)}
     return [name for name in names if name.lower() in hosts]

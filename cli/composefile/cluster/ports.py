@@ -1,4 +1,6 @@
-"""Translates a service's published ports. None is opened on more addresses than its author named. Pure."""
+"""Translates a service's published ports. No port is opened on more addresses than the Compose file names.
+Pure.
+"""
 
 from ipaddress import ip_address
 
@@ -18,7 +20,9 @@ _WILDCARDS = "wildcards"
 
 
 def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list[Config]:
-    """``ports`` of the service called ``name``; raises InvalidValue."""
+    """Returns the translated ``ports`` of the service ``name``, each for the routing mesh or for the task's host.
+    Raises InvalidValue.
+    """
     service = model["services"][name]
     if not service.get("ports"):
         return []
@@ -51,7 +55,9 @@ def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list
 
 
 def family_labels(translated_ports: list[Config]) -> dict[str, str]:
-    """Returns the service labels that name the ports of the routing mesh which have only one IP version."""
+    """Returns the service labels that list the routing mesh's ports which are published for only IPv4, or only
+    IPv6.
+    """
     wildcards: dict[str, set[str]] = {}
     for port in translated_ports:
         if port["mode"] == "ingress":
@@ -70,13 +76,18 @@ def asks_mesh_for_ipv6(translated_ports: list[Config]) -> bool:
 
 
 def _with_engine_address(port: Config) -> Config:
-    """Returns the port with ``host_ip`` if it is in mode ``host`` and has only one IP version."""
+    """Returns the port, with ``host_ip`` set to ``0.0.0.0`` or ``::`` if it is in mode ``host`` and published for
+    only that IP version.
+    """
     if port["mode"] == "host" and port.get(_WILDCARDS) in ({_ALL_IPV4}, {_ALL_IPV6}):
         return {**port, "host_ip": min(port[_WILDCARDS])}
     return port
 
 
 def _port(name: str, given: Config, has_mesh: bool, notices: Notices) -> Config:
+    """Translates one published port. A port on a specific address, or of a service without the routing mesh, gets
+    the mode ``host``. Raises ValueError.
+    """
     protocol, mode = given.get("protocol", "tcp").lower(), given.get("mode", "ingress")
     if protocol not in ("tcp", "udp"):
         raise ValueError(f'the protocol "{protocol}" is not supported in a swarm: tcp and udp are')
@@ -98,8 +109,11 @@ def _port(name: str, given: Config, has_mesh: bool, notices: Notices) -> Config:
 
 
 def _one_of(name: str, first: Config, second: Config, notices: Notices) -> Config:
-    """Makes one port of two bindings, as a service publishes it once. Raises ValueError unless they are the
-    unspecified or the loopback addresses of IPv4 and IPv6."""
+    """Merges two bindings of the same published port, because a service in a swarm publishes a port only once.
+
+    Raises ValueError unless they have the same target, and are both on unspecified addresses or on the loopback
+    addresses of IPv4 and IPv6.
+    """
     if _WILDCARDS in first and _WILDCARDS in second and first == {**second, _WILDCARDS: first[_WILDCARDS]}:
         return {**first, _WILDCARDS: first[_WILDCARDS] | second[_WILDCARDS]}
     if first["target"] != second["target"] or {first.get("host_ip"), second.get("host_ip")} != {

@@ -17,7 +17,9 @@ _SECCOMP_FILE = re.compile(r"seccomp[=:](?!unconfined$)")
 
 
 def process(name: str, service: Config, notices: Notices) -> Config:
-    """These keys of the service called ``name``; raises InvalidValue."""
+    """Returns the translated keys of a service that describe its containers' process and its access to the host,
+    such as command, variables, health check and devices. Raises InvalidValue.
+    """
     found = with_nanoseconds(picked(service, _UNCHANGED), "stop_grace_period")
     found["environment"] = service.get("environment", {})
     if "healthcheck" in service:
@@ -43,6 +45,7 @@ def _healthcheck(given: Config) -> Config:
 
 
 def _device(name: str, index: int, device: Config) -> str:
+    """Returns a device as ``SOURCE:TARGET:PERMISSIONS``. Raises InvalidValue unless its source is a path."""
     source = device["source"]
     if not source.startswith("/"):
         text = f'"{source}" is not supported in a swarm: name a device by its path, or a GPU under gpus'
@@ -51,6 +54,9 @@ def _device(name: str, index: int, device: Config) -> str:
 
 
 def _check(name: str, service: Config) -> None:
+    """Raises InvalidValue for settings that a swarm does not support: another container's PID or IPC namespace, a
+    seccomp profile, and storage options other than ``size``.
+    """
     for key in ("pid", "ipc"):
         if service.get(key, "").startswith(("service:", "container:")):
             text = f'"{service[key]}" is not supported in a swarm: tasks share no namespaces'

@@ -12,7 +12,9 @@ _GPU_CAPABILITIES = {"gpu", "nvidia", "compute", "compat32", "graphics", "utilit
 
 
 def host_limits(name: str, service: Config) -> Config:
-    """The limits that only the engine knows of, as keys of the service called ``name``; raises InvalidValue."""
+    """Returns the service's limits that only the engine applies and the scheduler ignores: CPU shares, cpuset,
+    soft memory limit and block I/O. Raises InvalidValue.
+    """
     found = picked(service, ("cpu_shares", "cpuset", "mem_reservation"))
     blkio = service.get("blkio_config", {})
     if "weight" in blkio:
@@ -25,7 +27,9 @@ def host_limits(name: str, service: Config) -> Config:
 
 
 def resources(name: str, service: Config, notices: Notices) -> Config:
-    """``deploy.resources`` of the service called ``name``; raises InvalidValue."""
+    """Returns the translated ``deploy.resources`` of a service, which includes its short forms such as
+    ``mem_limit``, ``cpus`` and ``gpus``. Raises InvalidValue.
+    """
     given = service.get("deploy", {}).get("resources", {})
     limits, reserved = given.get("limits", {}), given.get("reservations", {})
     quota_cpus = service.get("cpu_quota", 0) / (service.get("cpu_period") or _CPU_PERIOD_US)
@@ -58,19 +62,21 @@ def _cpus(cpus: float) -> str:
 
 
 def _gpus(name: str, service: Config, notices: Notices) -> list[Config]:
-    """The generic resource that stands for the GPUs which the service asks for."""
+    """Returns a list with the generic resource ``gpu`` for the GPUs that the service asks for, or an empty list.
+    Raises InvalidValue for other reserved devices.
+    """
     devices = service.get("deploy", {}).get("resources", {}).get("reservations", {}).get("devices", [])
     for index, device in enumerate(devices):
         if device.get("driver") == "cdi" or not _GPU_CAPABILITIES.intersection(device.get("capabilities", ())):
             where = ("services", name, "deploy", "resources", "reservations", "devices", str(index))
             raise InvalidValue("not supported in a swarm: only GPUs can be reserved, and not by CDI", *where)
-    # "all" is -1, and hosts differ in how many that is.
+    # A request for "all" GPUs has the count -1. It reserves one GPU, because hosts differ in how many they have.
     count = sum(
         max(request.get("count", 0), len(request.get("device_ids", ())), 1)
         for request in (*devices, *service.get("gpus", ()))
     )
     if not count and service.get("runtime") == "nvidia":
-        # It is the default runtime of the hosts that advertise GPUs.
+        # This runtime is the default on the hosts that advertise GPUs.
         count = 1
     if not count:
         return []

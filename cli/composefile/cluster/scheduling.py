@@ -10,15 +10,17 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.cli.specs.mode import MODES
 
-#: Compose takes the words of ``restart`` as conditions too.
+#: The swarm's restart conditions for the values of ``restart``, which Compose also accepts as a ``condition``.
 _CONDITIONS = {"no": "none", "always": "any", "unless-stopped": "any"}
 _COMPLETED = "service_completed_successfully"
 _UPDATES = ("update_config", "rollback_config")
 
 
 def awaited(project: Project) -> set[str]:
-    """The services that others wait on to complete. Those that are left out count too, so that starting a job
-    alone does not make it a service."""
+    """Returns the names of the services for whose successful completion another service waits. They run as jobs.
+
+    Services that are left out count too, so that starting a job alone does not make it a long-running service.
+    """
     return {
         name
         for service in {**project.disabled, **project.model["services"]}.values()
@@ -28,7 +30,9 @@ def awaited(project: Project) -> set[str]:
 
 
 def deploy(name: str, service: Config, jobs: Collection[str], notices: Notices) -> Config:
-    """``deploy`` of the service called ``name``, without its resources; raises InvalidValue."""
+    """Returns the translated ``deploy`` of a service, without its resources. A service that has a schedule or is
+    among ``jobs`` becomes a job. Raises InvalidValue.
+    """
     given = service.get("deploy", {})
     found = picked(given, ("endpoint_mode", "labels", "replicas"))
     mode = given.get("mode") or "replicated"
@@ -54,7 +58,9 @@ def deploy(name: str, service: Config, jobs: Collection[str], notices: Notices) 
 
 
 def _restart_policy(name: str, service: Config, notices: Notices) -> Config:
-    """Empty if ``convert`` derives it from ``restart``."""
+    """Returns the service's translated ``restart_policy``. Empty if ``convert`` is to derive the policy from
+    ``restart``.
+    """
     policy = with_nanoseconds(service.get("deploy", {}).get("restart_policy", {}), "delay", "window")
     if policy:
         condition = policy.get("condition") or "any"
@@ -66,6 +72,9 @@ def _restart_policy(name: str, service: Config, notices: Notices) -> Config:
 
 
 def _placement(name: str, service: Config, notices: Notices) -> Config:
+    """Returns the service's ``placement``, with a constraint on the architecture if it names a ``platform``.
+    Raises InvalidValue for a platform that is not Linux.
+    """
     placement: Config = service.get("deploy", {}).get("placement", {})
     platform = service.get("platform", "").lower()
     system, _, rest = platform.partition("/")
@@ -80,7 +89,9 @@ def _placement(name: str, service: Config, notices: Notices) -> Config:
 
 
 def depends_on(name: str, services: dict[str, Config], notices: Notices) -> Config:
-    """``depends_on`` of the service called ``name``, without services that never start."""
+    """Returns the translated ``depends_on`` of the service ``name``, without services that are left out or have no
+    replicas. Raises InvalidValue if it waits for a scheduled job to complete.
+    """
     service, found = services[name], {}
     # Compose adds these dependencies itself, with restart.
     implied = {text.partition(":")[0] for key in ("links", "volumes_from") for text in service.get(key, [])}
@@ -103,5 +114,5 @@ def depends_on(name: str, services: dict[str, Config], notices: Notices) -> Conf
 
 
 def replicas(service: Config) -> int:
-    """How many tasks the file asks for."""
+    """Returns how many tasks the file asks for, with ``scale`` or ``deploy.replicas``."""
     return int(service.get("scale", service.get("deploy", {}).get("replicas", 1)))

@@ -10,7 +10,7 @@ KINDS = ("secrets", "configs")
 
 
 def references(service: Config) -> Config:
-    """``secrets`` and ``configs`` of a service."""
+    """Returns the ``secrets`` and ``configs`` of a service, with each octal ``mode`` converted to a number."""
     return {
         kind: [{**one, "mode": int(one["mode"], 8)} if "mode" in one else one for one in given]
         for kind, given in picked(service, KINDS).items()
@@ -18,7 +18,9 @@ def references(service: Config) -> Config:
 
 
 def objects(kind: str, project: Project) -> dict[str, Config]:
-    """The secrets or configs that services use. Those of builds stay out of the swarm. Raises InvalidValue."""
+    """Returns the translated secrets or configs (``kind``) that the project's services use, by key. Secrets that
+    only builds use stay out of the swarm. Raises InvalidValue.
+    """
     services = project.model["services"].values()
     used = {one["source"] for service in services for one in service.get(kind, [])}
     if kind == "secrets":
@@ -27,6 +29,9 @@ def objects(kind: str, project: Project) -> dict[str, Config]:
 
 
 def _object(kind: str, key: str, project: Project) -> Config:
+    """Translates one top-level secret or config. Unless it is external, the result has a ``file`` or its
+    ``content``.
+    """
     given = project.model[kind][key]
     if given.get("external"):
         return picked(given, ("name", "external"))

@@ -7,13 +7,14 @@ from pyswarm.cli.composefile.convert.domains import written_domain_labels
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 
-#: Engines refuse these for a container in the network of another.
+#: The keys that only the owner may have. Engines refuse them for a container in another container's network.
 _OF_THE_OWNER = ("dns", "expose", "extra_hosts", "hostname", "ports")
 
 
 def owner_of(name: str, services: dict[str, Config]) -> str:
-    """The service whose network this one ends up in, also through other sidecars; ``name`` if it has its own.
-    Raises InvalidValue."""
+    """Returns the service whose network namespace the service ``name`` uses, also through other sidecars. That is
+    ``name`` itself if it has its own. Raises InvalidValue for a cycle or an undefined service.
+    """
     chain = [name]
     while other := _joined(services[chain[-1]], services):
         if other not in services:
@@ -26,7 +27,9 @@ def owner_of(name: str, services: dict[str, Config]) -> str:
 
 
 def _joined(service: Config, services: dict[str, Config]) -> str:
-    """The service that ``network_mode`` names, also by its ``container_name``; else empty."""
+    """Returns the service that ``network_mode`` names, directly or by its ``container_name``. Empty if it names
+    none.
+    """
     kind, _, name = str(service.get("network_mode", "")).partition(":")
     if kind == "container":
         return next((key for key, other in services.items() if other.get("container_name") == name), "")
@@ -34,13 +37,15 @@ def _joined(service: Config, services: dict[str, Config]) -> str:
 
 
 def has_health_check(service: Config) -> bool:
-    """Whether the files give the service a health check."""
+    """Returns whether the Compose files give the service a health check."""
     check = service.get("healthcheck", {})
     return not check.get("disable") and check.get("test", ["NONE"]) not in (["NONE"], [])
 
 
 def check_sidecar(name: str, owner: str, services: dict[str, Config], jobs: Collection[str]) -> None:
-    """Raises InvalidValue for what cannot be combined with the network of ``owner``."""
+    """Raises InvalidValue if the service ``name`` cannot run in the network of ``owner``, because it has keys such
+    as ``ports``, or because the modes or replicas of the two do not fit.
+    """
     service = services[name]
     keys = [(key, key) for key in _OF_THE_OWNER if service.get(key)]
     keys += [(label, "network_mode") for label in written_domain_labels(service)]
@@ -53,6 +58,9 @@ def check_sidecar(name: str, owner: str, services: dict[str, Config], jobs: Coll
 
 
 def _mismatch(name: str, owner: str, services: dict[str, Config], jobs: Collection[str]) -> str:
+    """Returns why the mode or the replicas of the sidecar ``name`` do not fit those of its owner. Empty if they
+    fit.
+    """
     own, theirs = (str(services[each].get("deploy", {}).get("mode") or "") for each in (name, owner))
     is_job = name in jobs or own.endswith("-job")
     if owner in jobs or theirs.endswith("-job"):

@@ -31,8 +31,11 @@ _RESOLVE_IMAGE = {"": "changed", "missing": "changed", "always": "always", "neve
 
 
 class Translation(NamedTuple):
-    """``resolve_image`` says when to ask a registry for a digest, as ``stack deploy --resolve-image`` does, by the
-    names of the services in the swarm. ``needs`` is what the swarm's policy must allow."""
+    """A Compose project translated into a stack, with what ``compose up`` needs to deploy it.
+
+    ``resolve_image`` says for each service, by its name in the swarm, when to ask a registry for a digest, as
+    ``stack deploy --resolve-image`` does. ``needs`` has the permissions that the swarm's policy must grant.
+    """
 
     stack: Stack
     resolve_image: dict[str, str]
@@ -44,7 +47,9 @@ class Translation(NamedTuple):
 
 
 def translate(project: Project) -> Translation:
-    """The stack that does what the project's author meant. Raises CliError."""
+    """Translates a Compose project into the stack that does in a swarm what the project does on one host. Raises
+    CliError for what a swarm cannot do.
+    """
     notices = Notices()
     try:
         check_keys(project.model, notices)
@@ -70,7 +75,7 @@ def translate(project: Project) -> Translation:
 
 
 def _config(project: Project, notices: Notices) -> Config:
-    """The project in the form that ``convert`` takes."""
+    """Returns the project's configuration in the form that ``convert`` takes, still without its mounts."""
     model = project.model
     services = model["services"]
     _check_names(project)
@@ -86,6 +91,7 @@ def _config(project: Project, notices: Notices) -> Config:
 
 
 def _check_names(project: Project) -> None:
+    """Raises InvalidValue if two services would get the same name in the swarm."""
     owners: dict[str, str] = {}
     for name in project.model["services"]:
         in_swarm = service_name(project.name, name)
@@ -94,6 +100,7 @@ def _check_names(project: Project) -> None:
 
 
 def _service(project: Project, name: str, jobs: set[str], linked: networks.Links, notices: Notices) -> Config:
+    """Returns the service ``name`` in the form that ``convert`` takes, still without its mounts."""
     services = project.model["services"]
     service = services[name]
     mode, owner = _network_mode(project, name, jobs, notices)
@@ -104,7 +111,8 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
         deploy["labels"][MOVED_IN_LABEL] = project.name
     had_socket = project.moved_in is not None and name in project.moved_in.socket_users
     if had_socket and KEEP_LABEL not in service.get("labels", {}):
-        # The swarm's API would give it all hosts and secrets, which its owner has never allowed.
+        # The service keeps its engine's socket. The swarm's API would give it all hosts and secrets, which the
+        # user has never allowed.
         deploy["labels"].setdefault(KEEP_LABEL, "true")
     old_names = old_names_of(project, name)
     aliases = {key: [*linked.get((name, key), ()), *names] for key, names in old_names.aliases.items()}
@@ -129,7 +137,9 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
 
 
 def _network_mode(project: Project, name: str, jobs: set[str], notices: Notices) -> tuple[str, str]:
-    """The engine's network of a service, if any, and the service whose network it uses, if any."""
+    """Returns the engine's own network that the service uses, such as ``host``, and the service whose network
+    namespace it joins as a sidecar. Each is empty if there is none.
+    """
     services = project.all_services
     if (owner := sidecars.owner_of(name, services)) == name:
         return networks.network_mode(name, project.model, notices), ""
@@ -144,6 +154,7 @@ def _network_mode(project: Project, name: str, jobs: set[str], notices: Notices)
 
 
 def _resolve_image(name: str, service: Config, notices: Notices) -> str:
+    """Returns the value of ``--resolve-image`` that comes closest to the service's ``pull_policy``."""
     policy = service.get("pull_policy", "")
     if policy == "never":
         notices.add("pull_policy: never does not keep a host from pulling an image that the swarm lacks", name)

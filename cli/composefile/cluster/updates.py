@@ -1,4 +1,4 @@
-"""Writes down what the managers need to choose the order of a service's updates. Pure."""
+"""Makes the service labels from which the managers choose whether an update starts or stops a task first. Pure."""
 
 from pyswarm.cli.composefile.cluster.sidecars import owner_of
 from pyswarm.cli.composefile.convert.schedule import schedule_labels
@@ -16,7 +16,11 @@ _ORDER_LABELS = {"update_config": UPDATE_ORDER_LABEL, "rollback_config": ROLLBAC
 
 
 def update_labels(project: Project, name: str, deploy: Config) -> dict[str, str]:
-    """The labels of the service called ``name``, whose ``deploy`` is translated already."""
+    """Returns the labels from which the managers choose the order of a service's updates: whether the file leaves
+    the order open, the ports that it exposes, and whether it has sidecars.
+
+    ``deploy`` is translated already. A job gets no labels.
+    """
     if deploy["mode"].endswith("-job"):
         return {}  # a change of its labels would run it again
     labels = {label: AUTO for key, label in _ORDER_LABELS.items() if key in deploy and "order" not in deploy[key]}
@@ -30,7 +34,10 @@ def update_labels(project: Project, name: str, deploy: Config) -> dict[str, str]
 
 
 def _runs_with_owner(project: Project, name: str) -> bool:
-    """A service that only the command line has left out counts, so that ``up OWNER`` gives the same labels."""
+    """Returns whether a sidecar normally runs beside its owner: it has no schedule, and no inactive profile.
+
+    A sidecar that only the command line has left out counts, so that ``up OWNER`` gives the same labels.
+    """
     service = project.all_services[name]
     is_active = name in project.model["services"] or not service.get("profiles")
     return is_active and not schedule_labels(name, service)

@@ -9,12 +9,14 @@ from pyswarm.common.errors import InvalidArgument
 
 
 def picked(given: Config, keys: Collection[str]) -> Config:
-    """Those of the keys that have a value."""
+    """Returns the entries of ``given`` that are among ``keys`` and are not None."""
     return {key: given[key] for key in keys if given.get(key) is not None}
 
 
 def check_at(check: Callable[[str], None], name: str, *keys: str) -> None:
-    """Raises InvalidValue for the value under ``keys`` if the managers' ``check`` refuses the name."""
+    """Calls ``check``, the managers' validation, on ``name``. If it refuses the name, raises InvalidValue for the
+    value under ``keys`` in the file.
+    """
     try:
         check(name)
     except InvalidArgument as exc:
@@ -22,5 +24,5 @@ def check_at(check: Callable[[str], None], name: str, *keys: str) -> None:
 
 
 def with_nanoseconds(given: Config, *keys: str) -> Config:
-    """A copy in which the durations under ``keys`` are numbers."""
+    """Returns a copy of ``given`` in which the durations under ``keys`` are converted from text to nanoseconds."""
     return {**given, **{key: parse_duration(text) for key, text in picked(given, keys).items()}}

@@ -6,8 +6,9 @@ from pyswarm.cli.composefile.syntax.value import ComposeError, Value, position_o
 
 
 def check_ports(config: dict[str, Any], files: list[Value]) -> None:
-    """Raises ComposeError for a port that a second service publishes on all hosts. In mode ``host``, services may
-    share a port as long as they run on different hosts."""
+    """Raises ComposeError if two services publish the same port through the routing mesh. In mode ``host``,
+    services may share a port as long as they run on different hosts.
+    """
     owners: dict[tuple[str, str], str] = {}
     for name, service in (config.get("services") or {}).items():
         for port in service.get("ports") or ():

@@ -1,4 +1,4 @@
-"""The spec of a service's containers for Docker's API. Pure."""
+"""Converts a service of a configuration to the ``ContainerSpec`` of Docker's API. Pure."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ from pyswarm.cli.specs.values import parse_address, parse_search_domain
 
 Spec = dict[str, Any]
 
-#: Key of a stack file -> field of a container's spec with the same value.
+#: The keys of a service whose values are copied unchanged, each with its field in the container spec.
 _SAME = {
     "entrypoint": "Command", "command": "Args", "hostname": "Hostname", "working_dir": "Dir", "user": "User",
     "stop_grace_period": "StopGracePeriod", "stop_signal": "StopSignal", "tty": "TTY", "stdin_open": "OpenStdin",
@@ -25,7 +25,7 @@ _HEALTH = {
 
 
 def container(stack: str, key: str, service: Config, config: Config) -> Spec:
-    """The container spec of the service called ``key``; raises InvalidValue."""
+    """Returns the ``ContainerSpec`` for the service called ``key``. Raises InvalidValue."""
     labels = without_domain_labels(service.get("labels", {}))
     found: Spec = {"Image": service["image"], "Labels": labelled(stack, labels)}
     found.update({field: service[given] for given, field in _SAME.items() if given in service})
@@ -57,6 +57,7 @@ def container(stack: str, key: str, service: Config, config: Config) -> Spec:
 
 
 def _reference(stack: str, kind: str, reference: Config, objects: dict[str, Config]) -> Spec:
+    """Converts a service's reference to a secret or config (``kind``) to its form in Docker's API."""
     source = reference["source"]
     file = {
         "Name": reference.get("target", source),
@@ -69,7 +70,7 @@ def _reference(stack: str, kind: str, reference: Config, objects: dict[str, Conf
 
 
 def _host_line(text: str) -> str:
-    """``HOST:IP`` as a line of a hosts file."""
+    """Converts ``HOST:IP`` to a line of a hosts file, ``IP HOST``."""
     name, _, ip = text.partition(":")
     return f"{ip} {name}"
 

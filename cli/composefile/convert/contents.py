@@ -11,12 +11,15 @@ from pyswarm.common.docker.file_limits import max_bytes, wrong_size
 if TYPE_CHECKING:  # the swarm's types take long to import
     from pyswarm.common.docker.secrets_configs import FileKind
 
-#: All are in memory at once, and thousands may name the same file.
+#: The limit for all secrets and configs of a stack together. All are in memory at once, and thousands may name the
+#: same file.
 MAX_CONTENTS_BYTES = 128 * MIB
 
 
 def read_contents(stack: Stack, files: list[Value]) -> Iterator[tuple["FileKind", FileObject, bytes]]:
-    """Each secret and config with its content; ``files`` are the stack's. Raises ComposeError."""
+    """Yields the kind, the object and the content of each secret and config of the stack. ``files`` are the parsed
+    stack files, for the positions in errors. Raises ComposeError.
+    """
     objects: dict[FileKind, list[FileObject]] = {"secret": stack.secrets, "config": stack.configs}
     total_bytes = 0
     for kind, of_kind in objects.items():
@@ -35,6 +38,9 @@ def read_contents(stack: Stack, files: list[Value]) -> Iterator[tuple["FileKind"
 
 
 def _read(kind: str, path: str) -> bytes:
+    """Returns the content of a secret's or config's file. Raises ValueError if it is unreadable, empty or too
+    large.
+    """
     try:
         data = read_file(path, max_bytes(kind))
     except InputTooLarge as exc:
@@ -47,6 +53,9 @@ def _read(kind: str, path: str) -> bytes:
 
 
 def _given(kind: str, data: bytes) -> bytes:
+    """Returns content that the Compose file gives directly or through a variable. Raises ValueError if it is empty
+    or too large.
+    """
     if not data:
         raise ValueError(f"a {kind} cannot be empty: set its variable in the environment or in .env")
     if len(data) > max_bytes(kind):

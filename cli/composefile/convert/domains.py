@@ -15,13 +15,17 @@ from pyswarm.common.errors import InvalidArgument
 
 
 def without_domain_labels(labels: dict[str, str]) -> dict[str, str]:
-    """The other labels."""
+    """Returns the labels without those that configure domains."""
     return {name: value for name, value in labels.items() if name not in DOMAIN_LABELS}
 
 
 def domain_labels(stack: str, service: Config, secrets: dict[str, Config]) -> dict[str, str]:
-    """What the service in the swarm gets, also from ``labels``: on its containers, a change would replace them.
-    A secret that is not one of the file's ``secrets`` is one that the swarm has under this name."""
+    """Returns the domain labels for the service's spec, from both ``labels`` and ``deploy.labels``. On the
+    containers, a change of such a label would restart them.
+
+    A label that names one of the file's ``secrets`` gets that secret's name in the swarm. Any other name is taken
+    to be a secret that the swarm has already.
+    """
     labels = written_domain_labels(service)
     for label, key in domain_secrets(service).items():
         if key in secrets:
@@ -30,7 +34,9 @@ def domain_labels(stack: str, service: Config, secrets: dict[str, Config]) -> di
 
 
 def domain_secrets(service: Config) -> dict[str, str]:
-    """For each label that names a secret, that secret as the file names it."""
+    """Returns the secrets that a service's domain labels name, by label and as the file names them. Empty if the
+    service has no domain.
+    """
     labels = {label: text.strip() for label, text in written_domain_labels(service).items()}
     return {
         label: labels[label] for label in DOMAIN_SECRET_LABELS if labels.get(label) and labels.get(DOMAIN_LABEL)
@@ -38,7 +44,9 @@ def domain_secrets(service: Config) -> dict[str, str]:
 
 
 def check_domains(services: dict[str, Config]) -> None:
-    """Raises InvalidValue for a label that a manager would refuse, and for a domain of two services."""
+    """Raises InvalidValue for a domain label that a manager would refuse, and for a domain that two services
+    have.
+    """
     owners: dict[str, str] = {}
     for key, service in services.items():
         if not any(label.lower().startswith("py") for label in _labels(service)):
@@ -50,8 +58,10 @@ def check_domains(services: dict[str, Config]) -> None:
 
 
 def _checked_domains(key: str, service: Config) -> dict[str, str]:
-    """The service's domains, each with the label that names it."""
-    # Only now, as the stored types make a command start slower.
+    """Validates the service's labels about domains and their protection, and returns its domains, each with the
+    label that names it. Raises InvalidValue.
+    """
+    # These are imported only now, because the stored types make a command start slower.
     from pyswarm.common.domains.labels import DomainLabels, read_labels
     from pyswarm.common.domains.options import empty_protection
     from pyswarm.common.services.known_labels import refuse_misspelt_protection
@@ -77,11 +87,12 @@ def _labels(service: Config) -> dict[str, str]:
 
 
 def written_domain_labels(service: Config) -> dict[str, str]:
-    """The labels about domains, from ``labels`` and ``deploy.labels``."""
+    """Returns the service's labels about domains as they are written, from ``labels`` and ``deploy.labels``."""
     labels = _labels(service)
     return {name: labels[name] for name in DOMAIN_LABELS if name in labels}
 
 
 def _keys(key: str, service: Config, label: str) -> tuple[str, ...]:
+    """Returns the keys under which a service's label is written in the file, for an error's position."""
     under = ("deploy",) if label in service.get("deploy", {}).get("labels", {}) else ()
     return "services", key, *under, "labels", label

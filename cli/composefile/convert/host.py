@@ -1,4 +1,6 @@
-"""Parts of stack files that go beyond Docker's services: start order and access to hosts. Pure."""
+"""Converts the keys of a service that go beyond Docker's swarm services: its start order, and its access to the
+host. Pure.
+"""
 
 from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
@@ -13,16 +15,17 @@ from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 Spec = dict[str, Any]
 
-#: The engine's networks that a service can use; it then has no others.
+#: The engine's own networks that ``network_mode`` can name. A service on such a network has no other networks.
 MODES = ("host", "none", "bridge")
 _CONDITIONS = {
     "service_started": "started", "service_healthy": "healthy", "service_completed_successfully": "completed",
 }  # fmt: skip
 CONDITIONS = tuple(_CONDITIONS)
-#: The plain options that stack files have, by their keys.
+#: The plain options (see ``PLAIN_OPTIONS``) that stack files have, by their key in a service.
 PLAIN_KEYS = {option.compose.name: option for option in PLAIN_OPTIONS if option.compose is not None}
 
-#: Key of a service -> its name in the task template's ``Pyswarm``, and how to convert its value.
+#: For each of these keys of a service, its field in the task template's ``Pyswarm`` and the function that converts
+#: its value.
 _OPTIONS: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "devices": ("Devices", lambda given: [parse_device(text) for text in given]),
     "security_opt": ("SecurityOpt", list),
@@ -42,7 +45,9 @@ _OPTIONS: dict[str, tuple[str, Callable[[Any], Any]]] = {
 
 
 def host_options(key: str, service: Config) -> Spec:
-    """The host options of the service called ``key``; raises InvalidValue."""
+    """Returns the task template's ``Pyswarm`` part for the service called ``key``: engine options that Docker's
+    services lack, such as devices and CPU shares. Raises InvalidValue.
+    """
     found: Spec = {}
     for given, (field, read) in _OPTIONS.items():
         if given in service:
@@ -54,7 +59,9 @@ def host_options(key: str, service: Config) -> Spec:
 
 
 def apply_plain_options(template: Spec, key: str, service: Config) -> None:
-    """Writes the plain options of the service called ``key`` into its task template; raises InvalidValue."""
+    """Writes the service's plain options into its task template, in place. These are the keys of ``PLAIN_KEYS``,
+    each of which sets a single field of the API. Raises InvalidValue.
+    """
     for given, plain_option in PLAIN_KEYS.items():
         if given not in service:
             continue
@@ -69,7 +76,9 @@ def apply_plain_options(template: Spec, key: str, service: Config) -> None:
 
 
 def engine_network(key: str, service: Config) -> str:
-    """The network of the engine that a service uses with ``network_mode``; empty without."""
+    """Returns the engine's own network that the service's ``network_mode`` names, or an empty text without that
+    key. Raises InvalidValue for an unknown mode, or if the service also has ``networks``.
+    """
     mode = str(service.get("network_mode", ""))
     if not mode:
         return ""
@@ -84,7 +93,9 @@ def engine_network(key: str, service: Config) -> str:
 
 
 def dependencies(stack: str, service: Config, services: dict[str, Config]) -> list[Spec]:
-    """What must be ready before the service's tasks start, by the names in the cluster."""
+    """Converts the service's ``depends_on`` to the API's list of conditions, with the services' names in the
+    swarm.
+    """
     given = service.get("depends_on", {})
     conditions: dict[str, Any] = dict.fromkeys(given) if isinstance(given, list) else given
     return [
@@ -105,7 +116,7 @@ class NeededPermission(NamedTuple):
 
 
 def needs(config: Config) -> list[NeededPermission]:
-    """The permissions that all services need."""
+    """Returns the permissions of the swarm's policy that the configuration's services need."""
     return [
         NeededPermission(name, *pair)
         for name, service in config["services"].items()
@@ -114,7 +125,9 @@ def needs(config: Config) -> list[NeededPermission]:
 
 
 def check_policy(found: Collection[NeededPermission], files: list[Value], allowed: Collection[str]) -> None:
-    """Raises ComposeError for a permission that the swarm's policy does not grant, before anything is created."""
+    """Raises ComposeError for the first needed permission that the swarm's policy does not grant. Call it before
+    anything is created.
+    """
     for need in found:
         if need.permission not in allowed:
             raise ComposeError(
@@ -126,7 +139,7 @@ def check_policy(found: Collection[NeededPermission], files: list[Value], allowe
 
 
 def _permissions(service: Config) -> list[tuple[str, str]]:
-    """The keys of a service that need a permission, each with the permission."""
+    """Returns the keys of a service that need a permission of the swarm's policy, each with that permission."""
     found = [("devices", "device")] if service.get("devices") else []
     found += [
         (key, option.permission) for key, option in PLAIN_KEYS.items() if option.needs_permission(service.get(key))

@@ -17,7 +17,9 @@ _MODE = re.compile(r"[0-7]{1,4}")
 
 
 def mounts(stack: str, key: str, service: Config, volumes: dict[str, Config]) -> list[Spec]:
-    """The mounts for ``volumes`` and ``tmpfs`` of the service called ``key``; raises InvalidValue."""
+    """Returns the API's mounts for the ``volumes`` and ``tmpfs`` of the service called ``key``. Raises
+    InvalidValue.
+    """
     check_cache_label(key, service)
     found = []
     for number, volume in enumerate(service.get("volumes", [])):
@@ -77,7 +79,9 @@ def _tmpfs_options(given: Config) -> Spec:
 
 
 def _named(stack: str, source: str, given: Config, volumes: dict[str, Config]) -> Spec:
-    """The name of a volume in the cluster, and how to create it on nodes that do not have it."""
+    """Returns the fields of a named volume's mount: the volume's name in the swarm, and the options with which a
+    node creates it. Raises ValueError for an undefined volume.
+    """
     if source not in volumes:
         raise ValueError(f'undefined volume "{source}"')
     volume = volumes[source]
@@ -93,7 +97,7 @@ def _named(stack: str, source: str, given: Config, volumes: dict[str, Config]) -
 
 
 def _tmpfs(text: str) -> Spec:
-    """Parses ``PATH[:size=64m,mode=1770]``."""
+    """Parses ``PATH[:size=64m,mode=1770]`` into a tmpfs mount of the API. Raises ValueError."""
     target, _, given = text.partition(":")
     options: Spec = {}
     for option in filter(None, given.split(",")):

@@ -1,19 +1,23 @@
-"""The names of a stack's objects in the cluster, and the label that they have. Pure."""
+"""Gives a stack's objects their names in the swarm, and the label that marks them as the stack's. Pure."""
 
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.common.docker.labels import STACK_LABEL
 
 
 def scoped(stack: str, name: str, obj: Config | None = None) -> str:
-    """An object's name in the cluster: the ``name`` in the file, or one made of stack and key."""
+    """Returns an object's name in the swarm: the key ``name`` of its definition ``obj``, or else ``stack`` and
+    ``name`` joined by an underscore.
+    """
     return str((obj or {}).get("name") or f"{stack}_{name}")
 
 
 def service_name(project: str, service: str) -> str:
-    """The name in the cluster of a Compose project's service. Only Compose allows dots, as in ``app.test``."""
+    """Returns the name in the swarm of a Compose project's service, ``PROJECT_SERVICE``. Dots become hyphens,
+    because only Compose allows them, as in ``app.test``.
+    """
     return f"{project}_{service.replace('.', '-')}"
 
 
 def labelled(stack: str, labels: dict[str, str] | None) -> dict[str, str]:
-    """The labels, and that of the stack."""
+    """Returns the labels with the label added that names the stack."""
     return {**(labels or {}), STACK_LABEL: stack}

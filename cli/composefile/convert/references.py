@@ -9,7 +9,9 @@ DEFAULT_NETWORK = "default"
 
 
 def check(files: list[Value]) -> None:
-    """Raises ComposeError for a name that no file of the stack defines, or for a cycle of dependencies."""
+    """Raises ComposeError for a network, volume, secret or config that a service uses and no file of the stack
+    defines, and for a cycle in ``depends_on``.
+    """
     defined = {
         kind: {name for file in files if (found := file.get(kind)) is not None for name, _ in found.items()}
         for kind in ("networks", "volumes", "secrets", "configs")
@@ -26,13 +28,16 @@ def check(files: list[Value]) -> None:
 
 
 def _services(files: list[Value]) -> Iterator[tuple[str, Value, str]]:
+    """Yields the dotted path, the value and the name of each service in each file."""
     for file in files:
         for name, service in (file.get("services") or file).items():
             yield member("services", name), service, name
 
 
 def _used(service: Value, kind: str, path: str) -> list[tuple[str, Value, str]]:
-    """The names that the service uses, each with its position and key."""
+    """Returns the names that the service lists under its key ``kind``, each with its position and dotted path. Of
+    ``volumes``, only named volumes count.
+    """
     found = service.get(kind)
     if found is None:
         return []
@@ -49,6 +54,7 @@ def _used(service: Value, kind: str, path: str) -> list[tuple[str, Value, str]]:
 
 
 def _names_volume(item: Value) -> bool:
+    """Returns whether an item of a service's ``volumes`` mounts a named volume."""
     kind, source = item.get("type"), item.get("source")
     if isinstance(item.data, str):
         return ":" in item.data and item.data[0] not in "./~"
@@ -56,9 +62,10 @@ def _names_volume(item: Value) -> bool:
 
 
 def _check_cycles(dependencies: dict[str, list[tuple[str, Value, str]]]) -> None:
+    """Raises ComposeError if services depend on one another in a cycle."""
     done: set[str] = set()
     for start in dependencies:
-        # A loop instead of recursion, as a chain may be as long as the file.
+        # This is a loop instead of recursion, because a chain may be as long as the file.
         trail = {start: None}
         pending = [iter(dependencies[start])] if start not in done else []
         while pending:

@@ -8,12 +8,14 @@ from pyswarm.common.services.schedules import read_schedule
 
 
 def without_schedule_labels(labels: dict[str, str]) -> dict[str, str]:
-    """The other labels."""
+    """Returns the labels without those that configure a schedule."""
     return {name: value for name, value in labels.items() if not name.startswith(SCHEDULE_LABEL)}
 
 
 def schedule_labels(key: str, service: Config) -> dict[str, str]:
-    """Those of ``labels`` and ``deploy.labels``. Raises InvalidValue if a manager would refuse them."""
+    """Returns the service's labels that configure its schedule, from ``labels`` and ``deploy.labels``. Raises
+    InvalidValue if a manager would refuse them.
+    """
     of_deploy = service.get("deploy", {}).get("labels", {})
     written = {**service.get("labels", {}), **of_deploy}
     found = {name: written[name] for name in sorted(written) if name.startswith(SCHEDULE_LABEL)}

@@ -31,8 +31,11 @@ Spec = dict[str, Any]
 
 
 class FileObject(NamedTuple):
-    """A secret or config called ``key`` in the stack's files: its spec without the data, which is in ``path``.
-    Without a path, the Compose file itself gave the ``data``."""
+    """A secret or config of a stack, called ``key`` in the stack's files.
+
+    ``spec`` is its spec without the content, which is in the file ``path``. If ``path`` is empty, the Compose file
+    itself has given the content, as ``data``.
+    """
 
     key: str
     spec: Spec
@@ -41,9 +44,10 @@ class FileObject(NamedTuple):
 
 
 class Stack(NamedTuple):
-    """All parts of a stack. Services refer to networks, secrets and configs by name.
+    """All objects of a stack, as specs of Docker's API. Services refer to networks, secrets and configs by name.
 
-    ``external_*`` must exist already: names of networks, and kinds (``secret``, ``config``) and names of files.
+    ``external_networks`` and ``external_files`` must exist in the swarm already. The first has names, and the
+    second pairs of a kind (``secret`` or ``config``) and a name.
     """
 
     name: str
@@ -56,7 +60,9 @@ class Stack(NamedTuple):
 
 
 def convert(name: str, config: Config, files: list[Value]) -> Stack:
-    """Builds the stack called ``name``; ``files`` are those that ``config`` was read from. Raises CliError."""
+    """Converts a configuration to the stack called ``name``. Raises CliError, with the position in ``files``, from
+    which ``config`` was read.
+    """
     try:
         return stack_of(name, config)
     except InvalidValue as exc:
@@ -64,7 +70,9 @@ def convert(name: str, config: Config, files: list[Value]) -> Stack:
 
 
 def stack_of(name: str, config: Config) -> Stack:
-    """Builds the stack called ``name``. Raises InvalidValue, or CliError for the name."""
+    """Converts a configuration to the stack called ``name``. Raises InvalidValue for a wrong value, or CliError
+    for an invalid stack name.
+    """
     check_name(name)
     check_domains(config["services"])
     networks = config.get("networks", {})
@@ -81,7 +89,7 @@ def stack_of(name: str, config: Config) -> Stack:
 
 
 def check_name(name: str) -> None:
-    """Raises CliError for a name that cannot be part of service names."""
+    """Raises CliError for a stack name that cannot be the beginning of service names."""
     check_filled(name)
     if not _SERVICE_NAME.fullmatch(name) or len(name) >= MAX_SERVICE_NAME_CHARS:
         raise CliError(
@@ -95,6 +103,9 @@ def _external(network: Config | None) -> bool:
 
 
 def _networks_of(service: Config) -> dict[str, Config | None]:
+    """Returns the service's networks with their settings: the default network if it lists none, and none with
+    ``network_mode``.
+    """
     if service.get("network_mode"):
         return {}
     return service.get("networks") or {DEFAULT_NETWORK: None}
@@ -118,7 +129,7 @@ def _network(stack: str, key: str, network: Config) -> Spec:
 
 
 def _external_files(config: Config) -> list[tuple[str, str]]:
-    """The external secrets and configs that services use."""
+    """Returns the kind and name of each external secret and config that a service uses, sorted."""
     return sorted(
         {
             (kind.removesuffix("s"), config[kind][reference["source"]]["name"])
@@ -222,6 +233,7 @@ def _placement(placement: Config) -> Spec:
 
 
 def _attachments(stack: str, key: str, service: Config, networks: dict[str, Config]) -> list[Spec]:
+    """Returns the service's network attachments for the API, with their aliases, sorted by network."""
     if mode := engine_network(key, service):
         return [{"Target": mode}]
     attachments = []
@@ -276,6 +288,9 @@ def _generic_resource(resource: Config) -> Spec:
 
 
 def _restart_policy(key: str, service: Config) -> Spec | None:
+    """Returns the API's restart policy from ``deploy.restart_policy``, or else from ``restart``. None leaves the
+    swarm's default, which is also the result for ``restart: "no"``. Raises InvalidValue.
+    """
     policy = service.get("deploy", {}).get("restart_policy")
     if policy is not None:
         names = {"condition": "Condition", "delay": "Delay", "max_attempts": "MaxAttempts", "window": "Window"}

@@ -1,4 +1,6 @@
-"""Reads the labels that say what is done for volumes, which Docker Compose ignores. Pure."""
+"""Reads the labels that give volumes their pyswarm settings, such as a size or backups. Docker Compose ignores
+such labels. Pure.
+"""
 
 from collections.abc import Mapping
 
@@ -10,8 +12,9 @@ from pyswarm.common.text import excerpt
 
 
 def options_of(key: str, volume: Config) -> dict[str, str]:
-    """The ``driver_opts`` of the top-level volume ``key``, with the settings in its labels. Raises
-    InvalidValue."""
+    """Returns the ``driver_opts`` of the top-level volume ``key``, with the settings from its labels added as
+    options. Raises InvalidValue.
+    """
     options: dict[str, str] = volume.get("driver_opts", {})
     for label, text in volume.get("labels", {}).items():
         try:
@@ -22,10 +25,12 @@ def options_of(key: str, volume: Config) -> dict[str, str]:
 
 
 def _setting(label: str, text: str, volume: Config) -> Mapping[str, str]:
-    """The option that a label stands for, if any."""
+    """Returns the volume option that a label stands for, as a mapping that is empty for other labels. Raises
+    InvalidArgument for a misspelt label, an invalid value, or a conflict with ``driver_opts``.
+    """
     if not label.lower().startswith("py"):
         return {}
-    # Only now, as the stored types make a command start slower.
+    # These are imported only now, because the stored types make a command start slower.
     from pyswarm.common.services.known_labels import has_our_prefix, similar_label
     from pyswarm.common.types.volume import VolumeSettings
     from pyswarm.common.volumes.settings import SETTINGS, engine_options, with_options
@@ -47,7 +52,9 @@ def _setting(label: str, text: str, volume: Config) -> Mapping[str, str]:
 
 
 def check_cache_label(key: str, service: Config) -> None:
-    """Raises InvalidValue for a misspelling of the label that makes the volumes of a service's image a cache."""
+    """Raises InvalidValue if a service has a misspelling or a wrong value of the label that marks its image's
+    volumes as a cache.
+    """
     for under, part in (((), service), (("deploy",), service.get("deploy", {}))):
         for label, text in part.get("labels", {}).items():
             if (label, text) != (IMAGE_VOLUMES_LABEL, "cache") and _is_like_cache_label(label):

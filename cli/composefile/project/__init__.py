@@ -1,6 +1,6 @@
-"""Compose projects: from the files to the model that ``docker compose config --format json`` prints.
+"""Loads Compose projects, from their files to the *model* that ``docker compose config --format json`` prints.
 
 ``load`` has the steps in order. ``discovery`` finds the files. ``sources`` reads them, with ``long_forms``,
-``merge`` and ``paths``, into one value that still knows its lines. ``schema`` turns that into the model, which
-``defaults``, ``selection``, ``consistency`` and ``variables`` complete and check.
+``merge`` and ``paths``, into one value that still knows its lines. ``schema`` turns that value into the model,
+which ``defaults``, ``selection``, ``consistency`` and ``variables`` complete and check.
 """

@@ -1,4 +1,6 @@
-"""Refuses what Compose refuses although each key is valid: names of nothing, and keys that contradict. Pure."""
+"""Refuses projects that Compose refuses although each key is valid by itself, because they refer to undefined
+names or have keys that contradict each other. Pure.
+"""
 
 from collections.abc import Iterator
 from graphlib import CycleError, TopologicalSorter
@@ -8,10 +10,10 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.project.selection import references
 from pyswarm.cli.composefile.syntax.value import Value
 
-#: Keys of a value, and what is wrong with it.
+#: The keys that lead to a value, and the message that says what is wrong with it.
 _Problem = tuple[tuple[str | int, ...], str]
 
-#: Short form -> the same setting under ``deploy``.
+#: For each of these keys of a service, the keys under ``deploy`` that have the same setting.
 _SAME_SETTING = {
     "scale": ("replicas",),
     "cpus": ("resources", "limits", "cpus"),
@@ -23,7 +25,9 @@ _SOURCES = {"secrets": ("file", "environment"), "configs": ("file", "environment
 
 
 def check_consistency(project: Project) -> None:
-    """Raises ComposeError for the first problem."""
+    """Raises ComposeError for the first undefined name, contradiction between keys, or dependency cycle in the
+    project.
+    """
     for keys, message in _problems(project):
         raise project.error(*keys, message=message)
 
@@ -48,6 +52,7 @@ def _problems(project: Project) -> Iterator[_Problem]:
 
 
 def _of_objects(project: Project) -> Iterator[_Problem]:
+    """Yields the problems of the top-level volumes, secrets and configs."""
     for name, volume in project.model.get("volumes", {}).items():
         for key in ("driver", "driver_opts", "labels"):
             if "external" in volume and key in volume:
@@ -67,12 +72,16 @@ def _is_empty(value: Value | None) -> bool:
 
 
 def _of_references(project: Project, service: dict[str, Any]) -> Iterator[_Problem]:
+    """Yields a problem for each object or service that the service refers to, and that is undefined, has an empty
+    name, or is not enabled.
+    """
     services = project.model["services"]
     for kind, name, keys in references(service):
         if name not in project.model.get(kind, ()):
             yield keys, f'undefined {kind[:-1]} "{name}"; add it to the top-level {kind}'
         elif _is_empty(project.source.get(kind, name, "name")):
-            # Mostly an unset variable. The default name would be that of another object than the one meant.
+            # The cause is mostly an unset variable. The default name would mean another object than the user
+            # intended.
             yield keys, f'the name of the {kind[:-1]} "{name}" is empty; set its variable, or leave name out'
     for name, dependency in service.get("depends_on", {}).items():
         if name not in services and name not in project.disabled:
@@ -86,6 +95,9 @@ def _of_references(project: Project, service: dict[str, Any]) -> Iterator[_Probl
 
 
 def _of_settings(service: dict[str, Any]) -> Iterator[_Problem]:
+    """Yields the problems of a service's own keys: keys that are missing, are invalid, or contradict each
+    other.
+    """
     build = service.get("build", {})
     if not service.keys() & {"image", "build", "provider"}:
         yield (), "has neither an image nor a build context"
@@ -108,6 +120,7 @@ def _of_settings(service: dict[str, Any]) -> Iterator[_Problem]:
 
 
 def _of_mounts(service: dict[str, Any]) -> Iterator[_Problem]:
+    """Yields a problem for each bind mount without a source, and for each target that is mounted twice."""
     targets = [(("tmpfs", index), text.partition(":")[0]) for index, text in enumerate(service.get("tmpfs", ()))]
     for index, mount in enumerate(service.get("volumes", ())):
         targets.append((("volumes", index), mount["target"]))

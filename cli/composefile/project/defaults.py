@@ -12,7 +12,9 @@ _NAMESPACES = ("network_mode", "ipc", "pid", "uts")
 
 
 def add_defaults(project: Project) -> None:
-    """Changes the model in place. Raises ComposeError."""
+    """Adds what the Compose files imply to the project's model, in place: the names of objects, the default
+    network and Dockerfile, and implied dependencies. Raises ComposeError.
+    """
     model = project.model
     for name, service in model["services"].items():
         _complete_service(service)
@@ -29,6 +31,7 @@ def add_defaults(project: Project) -> None:
 
 
 def _complete_service(service: dict[str, Any]) -> None:
+    """Adds a service's default values and implied dependencies, and normalizes its mounts' targets, in place."""
     if not service.keys() & {"networks", "network_mode", "provider"}:
         service["networks"] = {"default": None}
     for secret in service.get("secrets", ()):
@@ -45,6 +48,9 @@ def _complete_service(service: dict[str, Any]) -> None:
 
 
 def _implied_dependencies(service: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yields the services on which the service depends through ``links``, a shared namespace or ``volumes_from``,
+    each with the options of that dependency.
+    """
     for link in service.get("links", ()):
         yield link.partition(":")[0], {"restart": True}
     for key in _NAMESPACES:
@@ -56,6 +62,9 @@ def _implied_dependencies(service: dict[str, Any]) -> Iterator[tuple[str, dict[s
 
 
 def _name_object(project: Project, kind: str, key: str) -> None:
+    """Gives a network, volume, secret or config its default ``name`` unless it has one, in place: ``PROJECT_KEY``,
+    or the key alone if it is external. Raises ComposeError if ``name`` and ``external.name`` differ.
+    """
     definition = project.model[kind][key]
     external = definition.get("external")
     if isinstance(external, dict):

@@ -11,7 +11,7 @@ from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.dotenv import EnvFiles
 from pyswarm.cli.shared.errors import CliError
 
-#: Both in Compose's order of preference.
+#: The default names of a Compose file and of its override file, each in Compose's order of preference.
 FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 _OVERRIDE_NAMES = (
     "compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml",
@@ -20,7 +20,11 @@ STDIN = "-"
 
 
 class ProjectLocation(NamedTuple):
-    """``files`` are absolute, or ``-``. ``missing`` are variables that env files needed and nothing defined."""
+    """A project's Compose files, its directory and its variables.
+
+    ``files`` are absolute paths, or ``-`` for standard input. ``missing`` are the variables that env files refer
+    to and nothing defines.
+    """
 
     files: list[str]
     directory: Path
@@ -30,7 +34,9 @@ class ProjectLocation(NamedTuple):
 
 
 def locate(options: ProjectOptions, environment: Mapping[str, str], budget: SizeBudget) -> ProjectLocation:
-    """Raises CliError if there is no Compose file."""
+    """Finds the project's Compose files and directory, and reads its env files. Raises CliError if no file is
+    named and none is found.
+    """
     named = options.env_files or listed(environment.get("COMPOSE_ENV_FILES", ""))
     has_default = not named and environment.get("COMPOSE_DISABLE_ENV_FILE", "").lower() not in ("1", "t", "true")
     files = [_absolute(file) for file in options.files]
@@ -53,7 +59,9 @@ def locate(options: ProjectOptions, environment: Mapping[str, str], budget: Size
 def with_env_files(
     environment: Mapping[str, str], paths: Sequence[str], budget: SizeBudget
 ) -> tuple[dict[str, str], set[str]]:
-    """``environment`` with the files' variables that it lacks, and the names that the files missed."""
+    """Reads the env files. Returns their variables merged with ``environment``, which takes precedence, and the
+    names of the undefined variables that the files refer to.
+    """
     files = EnvFiles(environment, budget)
     for path in paths:
         files.read(shown(path))
@@ -61,18 +69,22 @@ def with_env_files(
 
 
 def dotenv_in(directory: Path) -> list[str]:
-    """The directory's ``.env``, if it has one. A directory of that name is often a Python environment."""
+    """Returns a list with the path of the directory's ``.env`` file, or an empty list. A directory of that name is
+    ignored, because it is often a Python environment.
+    """
     path = directory / ".env"
     return [str(path)] if os.path.exists(path) and not os.path.isdir(path) else []
 
 
 def listed(text: str) -> list[str]:
-    """The items of a variable that holds a list."""
+    """Splits a variable's comma-separated value into its items, without empty items."""
     return [item.strip() for item in text.split(",") if item.strip()]
 
 
 def shown(path: str) -> str:
-    """The path for messages: relative, if it is below the working directory."""
+    """Returns the path as messages show it: relative if it is below the working directory, and otherwise
+    unchanged.
+    """
     return path.removeprefix(_working_directory().rstrip("/") + "/")
 
 
@@ -85,7 +97,9 @@ def _from_working_directory(path: str) -> str:
 
 
 def _working_directory() -> str:
-    """As the shell names it: in a directory that was entered by a link, the project has the link's name."""
+    """Returns the working directory as the shell names it (``$PWD``). So in a directory that was entered through a
+    symbolic link, the project gets the link's name. Raises CliError if the directory was removed.
+    """
     logical = os.environ.get("PWD", "")
     with suppress(OSError):
         if os.path.isabs(logical) and os.path.samefile(logical, "."):
@@ -97,11 +111,17 @@ def _working_directory() -> str:
 
 
 def _directory(options: ProjectOptions, files: list[str]) -> Path:
+    """Returns the project's directory: the directory that the options name, or else that of the first file, or
+    else the working directory.
+    """
     first = next((os.path.dirname(file) for file in files if file != STDIN), ".")
     return Path(_from_working_directory(options.directory or first))
 
 
 def _default_files(start: Path, warnings: list[str]) -> list[str]:
+    """Returns the Compose file in ``start`` or in the closest directory above, followed by its override file, if
+    any. Raises CliError if there is no Compose file.
+    """
     for directory in (start, *start.parents):
         if file := _first(directory, FILE_NAMES, warnings):
             return [*file, *_first(directory, _OVERRIDE_NAMES, warnings)]
@@ -111,6 +131,9 @@ def _default_files(start: Path, warnings: list[str]) -> list[str]:
 
 
 def _first(directory: Path, names: Sequence[str], warnings: list[str]) -> list[str]:
+    """Returns a list with the path of the first of the ``names`` that exists in the directory, or an empty list.
+    Adds a warning if several exist.
+    """
     found = [name for name in names if os.path.exists(directory / name)]
     if len(found) > 1:
         warnings.append(f"found {' and '.join(found)} in {directory}; using {found[0]}")

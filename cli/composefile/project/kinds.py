@@ -1,5 +1,6 @@
-"""Shapes of the values that the keys of a Compose file share. They give what Compose prints as JSON: sizes and
-durations are text, and a number or boolean may be written in quotes."""
+"""Defines the shapes (see ``syntax/shapes.py``) that several keys of a Compose file share. Their results are what
+Compose prints as JSON: sizes and durations are text, and a number or boolean may be written in quotes.
+"""
 
 import math
 import re
@@ -31,8 +32,11 @@ _HOURS = {"d": 24, "w": 7 * 24}
 
 
 class Struct(Fields):
-    """A mapping with known keys, whose extensions (``x-...``) are dropped. It must have the ``required`` keys;
-    ``defaults`` stand in for missing ones."""
+    """The shape of a mapping with known keys in a Compose file. Extension keys (``x-...``) are accepted and
+    dropped.
+
+    The mapping must have the ``required`` keys, and ``defaults`` stand in for missing or empty keys.
+    """
 
     def __init__(
         self,
@@ -55,7 +59,9 @@ class Struct(Fields):
 
 
 def kept(shape: Shape) -> Field:
-    """A key whose empty value differs from a missing one."""
+    """Returns a field that stays in the model even if its value is empty, zero or false, because that differs from
+    a missing key.
+    """
     return Field(shape, keep=True)
 
 
@@ -66,7 +72,9 @@ def _integer(given: float | str) -> int:
 
 
 def _number(given: float | str) -> float:
-    """Compose keeps 32 bits of it, and prints as few digits as tell these apart."""
+    """Converts a value to a number with the precision of a 32-bit float, and with as few digits as identify that
+    float, as Compose does. Raises ValueError.
+    """
     try:
         bits = struct.pack("f", float(given))
     except (ValueError, OverflowError):
@@ -80,27 +88,36 @@ def _number(given: float | str) -> float:
 
 
 def _bytes(given: int | str) -> str:
+    """Converts a size such as ``1g`` to its number of bytes as text. Zero becomes an empty text."""
     size = int(given) if _INTEGER.fullmatch(str(given)) else parse_size(str(given))
     return str(size) if size else ""
 
 
 def _duration(text: str) -> str:
-    """Compose knows days and weeks, too."""
+    """Converts a duration to the text that Go prints for it, such as ``1m30s``. As in Compose, it may also have
+    days and weeks. Raises ValueError.
+    """
     return go_duration(parse_duration(_DAYS.sub(lambda part: f"{float(part[1]) * _HOURS[part[2]]:f}h", text)))
 
 
 def _file_mode(given: int | str) -> str:
+    """Converts a file mode to octal text such as ``0440``. Raises ValueError."""
     if isinstance(given, str) and not re.fullmatch(r"[0-7]{1,12}", given):
         raise ValueError(f'must be an octal number such as 0440, not "{excerpt(given)}"')
     return f"0{not_negative(int(given, 8) if isinstance(given, str) else given):o}"
 
 
 def _hosts(given: list[str]) -> list[str]:
+    """Converts ``extra_hosts`` to a sorted list of ``NAME=ADDRESS``, with one item for each address."""
     entries = (entry.partition(":") for entry in hosts_from_list(given))
     return sorted(f"{name}={ip.strip('[]')}" for name, _, ips in entries for ip in ips.split(","))
 
 
 def _texts(without: str | None) -> Shape:
+    """Returns the shape of a mapping whose values become text, sorted by key. A key without a value gets
+    ``without``.
+    """
+
     def convert(given: Any) -> str | None:
         return without if given is None else as_text(given)
 
@@ -115,7 +132,7 @@ NUMBER = Scalar("number", "string", convert=_number)
 TEXT = Scalar("string", "number", "boolean", convert=as_text)
 BYTES = Scalar("integer", "string", convert=_bytes)
 DURATION = Scalar("string", convert=_duration)
-#: Where Compose does not tell zero from a missing duration.
+#: A duration for the keys for which Compose treats zero like a missing value.
 NONZERO_DURATION = ConvertedShape(DURATION, lambda text: "" if text == "0s" else text)
 FILE_MODE = Scalar("integer", "string", convert=_file_mode)
 LIST = Items(STRING)

@@ -17,7 +17,9 @@ from pyswarm.cli.shared.errors import CliError
 
 
 def load_project(options: ProjectOptions, environment: Mapping[str, str]) -> Project:
-    """Raises CliError, mostly with file, line and key."""
+    """Finds, reads, merges and checks a project's Compose files, and returns the project with the selected
+    services. Raises CliError, mostly with file, line and key.
+    """
     budget = SizeBudget()
     location = discovery.locate(options, environment, budget)
     sources = SourceReader(budget)
@@ -49,7 +51,7 @@ def load_project(options: ProjectOptions, environment: Mapping[str, str]) -> Pro
     missing = location.missing | sources.missing
     for service in project.model["services"]:
         missing |= resolve_variables(project, service, budget)
-    # After the label files are read, as a label may name a secret.
+    # This comes after the label files are read, because a label may name a secret.
     project = selection.without_unused_objects(project)
     budget.spend_on_references(project.model, [source])
     warnings += [
@@ -59,7 +61,9 @@ def load_project(options: ProjectOptions, environment: Mapping[str, str]) -> Pro
 
 
 def find_name(options: ProjectOptions, environment: Mapping[str, str]) -> str:
-    """The project's name alone, which a mistake in the rest of its files does not hide. Raises CliError."""
+    """Returns only the project's name, without checking the rest of its files, so that a wrong key there does not
+    hide the name. Raises CliError.
+    """
     budget = SizeBudget()
     return _name(options, discovery.locate(options, environment, budget), SourceReader(budget), budget)
 
@@ -67,7 +71,9 @@ def find_name(options: ProjectOptions, environment: Mapping[str, str]) -> str:
 def _name(
     options: ProjectOptions, location: discovery.ProjectLocation, sources: SourceReader, budget: SizeBudget
 ) -> str:
-    """The given name, or the last ``name`` in the files, or else the directory's."""
+    """Returns the project's name: from ``-p`` or ``COMPOSE_PROJECT_NAME``, or else the last ``name`` in the files,
+    or else the directory's name. Raises CliError if that gives no valid name.
+    """
     if given := given_name(options.name, location.environment):
         return given
     names = [document.get("name") for path in location.files for document in sources.parsed(path)]

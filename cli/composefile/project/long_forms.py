@@ -36,7 +36,7 @@ DEFAULT_DEPENDENCY = {"condition": "service_started", "required": True}
 
 
 def located(data: Any, where: Value) -> Value:
-    """Plain data as a value, all of it at the position of ``where``."""
+    """Wraps plain data as a ``Value``, and gives it and all its members the file and line of ``where``."""
     if isinstance(data, dict):
         data = {key: located(item, where) for key, item in data.items()}
     elif isinstance(data, list):
@@ -45,6 +45,10 @@ def located(data: Any, where: Value) -> Value:
 
 
 def _from_text(convert: Callable[[str], Any]) -> Rewrite:
+    """Returns a rewrite rule that replaces a text with the result of ``convert``, and leaves other values
+    alone.
+    """
+
     def rewrite(value: Value, path: str) -> Value:
         if not isinstance(value.data, str):
             return value
@@ -54,7 +58,9 @@ def _from_text(convert: Callable[[str], Any]) -> Rewrite:
 
 
 def _from_list(entry: Callable[[str], tuple[str, Any]], tag: str = "") -> Rewrite:
-    """Turns a list of texts into a mapping. If a name is repeated, its last value counts."""
+    """Returns a rewrite rule that turns a list of texts into a mapping. ``entry`` gives the name and value for
+    each text. If a name is repeated, its last value counts.
+    """
 
     def rewrite(value: Value, path: str) -> Value:
         if not isinstance(value.data, list):
@@ -71,11 +77,13 @@ def _from_list(entry: Callable[[str], tuple[str, Any]], tag: str = "") -> Rewrit
 
 
 def _pair(text: str) -> tuple[str, str | None]:
+    """Splits ``name=value``. The value is None without ``=``."""
     name, has_value, value = text.partition("=")
     return name, value if has_value else None
 
 
 def _variable(text: str) -> tuple[str, str | None]:
+    """Splits ``NAME=value`` as ``_pair`` does. Raises ValueError if a space follows the name."""
     name, value = _pair(text)
     if name != name.rstrip():
         raise ValueError(f"the name of the variable {name.strip()} is followed by a space; write NAME=value")
@@ -83,6 +91,7 @@ def _variable(text: str) -> tuple[str, str | None]:
 
 
 def _device(text: str) -> dict[str, str]:
+    """Converts ``SOURCE[:TARGET[:PERMISSIONS]]`` to a device's long form. Raises ValueError."""
     if text.count(":") > 2:
         raise ValueError("too many colons; use the long form, with source, target and permissions")
     source, _, rest = text.partition(":")
@@ -91,6 +100,7 @@ def _device(text: str) -> dict[str, str]:
 
 
 def _hosts(value: Value, _path: str) -> Value:
+    """Rewrites ``extra_hosts`` from a mapping to a list of ``NAME=ADDRESS``."""
     if not isinstance(value.data, dict):
         return value
     found = []
@@ -102,6 +112,9 @@ def _hosts(value: Value, _path: str) -> Value:
 
 
 def _ports(budget: SizeBudget, value: Value, path: str) -> Value:
+    """Rewrites the short forms in a list of ports as long forms, with ranges expanded and counted against the
+    budget.
+    """
     if not isinstance(value.data, list):
         return value
     found = []
@@ -116,6 +129,10 @@ def _ports(budget: SizeBudget, value: Value, path: str) -> Value:
 
 
 def _words(budget: SizeBudget, warnings: list[str], value: Value, path: str) -> Value:
+    """Rewrites a command that is written as one text into a list of words. Adds a warning if Compose drops its end
+    at a shell operator.
+    """
+
     def split(line: str) -> list[str]:
         found, ignored = words.split_as_compose(line)
         budget.spend(value, path, values=len(found))
@@ -131,6 +148,7 @@ def _words(budget: SizeBudget, warnings: list[str], value: Value, path: str) -> 
 
 
 def _date(warnings: list[str], value: Value, path: str) -> Value:
+    """Rewrites an unquoted date as the text that Compose makes of it, and adds a warning."""
     if value.tag != DATE_TAG:
         return value
     text = go_time(value.data)
@@ -139,6 +157,7 @@ def _date(warnings: list[str], value: Value, path: str) -> Value:
 
 
 def _under(key: str) -> Rewrite:
+    """Returns a rewrite rule that turns a text into the mapping ``{key: text}``."""
     return _from_text(lambda text: {key: text})
 
 
@@ -180,7 +199,9 @@ _RULES: dict[str, Rewrite] = {
 
 
 def in_long_form(document: Value, budget: SizeBudget, warnings: list[str]) -> Value:
-    """The document with long forms only; adds to ``warnings``. Raises ComposeError."""
+    """Returns the document with all short forms rewritten as long forms, and adds to ``warnings``. Raises
+    ComposeError.
+    """
     growing: dict[str, Rewrite] = {
         "services.*.ports": partial(_ports, budget),
         **dict.fromkeys(COMMANDS, partial(_words, budget, warnings)),

@@ -1,7 +1,11 @@
 """Merges values in long form by Compose's rules, for override files, ``extends`` and ``include``. Pure.
 
-Mappings are merged key by key, lists get the items that they lack, and an empty value changes nothing. The tables
-have the exceptions.
+- Mappings are merged key by key.
+- A list gets the later items that it lacks.
+- An empty value changes nothing.
+- A value with the tag ``!override`` replaces the earlier value, and ``!reset`` removes it.
+
+The tables at the end of the module have the exceptions.
 """
 
 import json
@@ -18,8 +22,11 @@ _ANY_ADDRESS = "0.0.0.0"  # noqa: S104 - only compared
 
 
 def merged(base: Value, over: Value, *keys: str) -> Value:
-    """``over`` on top of ``base``; both are the value under ``keys`` of a file. The tags of ``over`` are applied
-    and kept, as they also apply to earlier files."""
+    """Returns ``over`` merged on top of ``base``. Both are the value under ``keys`` in their files.
+
+    The tags ``!reset`` and ``!override`` in ``over`` are applied and also kept, because they apply to still
+    earlier files too.
+    """
     rules: Patterns[_Merge] | None = _RULES
     for key in keys:
         rules = rules and rules.below(key)
@@ -27,7 +34,9 @@ def merged(base: Value, over: Value, *keys: str) -> Value:
 
 
 def settled(value: Value) -> Value:
-    """The value without ``!override``, and without what ``!reset`` removes."""
+    """Returns the value as it is after the last merge: members with the tag ``!reset`` are removed, and the tag
+    ``!override`` is dropped.
+    """
     data = value.data
     if isinstance(data, dict):
         data = {key: settled(item) for key, item in data.items() if item.tag != RESET}
@@ -39,7 +48,9 @@ def settled(value: Value) -> Value:
 
 
 def without_repeats(document: Value) -> Value:
-    """Of the items of a list that are about the same thing, the last one takes the position of the first."""
+    """Returns the document without duplicates in its services' lists, such as two mounts at the same target. The
+    last duplicate counts, and takes the position of the first.
+    """
     return rewritten(document, _UNIQUE)
 
 
@@ -68,24 +79,31 @@ def _replace(_base: Value, over: Value) -> Value:
 
 
 def _append(base: Value, over: Value) -> Value:
-    """Keeps equal items, too: the last one counts, even if another came between."""
+    """Merges two lists by concatenating them. Equal items are kept too, because the last item counts, even if
+    another item came between.
+    """
     if isinstance(base.data, list) and isinstance(over.data, list):
         return over._replace(data=base.data + over.data)
     return _merged(base, over, None)
 
 
 def _whole(value: Value) -> str:
+    """Returns the value's data as JSON, so that whole values can be compared."""
     return json.dumps(plain(value), sort_keys=True)
 
 
 def _logging(base: Value, over: Value) -> Value:
-    """The options of one driver mean nothing to another."""
+    """Merges two ``logging`` sections. If they name different drivers, the later section replaces the earlier,
+    because one driver's options mean nothing to another.
+    """
     before, after = _text(base, "driver"), _text(over, "driver")
     return over if before and after and before != after else _merged(base, over, None)
 
 
 def _subnets(base: Value, over: Value) -> Value:
-    """The later subnets count; each keeps its earlier settings."""
+    """Merges two lists of IPAM pools. Only the pools of the later list remain, each merged onto the earlier pool
+    with the same subnet.
+    """
     if not isinstance(base.data, list) or not isinstance(over.data, list):
         return _merged(base, over, None)
     earlier = {_text(pool, "subnet"): pool for pool in base.data}
@@ -94,25 +112,33 @@ def _subnets(base: Value, over: Value) -> Value:
 
 
 def _text(value: Value, *keys: str) -> str:
-    """The scalar under ``keys``, to compare it with others; empty if there is none."""
+    """Returns the scalar under ``keys`` as text, to compare it with others. Empty if there is no scalar."""
     found = value.get(*keys)
     return "" if found is None or isinstance(found.data, dict | list | None) else str(found.data)
 
 
 def _name(item: Value) -> str:
+    """Returns the part of a list item before ``=``."""
     return _text(item).partition("=")[0]
 
 
 def _port(port: Value) -> Hashable:
+    """Returns what identifies a port when duplicates are removed: its address, published port, target and
+    protocol.
+    """
     address, protocol = _text(port, "host_ip") or _ANY_ADDRESS, _text(port, "protocol") or "tcp"
     return address, _text(port, "published"), _text(port, "target"), protocol
 
 
 def _file_target(directory: str, reference: Value) -> str:
+    """Returns the ``target`` of a reference to a secret or config, which defaults to its source's name in
+    ``directory``.
+    """
     return _text(reference, "target") or f"{directory}/{_text(reference, 'source')}"
 
 
 def _unique(identity: Callable[[Value], Hashable], value: Value, _path: str) -> Value:
+    """Returns a list with one item for each ``identity``: the last such item, at the position of the first."""
     if not isinstance(value.data, list):
         return value
     # An item without an identity is invalid, and stays for the schema to report it.

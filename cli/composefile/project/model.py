@@ -1,4 +1,6 @@
-"""A Compose project, and the options that choose it. Imports no YAML parser."""
+"""Defines a loaded Compose project, and the command-line options that choose it. This module imports no YAML
+parser.
+"""
 
 import posixpath
 from collections.abc import Mapping
@@ -11,8 +13,10 @@ OBJECT_KINDS = ("networks", "volumes", "secrets", "configs")
 
 
 class ProjectOptions(NamedTuple):
-    """What the command line says. With ``services``, the project has only these and what they depend on, whatever
-    their profiles."""
+    """The command-line options that choose a Compose project and its services.
+
+    With ``services``, the project has only these services and what they depend on, whatever their profiles.
+    """
 
     files: tuple[str, ...] = ()
     name: str | None = None
@@ -23,7 +27,7 @@ class ProjectOptions(NamedTuple):
 
 
 class MovedIn(NamedTuple):
-    """What a project keeps from the server on which Docker Compose ran it."""
+    """What a project keeps from the server on which Docker Compose ran it, after it has moved into the swarm."""
 
     #: The server's paths that the services go on using, by their spelling such as ``./data``.
     paths: Mapping[str, str]
@@ -31,9 +35,9 @@ class MovedIn(NamedTuple):
     volumes: Mapping[str, Mapping[str, str]]
     #: The services whose containers had the engine's socket.
     socket_users: tuple[str, ...]
-    #: Until the move has finished, the old containers exist.
+    #: Whether the move has finished. Until then, Docker Compose's containers still exist.
     is_finished: bool
-    #: Those of the server's ``paths`` that are backed up although the services only read them.
+    #: The server's ``paths`` that are backed up although the services only read them.
     live_paths: tuple[str, ...] = ()
     #: The server's paths of which the services get a copy, by their spelling.
     copied_paths: Mapping[str, str] = {}
@@ -58,11 +62,16 @@ class MovedIn(NamedTuple):
 
 
 class Project(NamedTuple):
-    """``model`` has the shape of ``docker compose config --format json``, without ``$`` escaped. ``source`` is
-    all files merged, in long form: it has the positions of the model's values. ``environment`` includes ``.env``.
-    ``disabled`` are the services that profiles or the command line left out; their env files are not read.
-    ``written_binds`` has, by their absolute path, the sources of bind mounts that were written relative or with
-    ``~``. ``environments`` has the variables of each file, as an included project has its own ``.env``."""
+    """A loaded Compose project.
+
+    - ``model`` has the shape of ``docker compose config --format json``, without ``$`` escaped.
+    - ``source`` is all files merged, in long form. It has the file and line of the model's values.
+    - ``environment`` has the project's variables, including those of ``.env``.
+    - ``disabled`` are the services that profiles or the command line have left out. Their env files are not read.
+    - ``written_binds`` has the sources of bind mounts that were written relative or with ``~``, by their absolute
+      path.
+    - ``environments`` has the variables for each file, because an included project has its own ``.env``.
+    """
 
     name: str
     directory: Path
@@ -77,11 +86,13 @@ class Project(NamedTuple):
 
     @property
     def all_services(self) -> dict[str, Any]:
-        """The selected services, and then those that were left out."""
+        """All services by name: the selected services, and then the services that were left out."""
         return {**self.model["services"], **self.disabled}
 
     def position(self, *keys: str | int) -> Value:
-        """The value that is written under ``keys`` of the model, or else under as many of them as are written."""
+        """Returns the value, with its file and line, that is written under ``keys`` of the model. If not all of
+        the keys are written, returns the value under as many of them as are.
+        """
         found = self.source
         for key in keys:
             members = dict(enumerate(found.data)) if isinstance(found.data, list) else found.data
@@ -91,14 +102,20 @@ class Project(NamedTuple):
         return found
 
     def error(self, *keys: str | int, message: str) -> ComposeError:
-        """An error with the file, line and key of a value of the model. Items of lists are named by index."""
+        """Returns an error with the file, line and key of the model's value under ``keys``. Items of lists are
+        named by their index.
+        """
         return ComposeError(self.position(*keys), ".".join(map(str, keys)), message)
 
     def image_of(self, service: str) -> str:
-        """The service's image; one that is only built is named after the project and the service."""
+        """Returns the name of the service's image. Without the key ``image``, the image is built and named
+        ``PROJECT-SERVICE``.
+        """
         return str(self.all_services[service].get("image") or f"{self.name}-{service}".lower())
 
     def variable_of(self, *keys: str) -> str | None:
-        """The value of the variable that is named under ``keys``, such as a secret's ``environment``."""
+        """Returns the value of the variable whose name is written under ``keys``, such as a secret's
+        ``environment``. None if the variable is not set.
+        """
         name = self.position(*keys)
         return self.environments.get(name.file, self.environment).get(name.data)

@@ -8,7 +8,9 @@ from pyswarm.common.text import excerpt
 
 
 def given_name(name: str | None, environment: Mapping[str, str]) -> str | None:
-    """The project's name, if ``-p`` or the variable gives one. Raises CliError."""
+    """Returns the project's name from ``-p`` (``name``) or ``COMPOSE_PROJECT_NAME``, or None if neither is set.
+    Raises CliError for an invalid name.
+    """
     name = name or environment.get("COMPOSE_PROJECT_NAME")
     if name and normalized_name(name) != name:
         raise CliError(
@@ -19,5 +21,7 @@ def given_name(name: str | None, environment: Mapping[str, str]) -> str | None:
 
 
 def normalized_name(text: str) -> str:
-    """The project name that a directory or the key ``name`` stands for."""
+    """Returns the project name for a directory's name or the key ``name``: in lower case, and without the
+    characters that are not allowed.
+    """
     return re.sub(r"[^a-z0-9_-]", "", text.lower()).lstrip("_-")

@@ -13,7 +13,9 @@ _REMOTE_CONTEXT = re.compile(r".*://|service:|github\.com/|git@")
 
 
 def absolute(path: str, directory: Path, environment: Mapping[str, str]) -> str:
-    """The path, which starts at ``directory`` if it is relative, and at the user's home with ``~``."""
+    """Returns the path as an absolute path. A relative path starts at ``directory``, and ``~`` stands for the
+    user's home.
+    """
     if path.startswith("~") and environment.get("HOME"):
         return os.path.normpath(f"{environment['HOME'].rstrip('/')}/{path[1:].lstrip('/')}")
     if path.startswith("/") or WINDOWS_PATH.match(path):
@@ -24,8 +26,11 @@ def absolute(path: str, directory: Path, environment: Mapping[str, str]) -> str:
 def with_absolute_paths(
     document: Value, directory: Path, environment: Mapping[str, str], written_binds: dict[str, str]
 ) -> Value:
-    """The document, which is in long form, with its relative paths starting at ``directory``. The sources of bind
-    mounts that this changes are added to ``written_binds``."""
+    """Returns the document, which is in long form, with its relative paths made absolute from ``directory``.
+
+    Each source of a bind mount that this changes is added to ``written_binds``, which maps the absolute path to
+    the path as it was written.
+    """
 
     def file(value: Value, _path: str) -> Value:
         if not isinstance(value.data, str):
@@ -67,5 +72,6 @@ def with_absolute_paths(
 
 
 def _has(value: Value | None, key: str, text: str) -> bool:
+    """Returns whether ``value`` is a mapping in which ``key`` has this text."""
     found = value and value.get(key)
     return found is not None and found.data == text

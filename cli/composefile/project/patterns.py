@@ -1,4 +1,4 @@
-"""Tables of rules for the values of a file, by patterns for their path. Pure."""
+"""Looks up rules for the values of a file by patterns for their path, and applies rewrite rules. Pure."""
 
 from collections.abc import Callable, Mapping
 from typing import Generic, TypeVar
@@ -12,8 +12,12 @@ Rewrite = Callable[[Value, str], Value]
 
 
 class Patterns(Generic[_Rule]):
-    """Rules by patterns such as ``services.*.ports``, in which ``*`` stands for any name or list item. They form a
-    tree, so that one walk through a file applies all of them."""
+    """A table of rules, looked up by patterns such as ``services.*.ports``, in which ``*`` stands for any name or
+    list item.
+
+    The patterns form a tree, so that one walk through a file applies all of them. ``rule`` is the rule for the
+    tree's root, if any.
+    """
 
     def __init__(self, rules: Mapping[str, _Rule]) -> None:
         self.rule = rules.get("")
@@ -25,12 +29,14 @@ class Patterns(Generic[_Rule]):
         self._members = {key: Patterns(below) for key, below in grouped.items()}
 
     def below(self, key: str | int) -> "Patterns[_Rule] | None":
-        """The rules for a member; None if there are none."""
+        """Returns the rules for the member with this key or index. None if no pattern reaches that member."""
         return self._members.get(str(key)) or self._members.get("*")
 
 
 def rewritten(value: Value, rules: Patterns[Rewrite] | None, path: str = "") -> Value:
-    """The value with the rules applied, first to itself and then to its members."""
+    """Returns the value with the rewrite rules applied, first to the value itself and then to its members. A value
+    with the tag ``!reset`` is left alone.
+    """
     if rules is None or value.tag == RESET:
         return value
     if rules.rule is not None:

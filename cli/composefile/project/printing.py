@@ -15,12 +15,14 @@ from pyswarm.cli.composefile.syntax.value import Value
 
 
 def as_json_text(project: Project) -> str:
-    """The model as JSON, which ends in a newline."""
+    """Returns the project's model as JSON, with ``$`` escaped as ``$$`` and a final newline."""
     return _escaped(json.dumps(project.model, indent=2, sort_keys=True)) + "\n"
 
 
 def as_yaml_text(project: Project) -> str:
-    """The model as a Compose file, with the extensions (``x-...``) of services and objects, which JSON lacks."""
+    """Returns the project's model as the text of a Compose file. Unlike the JSON, it has the extensions
+    (``x-...``) of services and objects.
+    """
     model = plain(settled(rewritten(located(project.model, project.source), _FOR_YAML)))
     for name, service in model["services"].items():
         model["services"][name] = {key: service[key] for key in SERVICE.keys if key in service}
@@ -36,10 +38,12 @@ def _escaped(text: str) -> str:
 
 
 def _omitted_if(nothing: Any) -> Rewrite:
+    """Returns a rewrite rule that marks a value for removal if it equals ``nothing``."""
     return lambda value, _path: value._replace(tag=RESET) if plain(value) == nothing else value
 
 
 def _changed(change: Callable[[Any], Any]) -> Rewrite:
+    """Returns a rewrite rule that applies ``change`` to a value's plain data."""
     return lambda value, _path: located(change(plain(value)), value)
 
 
@@ -51,7 +55,7 @@ def _lowercase(device: Value, _path: str) -> Value:
     return device._replace(data={key.lower(): value for key, value in device.items()})
 
 
-#: Where Compose's JSON has values that its files have not.
+#: The rules for the places where Compose's JSON has values that are not valid or not usual in a file.
 _FOR_YAML: Patterns[Rewrite] = Patterns(
     {
         **dict.fromkeys(COMMANDS, _omitted_if(None)),

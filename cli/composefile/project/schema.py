@@ -42,6 +42,7 @@ _PULL_POLICY = re.compile(r"always|never|build|missing|refresh|daily|weekly|ever
 
 
 def _by_name(shape: Shape) -> Shape:
+    """Returns the shape of a mapping from names to values of ``shape``, whose result is sorted by name."""
     return ConvertedShape(MappingOf(shape, named=True), lambda found: dict(sorted(found.items())))
 
 
@@ -58,7 +59,9 @@ def _address(text: str) -> str:
 
 
 def _without_if_true(key: str, shape: Shape) -> Shape:
-    """Compose prints this key only when it is false."""
+    """Returns ``shape`` changed so that its result lacks ``key`` if that is true. Compose prints such a key only
+    when it is false.
+    """
     return ConvertedShape(shape, lambda found: {k: v for k, v in found.items() if (k, v) != (key, True)})
 
 
@@ -122,7 +125,9 @@ _BLKIO = Struct(
 
 
 def _device_count(request: dict[str, Any]) -> dict[str, Any]:
-    """All devices are -1, which is also the default."""
+    """Returns a request for devices with ``count`` as a number. -1 means all devices, and is the default without
+    ``device_ids``. A count of 0 is left out. Raises ValueError.
+    """
     if "count" in request and "device_ids" in request:
         raise ValueError("count and device_ids exclude each other")
     count = request.pop("count", "0" if "device_ids" in request else "all").lower()
@@ -306,6 +311,6 @@ FILE = Fields(
     extra=0,
 )
 
-#: These two are gone before ``FILE`` is read.
+#: The shapes of ``include`` and ``extends``, which are resolved and removed before ``FILE`` is read.
 INCLUDE = Items(Struct({"path": LIST, "env_file": LIST, "project_directory": STRING}, required=("path",)))
 EXTENDS = Struct({"service": kept(STRING), "file": STRING}, required=("service",))

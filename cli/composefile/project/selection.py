@@ -12,7 +12,9 @@ REFERABLE = (*OBJECT_KINDS, "models")
 
 
 def with_profiles(project: Project, profiles: Collection[str], named: Collection[str]) -> Project:
-    """Without the services whose profiles are not active. Naming a service activates its profiles."""
+    """Returns the project with the services whose profiles are not active moved to ``disabled``. A service that is
+    ``named`` on the command line activates its profiles. Raises CliError for an unknown name.
+    """
     services = project.model["services"]
     active = set(profiles)
     for name in named:
@@ -24,7 +26,9 @@ def with_profiles(project: Project, profiles: Collection[str], named: Collection
 
 
 def with_services(project: Project, named: Collection[str]) -> Project:
-    """With only these services and all that they depend on; with all services if none is named."""
+    """Returns the project with only the ``named`` services and all that they depend on. The other services move to
+    ``disabled``. If no service is named, all stay.
+    """
     if not named:
         return project
     services = project.model["services"]
@@ -41,7 +45,9 @@ def with_services(project: Project, named: Collection[str]) -> Project:
 
 
 def without_unused_objects(project: Project) -> Project:
-    """Without the networks, volumes, secrets and configs that no service uses."""
+    """Returns the project without the networks, volumes, secrets, configs and models that no selected service
+    uses.
+    """
     services = project.model["services"].values()
     used = {(kind, name) for service in services for kind, name, _ in references(service)}
     used |= {("secrets", key) for service in services for key in domain_secrets(service).values()}
@@ -53,7 +59,9 @@ def without_unused_objects(project: Project) -> Project:
 
 
 def references(service: dict[str, Any]) -> Iterator[tuple[str, str, tuple[str | int, ...]]]:
-    """The kind and name of each object that the service uses, and the keys of the service that say so."""
+    """Yields the kind and name of each top-level object that the service uses, with the keys in the service that
+    refer to it.
+    """
     for kind in ("networks", "models"):
         for name in service.get(kind, ()):
             yield kind, name, (kind, name)

@@ -23,15 +23,17 @@ from pyswarm.cli.composefile.syntax.value import ComposeError, Value, member
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import read_input
 
-#: A file counts each time that it is included.
+#: The most YAML documents that a project may have. A file counts each time that it is included.
 MAX_DOCUMENTS = 1000
-#: Of includes within includes, and of services that extend one another.
+#: The longest chain of includes within includes, and of services that extend one another.
 MAX_CHAIN = 50
 _REMOTE = re.compile(r"[a-z]+://|git@")
 
 
 class FileScope(NamedTuple):
-    """Where a file's relative paths start, and its variables. ``including``: the files whose includes led here."""
+    """The context in which a Compose file is read: the directory at which its relative paths start, and its
+    variables. ``including`` has the files whose ``include`` has led to this file.
+    """
 
     directory: Path
     environment: Mapping[str, str]
@@ -39,8 +41,11 @@ class FileScope(NamedTuple):
 
 
 class _Services(NamedTuple):
-    """The services of a file; each is replaced when its ``extends`` is resolved. ``bases`` has those of the other
-    files that were needed."""
+    """The services of one file, while their ``extends`` are being resolved.
+
+    Each entry of ``by_name`` is replaced once it is resolved. ``bases`` caches the services of the other files
+    that ``extends`` has named, by path.
+    """
 
     file: str
     scope: FileScope
@@ -49,8 +54,11 @@ class _Services(NamedTuple):
 
 
 class SourceReader:
-    """Reads files, and collects what is learned on the way: ``warnings``, ``missing`` variables, the variables of
-    each file (``environments``), and how bind mounts' sources were written (``written_binds``)."""
+    """Reads a project's Compose files, resolves ``include`` and ``extends``, and merges the files into one value.
+
+    On the way it collects ``warnings``, the undefined variables (``missing``), the variables for each file
+    (``environments``), and how the sources of bind mounts were written (``written_binds``).
+    """
 
     def __init__(self, budget: SizeBudget) -> None:
         self._budget = budget
@@ -62,7 +70,9 @@ class SourceReader:
         self.written_binds: dict[str, str] = {}
 
     def parsed(self, path: str, named_at: tuple[Value, str] | None = None) -> list[Value]:
-        """The documents of a file as they are written. Raises CliError."""
+        """Returns the YAML documents of a file as they are written, and reads each file only once. ``named_at`` is
+        the position and key that refer to the file, for errors. Raises CliError.
+        """
         if path not in self._parsed:
             try:
                 content = read_input(path, MAX_FILE_BYTES)
@@ -73,7 +83,9 @@ class SourceReader:
         return self._parsed[path]
 
     def read(self, paths: Sequence[str], scope: FileScope, named_at: tuple[Value, str] | None = None) -> Value:
-        """The files merged in their order, with absolute paths. Raises CliError."""
+        """Returns the files merged in their order into one value in long form, with ``include`` and ``extends``
+        resolved, and with absolute paths. Raises CliError.
+        """
         layers = []
         for path in paths:
             for document in self._prepared(path, scope, named_at):
@@ -83,6 +95,9 @@ class SourceReader:
         return with_absolute_paths(result, scope.directory, scope.environment, self.written_binds)
 
     def _prepared(self, path: str, scope: FileScope, named_at: tuple[Value, str] | None) -> list[Value]:
+        """Returns a file's documents with their variables replaced and in long form. Counts them against the
+        project's limits.
+        """
         is_repeated = path in self._parsed and named_at is not None
         interpolation = ComposeInterpolation(scope.environment, self._budget)
         found = []
@@ -101,6 +116,9 @@ class SourceReader:
         return found
 
     def _with_includes(self, document: Value, scope: FileScope) -> Value:
+        """Returns the document without its key ``include``, merged on top of the services and objects of the
+        projects that it includes.
+        """
         include = document.get("include")
         if include is None:
             return document
@@ -115,6 +133,9 @@ class SourceReader:
         return document
 
     def _included(self, entry: dict[str, Any], scope: FileScope, named_at: tuple[Value, str]) -> Value:
+        """Reads the project that one entry of ``include`` names, with that project's own directory and env files.
+        Raises ComposeError, for example for a cycle.
+        """
         paths = [_local(path, scope, named_at) for path in entry.get("path", ())]
         if not paths:
             raise ComposeError(*named_at, "must have a path")
@@ -130,6 +151,7 @@ class SourceReader:
         return self.read(paths, FileScope(directory, environment, scope.including), named_at)
 
     def _with_bases(self, document: Value, path: str, scope: FileScope) -> Value:
+        """Returns the document with the ``extends`` of all its services resolved."""
         given = document.get("services")
         if given is None or not isinstance(given.data, dict):
             return document
@@ -138,7 +160,9 @@ class SourceReader:
         return document._replace(data={**document.data, "services": given._replace(data=resolved)})
 
     def _extended(self, name: str, services: _Services, chain: tuple[tuple[str, str], ...]) -> Value:
-        """The service merged onto the one that it extends. ``chain``: the files and services that extend it."""
+        """Returns the service ``name`` merged on top of the service that it extends, if any. ``chain`` has the
+        files and names of the services that extend it, to detect cycles. Raises ComposeError.
+        """
         service = services.by_name[name]
         extends = service.get("extends")
         if extends is None or extends.tag == RESET:
@@ -160,7 +184,9 @@ class SourceReader:
         return services.by_name[name]
 
     def _bases(self, file: str, services: _Services, named_at: tuple[Value, str]) -> _Services:
-        """The services of another file, whose paths start at its own directory."""
+        """Returns the services of the ``file`` that an ``extends`` names. Their relative paths start at that
+        file's own directory.
+        """
         path = _local(file, services.scope, named_at)
         if path not in services.bases:
             scope = services.scope._replace(directory=Path(path).parent)
@@ -172,6 +198,7 @@ class SourceReader:
 
 
 def _local(path: str, scope: FileScope, named_at: tuple[Value, str]) -> str:
+    """Returns the absolute form of a path in ``include`` or ``extends``. Raises ComposeError for a URL."""
     if _REMOTE.match(path):
         raise ComposeError(
             *named_at, "remote Compose files are not supported; download the file and name its path"
@@ -184,7 +211,12 @@ def _without(mapping: Value, key: str) -> Value:
 
 
 def _with_own_variables(document: Value, environment: Mapping[str, str], budget: SizeBudget) -> Value:
-    """A name alone in a list of variables gets its value now, as an included project has variables of its own."""
+    """Returns the document with a value for each variable that its services list by name alone, if ``environment``
+    has that variable.
+
+    This is for included files. They cannot get these values later, because an included project has variables of
+    its own.
+    """
 
     def complete(variables: Value, path: str) -> Value:
         return rewritten(variables, Patterns({"*": item}), path) if isinstance(variables.data, list) else variables
@@ -199,6 +231,7 @@ def _with_own_variables(document: Value, environment: Mapping[str, str], budget:
 
 
 def _with_context(build: Value, _path: str) -> Value:
+    """Returns a ``build`` section with the context ``.``, unless it names a context."""
     if not isinstance(build.data, dict):
         return build
     return build._replace(data={"context": located(".", build), **build.data})

@@ -12,7 +12,11 @@ from pyswarm.cli.composefile.syntax.dotenv import EnvFiles
 
 
 def resolve_variables(project: Project, name: str, budget: SizeBudget) -> set[str]:
-    """Changes the service in place, and returns the variables that its files missed. Raises CliError."""
+    """Completes the service's variables, labels and build arguments in place, from its ``env_file`` and
+    ``label_file`` and from the project's environment.
+
+    Returns the names of the undefined variables that these files refer to. Raises CliError.
+    """
     service = project.model["services"][name]
     own = _inherited(project, name, service.get("environment", {}), budget)
     # A file's values may refer to the service's own variables, too. Nothing writes to the ChainMap.
@@ -40,7 +44,9 @@ def resolve_variables(project: Project, name: str, budget: SizeBudget) -> set[st
 def _inherited(
     project: Project, service: str, variables: Mapping[str, str | None], budget: SizeBudget
 ) -> dict[str, str | None]:
-    """A name without a value takes the project's, if there is one."""
+    """Returns the ``variables``, in which each name without a value has its value from the project's environment,
+    if it is set there.
+    """
     found = {name: project.environment.get(name) for name, value in variables.items() if value is None}
     chars = sum(len(value or "") for value in found.values())
     budget.spend(project.position("services", service), f"services.{service}", chars=chars)
@@ -52,6 +58,7 @@ def _with_value(variables: Mapping[str, str | None]) -> dict[str, str]:
 
 
 def _store(owner: dict[str, Any], key: str, values: Mapping[str, str | None]) -> None:
+    """Sets ``owner[key]`` to the values sorted by name, or removes the key if there are no values."""
     if values:
         owner[key] = dict(sorted(values.items()))
     else:

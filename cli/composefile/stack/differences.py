@@ -1,6 +1,6 @@
-"""Warnings for the stack commands about what Docker Compose would read differently.
+"""Writes the warnings of the stack commands about what Docker Compose would read differently in the same files.
 
-They name variables, and never show their values.
+The warnings name variables, and never show their values.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -22,7 +22,9 @@ _Finding = tuple[str, Value, str]
 
 
 def unread_dotenv(directory: Path, unset: Collection[str], environment: Mapping[str, str]) -> str | None:
-    """Names those of the ``unset`` variables to which the ``.env`` in ``directory`` gives a value."""
+    """Returns a warning that names the ``unset`` variables to which the ``.env`` in ``directory`` gives a value,
+    because stack commands do not read that file. None if there are no such variables.
+    """
     if not unset:
         return None
     path = directory / ".env"
@@ -35,16 +37,20 @@ def unread_dotenv(directory: Path, unset: Collection[str], environment: Mapping[
 
 
 class EnvFileComparison:
-    """Reads each env file of a stack once more, as Compose does."""
+    """Warns about values in a stack's env files that Docker Compose would read differently. For that, it reads
+    each env file once more by Compose's rules.
+    """
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         self._environment = environment
-        # Not the stack's budget: a warning must not make a stack too large.
+        # This is not the stack's budget, because a warning must not make a stack too large.
         self._budget = SizeBudget()
         self._seen: set[str] = set()
 
     def warnings(self, path: str, variables: Mapping[str, str]) -> Iterator[str]:
-        """``variables`` are what the stack commands found in the file."""
+        """Yields a warning if Compose would read other values from the env file than ``variables``, which the
+        stack commands have read from it. Each file is compared only once.
+        """
         if path in self._seen:
             return
         self._seen.add(path)
@@ -57,7 +63,9 @@ class EnvFileComparison:
 
 
 def _as_compose(path: Path, environment: Mapping[str, str], budget: SizeBudget) -> dict[str, str] | None:
-    """None if Compose could not read it. A pipe is left alone, as it can be read only once."""
+    """Returns the variables that Compose would read from an env file, or None if it could not read the file. A
+    pipe also gives None, and is not touched, because it can be read only once.
+    """
     with suppress(CliError, OSError):
         if path.is_file():
             files = EnvFiles(environment, budget)
@@ -67,12 +75,15 @@ def _as_compose(path: Path, environment: Mapping[str, str], budget: SizeBudget) 
 
 
 def _listed(names: list[str]) -> str:
+    """Returns the names as a sorted list for a message, shortened to the first few."""
     more = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
     return ", ".join(map(excerpt, sorted(names)[:_MAX_NAMES])) + more
 
 
 def in_file(file: Value, environment: Mapping[str, str]) -> Iterator[str]:
-    """The warnings about a file that has passed the schema."""
+    """Yields the warnings about values of a stack file that Compose would read differently: addresses of ports,
+    YAML tags, commands and empty variables. The file must have passed the schema.
+    """
     for _, port in matching(file, "services.*.ports.*"):
         if isinstance(port.data, str) and ports.taken_apart(port.data).ip:
             yield f"ignoring IP-address ({port.data}) service will listen on '0.0.0.0'\n"
@@ -81,6 +92,7 @@ def in_file(file: Value, environment: Mapping[str, str]) -> Iterator[str]:
 
 
 def _tags(value: Value, path: str) -> Iterator[_Finding]:
+    """Yields a finding for each unquoted date and each YAML tag, such as ``!reset``, in the value."""
     if value.tag == DATE_TAG:
         yield path, value, "Compose would reformat this date; put it in quotes"
     elif value.tag:
@@ -90,6 +102,7 @@ def _tags(value: Value, path: str) -> Iterator[_Finding]:
 
 
 def _commands(file: Value) -> Iterator[_Finding]:
+    """Yields a finding for each command or entry point that Compose would split into other words."""
     for path, value in (*matching(file, "services.*.command"), *matching(file, "services.*.entrypoint")):
         if isinstance(value.data, str):
             with suppress(ValueError):  # not a command for Compose at all
@@ -98,6 +111,9 @@ def _commands(file: Value) -> Iterator[_Finding]:
 
 
 def _empty_variables(file: Value, environment: Mapping[str, str]) -> Iterator[_Finding]:
+    """Yields a finding for each empty variable of a service that the stack commands fill from this shell's
+    environment.
+    """
     for path, variables in matching(file, "services.*.environment"):
         empty = [(name, item) for name, item in variables.items() if item.data == ""]
         if isinstance(variables.data, list):

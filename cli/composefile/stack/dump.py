@@ -1,4 +1,4 @@
-"""Writes a configuration as YAML, for ``stack config``. The only user of PyYAML's writing half."""
+"""Writes a configuration as YAML, for ``stack config``. No other module uses PyYAML to write."""
 
 from typing import Any
 
@@ -18,7 +18,9 @@ _TEXT = "tag:yaml.org,2002:str"
 
 
 class _StackDumper(yaml.SafeDumper):
-    """Indents lists below their key, and quotes text that would be read as something else."""
+    """A YAML writer that indents lists below their key, uses no aliases, and quotes text that would be read as
+    something else.
+    """
 
     def increase_indent(self, flow: bool = False, indentless: bool = False) -> Any:
         return super().increase_indent(flow, False)
@@ -28,12 +30,14 @@ class _StackDumper(yaml.SafeDumper):
 
 
 def _text(writer: _StackDumper, text: str) -> yaml.Node:
+    """Returns the YAML node for a text, in double quotes if a parser would read it as another type."""
     # Text is quoted if either version of YAML would read it as a number or boolean.
     plain = isinstance(resolve(text), str) and _by_1_1(writer, text) == _TEXT
     return writer.represent_scalar(_TEXT, text, None if plain else '"')
 
 
 def _by_1_1(writer: _StackDumper, text: str) -> Any:
+    """Returns the tag that YAML 1.1 gives the text if it is not quoted."""
     return writer.resolve(yaml.ScalarNode, text, (True, False))  # type: ignore[no-untyped-call]
 
 
@@ -41,7 +45,9 @@ _StackDumper.add_representer(str, _text)
 
 
 def dump(config: Config) -> str:
-    """The configuration as text, which ends in a newline."""
+    """Returns the configuration as YAML text with a final newline, in the order in which ``docker stack config``
+    prints it.
+    """
     ordered = {key: config[key] for key in schema.FILE.keys if key in config}
     ordered["services"] = {name: _service(config["services"][name]) for name in sorted(config["services"])}
     for kind in ("networks", "volumes", "secrets", "configs"):
@@ -52,16 +58,22 @@ def dump(config: Config) -> str:
 
 
 def as_yaml(data: Any) -> str:
-    """Plain data as text, with its keys in their order."""
+    """Returns plain data as YAML text, with the keys of mappings in their given order."""
     return yaml.dump(data, Dumper=_StackDumper, sort_keys=False, allow_unicode=True, width=10**6)
 
 
 def _service(service: Config) -> Config:
+    """Returns a service as it is printed: with its keys in the schema's order, and its durations and memory sizes
+    as text.
+    """
     ordered = {key: service[key] for key in schema.SERVICE.keys if key in service}
     return {key: _printed(key, value) for key, value in {**ordered, **service}.items()}
 
 
 def _printed(key: str, value: Any) -> Any:
+    """Returns the value under ``key`` as it is printed: durations and memory sizes as text, and a ulimit with a
+    single value as that number.
+    """
     if isinstance(value, dict):
         if set(value) == {"single"}:
             return value["single"]

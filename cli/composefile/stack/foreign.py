@@ -1,4 +1,4 @@
-"""Keys that Compose has and stack files do not, and what to use instead. Pure.
+"""Refuses the keys that Compose files have and stack files do not, and says what to use instead. Pure.
 
 Docker's stack commands refuse them too, as additional properties.
 """
@@ -10,7 +10,7 @@ _LIMITS = "set limits under deploy.resources.limits: cpus, memory, pids"
 _LATER = "give it to the service once it is deployed, with 'pyswarm service update"
 _LEAVE_OUT = "leave it out"
 
-#: Pattern of the mapping with the keys -> key -> what to do instead.
+#: What to do instead of each key, by the pattern of the mapping that has the key, and then by key.
 _KEYS: dict[str, dict[str, str]] = {
     "": {
         "name": "the name of a stack is given to the command",
@@ -87,7 +87,7 @@ _KEYS: dict[str, dict[str, str]] = {
 
 
 def check_foreign(file: Value) -> None:
-    """Raises ComposeError for the first of these keys in a file."""
+    """Raises ComposeError, with advice, for the first key in a stack file that only Compose files may have."""
     for pattern, keys in _KEYS.items():
         for path, mapping in matching(file, pattern):
             for key, item in mapping.items():

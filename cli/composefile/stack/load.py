@@ -23,7 +23,9 @@ MAX_FILE_BYTES = 4 * MIB
 
 
 class LoadedConfig(NamedTuple):
-    """``config`` combines all files; ``files`` are the values of each file, with their lines."""
+    """The result of loading stack files. ``config`` is all files merged, as plain data. ``files`` has the parsed
+    values of each file, with their lines.
+    """
 
     config: Config
     files: list[Value]
@@ -31,7 +33,9 @@ class LoadedConfig(NamedTuple):
 
 
 def load(names: tuple[str, ...], environment: Mapping[str, str], *, interpolate: bool = True) -> LoadedConfig:
-    """Reads and merges the files; relative paths in them start at the first file's folder. Raises CliError."""
+    """Reads and merges stack files. Each of the ``names`` may list several paths with commas. Relative paths in
+    the files start at the first file's folder. Raises CliError.
+    """
     paths = [part for name in names for part in name.split(",") if part]
     if not paths:
         raise UsageError("specify a Compose file (with --compose-file)")
@@ -62,7 +66,7 @@ class _Loader:
         self._warnings: list[str] = []
 
     def load(self, paths: list[str]) -> LoadedConfig:
-        """Reads and merges the files."""
+        """Reads, checks and merges the stack files at these paths. Raises CliError."""
         files: list[Value] = []
         configs: list[Config] = []
         for path in paths:
@@ -87,11 +91,16 @@ class _Loader:
         return LoadedConfig(config, files, self._warnings)
 
     def unread_dotenv(self) -> str | None:
-        """A warning if the files so far have used variables that only ``.env`` sets."""
+        """Returns a warning if the files that were read so far use variables that only ``.env`` sets, which stack
+        commands do not read. Otherwise returns None.
+        """
         unset = self._interpolation.unset | self._without_value
         return differences.unread_dotenv(self._folder, unset, self._environment)
 
     def _config(self, file: Value, version: FormatVersion) -> Config:
+        """Checks one file against the schema and returns its configuration, with its services' variables and its
+        paths resolved.
+        """
         self._budget.spend_on_short_forms(file)
         config = schema.FILE.read(file, "", version)
         config = {**config, "version": str(version), "services": config.get("services", {})}
@@ -110,7 +119,7 @@ class _Loader:
         for name in service.get("env_file", []):
             variables |= self._as_written(self._env_file(str(self._folder / name), spend))
         variables.update(service.get("environment", {}))
-        # Without a value, a variable takes the one that this process has.
+        # A variable without a value, or with an empty value, takes the value that this process has.
         empty = [key for key, value in variables.items() if not value]
         inherited = {key: self._environment[key] for key in empty if key in self._environment}
         spend(chars=sum(map(len, inherited.values())))
@@ -120,19 +129,24 @@ class _Loader:
             service["environment"] = dict(sorted(variables.items()))
 
     def _env_file(self, path: str, spend: Callable[..., None]) -> dict[str, str]:
+        """Returns the variables of an env file, read as ``docker run --env-file`` does, and counts them against
+        the budget with ``spend``.
+        """
         content = read_environment_file(path)
         spend(chars=len(content))
         variables: dict[str, str] = {}
         for line in variables_in(content, path, self._environment):
             key, _, value = line.partition("=")
-            # Counted again, as a name alone stands for a value of any length.
+            # The value is counted too, because a name alone stands for a value of any length.
             spend(values=1, chars=len(value) if value == self._environment.get(key) else 0)
             variables[key] = value
         self._warnings += self._env_files.warnings(path, variables)
         return variables
 
     def _as_written(self, variables: dict[str, str]) -> dict[str, str]:
-        """Literal values in the form of the others, which without interpolation still have their ``$$``."""
+        """Returns literal variables in the same form as the file's own values: with ``$`` escaped as ``$$`` if
+        interpolation is off, and otherwise unchanged.
+        """
         return variables if self._interpolate else with_dollars_escaped(variables)
 
 
@@ -144,6 +158,9 @@ def _content(path: str) -> bytes:
 
 
 def _version(file: Value) -> FormatVersion:
+    """Returns the format version that a stack file names, or the newest version if it names none or only "3".
+    Raises ComposeError for an unsupported version.
+    """
     given = file.get("version")
     if given is None:
         return schema.NEWEST
@@ -160,7 +177,9 @@ def _version(file: Value) -> FormatVersion:
 
 
 class _Objects:
-    """Completes the networks, volumes, secrets and configs of a file: names of external ones, paths of files."""
+    """Completes the top-level networks, volumes, secrets and configs of one stack file, with the names of external
+    objects and with absolute paths of files.
+    """
 
     #: The minor version from which on an external object's name is a key beside ``external``.
     _NAME_SINCE = {"networks": 5, "volumes": 4, "secrets": 5, "configs": 5}
@@ -172,7 +191,9 @@ class _Objects:
         self._warnings = warnings
 
     def complete(self, config: Config) -> None:
-        """Changes ``config`` in place."""
+        """Gives the external objects in ``config`` their names, and makes the paths of secrets and configs
+        absolute, in place. Raises ComposeError.
+        """
         for kind, since in self._NAME_SINCE.items():
             for name, obj in config.get(kind, {}).items():
                 self._external(kind, name, obj, since)
@@ -182,6 +203,9 @@ class _Objects:
                     obj["file"] = os.path.normpath(self._folder / obj["file"])
 
     def _external(self, kind: str, name: str, obj: Config, name_since: int) -> None:
+        """Rewrites an external object in place to have ``external: true`` and a ``name``, and removes the key
+        ``external`` from any other object. Raises ComposeError for keys that conflict.
+        """
         external = obj.pop("external", {})
         if not external.get("external"):
             return
@@ -207,7 +231,7 @@ class _Objects:
 
 
 def _resolve_paths(service: Config, folder: Path, environment: Mapping[str, str]) -> None:
-    """Makes the service's paths absolute, in place."""
+    """Makes the sources of the service's bind mounts absolute, in place."""
     for volume in service.get("volumes", []):
         if volume.get("type") == "bind" and "source" in volume:
             source = volume["source"]

@@ -82,6 +82,9 @@ _HEALTHCHECK = Fields(
 
 
 def _update_config(order_since: int) -> Shape:
+    """Returns the shape of ``update_config`` or ``rollback_config``, whose key ``order`` exists from the minor
+    version ``order_since`` on.
+    """
     return Fields(
         {
             "parallelism": Field(COUNT, keep=True),
@@ -185,7 +188,8 @@ _ULIMIT = Either(
     Fields({"soft": INTEGER, "hard": INTEGER}),
 )
 
-#: Docker does not check a key of Compose, so files have it as ``yes`` or in quotes, too.
+#: A boolean that may also be written as ``yes`` or in quotes. Docker does not check this key of Compose, so
+#: existing files have these forms.
 _SWITCH = Scalar("boolean", "string", convert=lambda given: cast_boolean(as_text(given)))
 _VOLUME_OF_SERVICE = Either(
     ConvertedShape(STRING, volumes.from_short),
@@ -218,7 +222,9 @@ _PLAIN_SHAPES: dict[str, Shape] = {
 
 
 def _with_plain_options(fields: dict[str, Field | Shape]) -> dict[str, Field | Shape]:
-    """Adds the keys of the plain options, each before the first key that follows it in the alphabet."""
+    """Returns a service's fields with the keys of ``PLAIN_OPTIONS`` added, each before the first key that follows
+    it in the alphabet.
+    """
     items = list(fields.items())
     for option in PLAIN_OPTIONS:
         if (key := option.compose) is not None:
@@ -328,6 +334,7 @@ _VOLUME = Fields(
 
 
 def _file_object(of_secret: bool) -> Shape:
+    """Returns the shape of a top-level secret, or of a config."""
     fields: dict[str, Field | Shape] = {
         "name": Field(STRING, since=5),
         "file": STRING,

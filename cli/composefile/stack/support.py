@@ -1,4 +1,6 @@
-"""Keys of stack files that swarm services do not support: refused, or ignored with a warning. Pure."""
+"""Checks stack files for keys that swarm services do not support, and either refuses them or warns that they are
+ignored. Pure.
+"""
 
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -55,7 +57,7 @@ _NOT_YET: tuple[tuple[str, Accepts], ...] = (
 
 
 def check_supported(file: Value) -> None:
-    """Raises ComposeError for the first value that this version does not support."""
+    """Raises ComposeError for the first value in a stack file that this version of pyswarm does not support."""
     for pattern, accepts in _NOT_YET:
         for path, value in matching(file, pattern):
             given = plain(value)
@@ -64,6 +66,9 @@ def check_supported(file: Value) -> None:
 
 
 def _refusal(path: str, given: Any, accepts: Accepts) -> str:
+    """Returns the message that refuses the value at ``path``. For ``driver_opts``, it names the first unsupported
+    option.
+    """
     shown = f" {given}" if isinstance(given, str | int | float) else ""
     if path.endswith(".driver_opts"):
         shown = " " + next(key for key, value in given.items() if not accepts({key: value}))
@@ -71,7 +76,9 @@ def _refusal(path: str, given: Any, accepts: Accepts) -> str:
 
 
 def warnings(files: list[Value]) -> list[str]:
-    """Docker's warnings about ignored keys, and warnings about some that docker ignores silently."""
+    """Returns the warnings about keys in the stack files that are ignored or deprecated. They include Docker's own
+    warnings, and some for keys that Docker ignores silently.
+    """
     used = {key for file in files for _, service in matching(file, "services.*") for key, _ in service.items()}
     found = [text for file in files for text in _restarts(file)]
     if ignored := sorted(used.intersection(_IGNORED).union(*map(_passed_over, files))):
@@ -83,14 +90,16 @@ def warnings(files: list[Value]) -> list[str]:
 
 
 def _passed_over(file: Value) -> Iterator[str]:
-    """Keys with a value, within a service's networks and volumes, that have no effect."""
+    """Yields the keys within services' networks and volumes that have a value but no effect in a swarm."""
     for pattern, is_ignored in _IGNORED_WITHIN:
         for _, mapping in matching(file, pattern):
             yield from (key for key, item in mapping.items() if item.data not in (None, "") and is_ignored(key))
 
 
 def _restarts(file: Value) -> Iterator[str]:
-    """Of the values of ``restart`` only "no" has no effect, unless ``deploy`` has a policy."""
+    """Yields a warning for each service whose ``restart`` is ignored: any value beside a
+    ``deploy.restart_policy``, and otherwise only "no".
+    """
     for path, service in matching(file, "services.*"):
         if (restart := service.get("restart")) is None:
             continue

@@ -15,10 +15,10 @@ from pyswarm.cli.composefile.syntax.value import ComposeError, Value, member, po
 
 MAX_VALUES = 200_000
 MAX_CHARS = 16_000_000
-#: A port in long form is a mapping with four members.
+#: How many values a port counts as. In long form it is a mapping with four members.
 VALUES_OF_A_PORT = 5
 
-#: Pattern of a text that becomes a list -> how many values it becomes.
+#: For the pattern of each text that becomes a list, the function that returns how many values it becomes.
 _SHORT_FORMS: dict[str, Callable[[str], int]] = {
     "services.*.ports.*": lambda text: len(ports.from_short(text)) * VALUES_OF_A_PORT,
     "services.*.command": lambda text: len(words.split(text)),
@@ -27,14 +27,16 @@ _SHORT_FORMS: dict[str, Callable[[str], int]] = {
 
 
 class SizeBudget:
-    """Counts the values and characters of all files of a stack."""
+    """Counts the values and characters of all files of a stack or project as they are expanded, and raises an
+    error once they exceed the limits.
+    """
 
     def __init__(self) -> None:
         self._values = 0
         self._chars = 0
 
     def spend(self, where: Value, path: str, *, values: int = 0, chars: int = 0) -> None:
-        """Raises ComposeError at ``where`` if that is more than the stack may have."""
+        """Counts more values and characters. Raises ComposeError at ``where`` if the total exceeds a limit."""
         self._values += values
         self._chars += chars
         if self._values > MAX_VALUES or self._chars > MAX_CHARS:
@@ -43,7 +45,9 @@ class SizeBudget:
             raise ComposeError(where, path, f"the stack exceeds the limit of {limit}, with {expanded}")
 
     def spend_on_copy(self, value: Value, where: Value, path: str) -> None:
-        """Counts a value once more, as ``where`` makes another use of it."""
+        """Counts ``value`` and all its members once more, because ``where`` makes another use of it. Raises
+        ComposeError if that exceeds a limit.
+        """
         self.spend(where, path, values=1, chars=len(value.data) if isinstance(value.data, str) else 0)
         for key, item in value.items():
             self.spend(where, path, chars=len(key))
@@ -52,7 +56,9 @@ class SizeBudget:
             self.spend_on_copy(item, where, path)
 
     def spend_on_short_forms(self, file: Value) -> None:
-        """Counts what the schema is going to make of the file's port ranges and command lines."""
+        """Counts the values into which the file's port ranges and command lines will be expanded. Raises
+        ComposeError if that exceeds a limit.
+        """
         for pattern, count in _SHORT_FORMS.items():
             for path, value in matching(file, pattern):
                 if isinstance(value.data, str):
@@ -60,7 +66,9 @@ class SizeBudget:
                         self.spend(value, path, values=count(value.data))
 
     def spend_on_references(self, config: Config, files: list[Value]) -> None:
-        """Counts what services get from the top level: all settings of a volume, and the names of the rest."""
+        """Counts what is copied from the top level into each service: all settings of the volumes that it uses,
+        and the names of its networks, secrets and configs. Raises ComposeError if that exceeds a limit.
+        """
         for name, service in config["services"].items():
             for kind in ("volumes", "networks", "secrets", "configs"):
                 where, path = position_of(files, "services", name, kind), member(member("services", name), kind)
@@ -69,6 +77,7 @@ class SizeBudget:
                     self._spend_on(definition if kind == "volumes" else definition.get("name"), where, path)
 
     def _spend_on(self, data: Any, where: Value, path: str) -> None:
+        """Counts the members and texts of plain data, which is a text or nested mappings."""
         if isinstance(data, dict):
             for key, item in data.items():
                 self.spend(where, path, values=1, chars=len(key))

@@ -1,7 +1,7 @@
-"""Parses a stack file into values that know their lines.
+"""Parses the YAML of a stack or Compose file into values that know their lines.
 
-PyYAML splits the text into nodes; their values are determined here, as PyYAML follows YAML 1.1, in which a port
-written ``22:22`` is a number to the base of 60.
+PyYAML only splits the text into nodes. Their values are determined here, because PyYAML follows YAML 1.1, in which
+a port written ``22:22`` is a number in base 60.
 """
 
 import base64
@@ -36,7 +36,9 @@ _TYPES: dict[str, type | tuple[type, ...]] = {
 
 
 class _Nodes(LenientScanner, Parser, Composer):
-    """PyYAML's loader up to nodes. The tag of a scalar says whether it was plain or quoted, or is its own."""
+    """Parses YAML text into PyYAML's nodes, within limits on their depth and number. A scalar without a tag of its
+    own gets a tag that says whether it was plain or quoted.
+    """
 
     def __init__(self, text: str, file: str) -> None:
         self._file = file
@@ -48,7 +50,9 @@ class _Nodes(LenientScanner, Parser, Composer):
         Composer.__init__(self)
 
     def compose_node(self, parent: Any, index: Any) -> Any:
-        """The next node; an alias has the position where it is written, not that of its anchor."""
+        """Parses and returns the next node, and checks the limits on depth and size. An alias gets the position
+        where it is written, instead of its anchor's position.
+        """
         alias: Any = self.peek_event()  # type: ignore[no-untyped-call]
         here = Value(None, self._file, alias.start_mark.line + 1)
         is_key = isinstance(parent, MappingNode) and index is None
@@ -81,8 +85,11 @@ def _check_depth(depth: int, where: Value) -> None:
 
 
 def documents(content: bytes, file: str, budget: SizeBudget | None = None) -> list[Value]:
-    """The top-level mappings of all documents in a file, without empty ones; there is at least one. Raises
-    CliError, mostly with file, line and key. The files of a stack share a ``budget``."""
+    """Parses a YAML file, and returns the top-level mapping of each document that is not empty. There is at least
+    one.
+
+    Raises CliError, mostly with file, line and key. The files of a stack share a ``budget``.
+    """
     try:
         text = text_of(content)
     except UnicodeDecodeError as exc:
@@ -113,13 +120,16 @@ def documents(content: bytes, file: str, budget: SizeBudget | None = None) -> li
 
 
 def _not_yaml(exc: yaml.MarkedYAMLError, file: str) -> CliError:
+    """Returns the error to show for a YAML syntax error, with a hint at common causes such as tabs and unclosed
+    quotes.
+    """
     mark = exc.problem_mark or exc.context_mark
     line = mark.line + 1 if mark is not None else 1
     problem = exc.problem or "it cannot be read"
     if "'\\t'" in problem or (mark is not None and _is_tab_before(mark)):
         return CliError(f"{file}:{line}: this is not YAML: a tab indents the line; use spaces")
     if mark is not None and any(_NO_BREAK in text for text in str(mark.buffer)[: mark.pointer].splitlines()[-2:]):
-        # Included is the line before, which may only seem to be complete.
+        # The line before is searched too, because it may only seem to be complete.
         problem += "; there is a no-break space (U+00A0), as on web pages: write a plain one"
     begin = exc.context_mark.line + 1 if exc.context_mark is not None else line
     if problem.startswith("expected <block end>"):
@@ -131,18 +141,22 @@ def _not_yaml(exc: yaml.MarkedYAMLError, file: str) -> CliError:
 
 
 def _line_of(mark: Any) -> str:
-    """The text of the line up to ``mark``."""
+    """Returns the text from the beginning of the line up to PyYAML's position ``mark``."""
     return str(mark.buffer or "")[: mark.pointer].rpartition("\n")[2]
 
 
 def _is_tab_before(mark: Any) -> bool:
-    """Whether the line of ``mark`` is indented with a tab, which PyYAML does not always name as the cause."""
+    """Returns whether the line of ``mark`` is indented with a tab, which PyYAML does not always name as the cause
+    of an error.
+    """
     indent = _line_of(mark)
     return "\t" in indent[: len(indent) - len(indent.lstrip())]
 
 
 class _Values:
-    """Converts the nodes of one file to values."""
+    """Converts PyYAML's nodes of one document to ``Value`` objects, and expands aliases and merge keys
+    (``<<``).
+    """
 
     def __init__(self, file: str, budget: SizeBudget) -> None:
         self._file = file
@@ -150,7 +164,9 @@ class _Values:
         self._budget = budget
 
     def build(self, node: Node, line: int, path: str) -> Value:
-        """The value of ``node``, which is at ``line`` under the key ``path``."""
+        """Returns the ``Value`` for ``node`` and everything in it. The node is at ``line``, under the dotted
+        ``path``. Raises ComposeError.
+        """
         here = Value(None, self._file, line)
         self._budget.spend(here, path, values=1, chars=len(node.value) if isinstance(node, ScalarNode) else 0)
         _check_depth(len(self._open), here)
@@ -176,6 +192,9 @@ class _Values:
         return here._replace(data=data)
 
     def _scalar(self, node: ScalarNode, here: Value, path: str) -> Any:
+        """Returns the Python value of a scalar node, according to its tag. Raises ComposeError if the text does
+        not fit the tag.
+        """
         if node.tag == _PLAIN:
             return resolve(node.value)
         if node.tag == _STANDARD + "binary":
@@ -217,6 +236,9 @@ class _Values:
         return str(node.value)
 
     def _merge_sources(self, node: Node, here: Value, path: str) -> Iterator[dict[str, Value]]:
+        """Yields the members of each mapping that a merge key (``<<``) names. Raises ComposeError for anything but
+        mappings.
+        """
         self._budget.spend(here, path, values=1 if isinstance(node, SequenceNode) else 0)
         for source in node.value if isinstance(node, SequenceNode) else [node]:
             value = self.build(source, here.line, member(path, _MERGE))

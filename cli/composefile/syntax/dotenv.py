@@ -27,7 +27,9 @@ _UNDECODED = re.compile("[\udc80-\udcff]")
 
 
 class _Entry(NamedTuple):
-    """``value.data`` is None for a name alone; ``literal`` values have no variables."""
+    """One variable as an env file writes it. ``value.data`` is None for a name without a value. In a ``literal``
+    value, variables are not replaced.
+    """
 
     name: str
     value: Value
@@ -35,8 +37,12 @@ class _Entry(NamedTuple):
 
 
 class EnvFiles:
-    """Collects the ``variables`` of env files; a later one wins. A variable within a value is looked up in
-    ``environment``, and then among those read so far. A name alone takes its value from ``environment``."""
+    """Reads env files by Compose's rules, and collects their ``variables``. A later definition replaces an earlier
+    definition.
+
+    A variable within a value is looked up in ``environment``, and then among the variables read so far. A name
+    without a value takes its value from ``environment``.
+    """
 
     def __init__(self, environment: Mapping[str, str], budget: SizeBudget) -> None:
         self.variables: dict[str, str] = {}
@@ -47,11 +53,13 @@ class EnvFiles:
 
     @property
     def missing(self) -> set[str]:
-        """The variables that values needed and nothing defined."""
+        """The names of the variables that values have referred to, and that nothing defines."""
         return self._interpolation.missing
 
     def read(self, path: str, *, raw: bool = False) -> None:
-        """Adds a file's variables; ``raw`` is ``format: raw``, which takes values as they are. Raises CliError."""
+        """Reads an env file, and adds its variables to ``variables``. ``raw`` stands for ``format: raw``, which
+        takes values as they are. Raises CliError.
+        """
         text = read_environment_file(path) if raw else _text(path)
         self._budget.spend(Value(None, path, 1), "", chars=len(text))
         for name, value, literal in _raw_entries(text, path, self._environment) if raw else _entries(text, path):
@@ -79,6 +87,9 @@ def _raw_entries(text: str, path: str, environment: Mapping[str, str]) -> Iterat
 
 
 def _entries(text: str, path: str) -> Iterator[_Entry]:
+    """Parses the text of an env file, and yields its variables with quotes and escapes resolved. Raises
+    ComposeError.
+    """
     line, counted, position = 1, 0, 0
     while (position := _match(_SKIPPED, text, position).end()) < len(text):
         line, counted = line + text.count("\n", counted, position), position
@@ -103,11 +114,14 @@ def _entries(text: str, path: str) -> Iterator[_Entry]:
 
 
 def _match(pattern: re.Pattern[str], text: str, position: int) -> re.Match[str]:
-    """The match of a pattern that also matches nothing."""
+    """Returns the match of ``pattern`` at ``position``. The pattern must also match an empty text, so that there
+    is always a match.
+    """
     return next(pattern.finditer(text, position))
 
 
 def _name(head: re.Match[str], here: Value) -> str:
+    """Returns the variable's name from a match of ``_NAME``. Raises ComposeError for an invalid name."""
     name, following = head["name"].rstrip(), head["next"]
     if following == "\0" or _UNDECODED.match(following):
         raise ComposeError(here, "", "the text is not encoded in UTF-8; save the file as UTF-8")

@@ -32,8 +32,11 @@ _BRACE = re.compile(r"\{.?|\}|\n")
 
 
 class Interpolation(ABC):
-    """Replaces variables by their values in ``environment``; ``unset`` are those that it lacks, and
-    ``missing`` those of them without a default."""
+    """Replaces the variables in a file's values with their values in ``environment``.
+
+    ``unset`` collects the variables that ``environment`` lacks. ``missing`` collects the unset variables that were
+    used without a default or another operator.
+    """
 
     def __init__(self, environment: Mapping[str, str], budget: SizeBudget) -> None:
         self._environment = environment
@@ -42,7 +45,9 @@ class Interpolation(ABC):
         self.missing: set[str] = set()
 
     def apply(self, value: Value, path: str = "") -> Value:
-        """The value with all its variables replaced, except for those in keys. Raises ComposeError."""
+        """Returns the value with the variables in all its texts replaced. Keys of mappings stay as they are.
+        Raises ComposeError.
+        """
         data = value.data
         if isinstance(data, dict):
             return value._replace(data={key: self.apply(item, member(path, key)) for key, item in data.items()})
@@ -57,10 +62,12 @@ class Interpolation(ABC):
 
     @abstractmethod
     def _substituted(self, text: str, value: Value, path: str) -> str:
-        """``text``, which is part of ``value``, with its variables replaced."""
+        """Returns ``text``, which is part of ``value``, with its variables replaced."""
 
     def _variable(self, name: str, operator: str, argument: Callable[[], str], value: Value, path: str) -> str:
-        """What a variable stands for. The argument is evaluated only if it is used."""
+        """Returns the text that ``${name<operator>argument}`` stands for, and calls ``argument`` only if that text
+        is needed. Raises ComposeError if a required variable has no value.
+        """
         found = self._environment.get(name)
         if found is None:
             self.unset.add(name)
@@ -78,7 +85,7 @@ class Interpolation(ABC):
 
 
 class StackInterpolation(Interpolation):
-    """As docker's stack commands do it."""
+    """Replaces variables as Docker's stack commands do, which allow no nested variables and no ``+`` operator."""
 
     def _substituted(self, text: str, value: Value, path: str) -> str:
         return _STACK_VARIABLE.sub(lambda match: self._replaced(match, value, path), text)
@@ -103,7 +110,7 @@ class StackInterpolation(Interpolation):
 
 
 class ComposeInterpolation(Interpolation):
-    """As Docker Compose does it."""
+    """Replaces variables as Docker Compose does, which allows nested variables and ``${NAME:+text}``."""
 
     def _substituted(self, text: str, value: Value, path: str, depth: int = 0) -> str:
         if depth > MAX_NESTING:
@@ -132,7 +139,9 @@ class ComposeInterpolation(Interpolation):
 
 
 def _closing_brace(text: str, start: int) -> int | None:
-    """The end of the argument that begins at ``start``: the matching brace, or else the last one of the line."""
+    """Returns the index of the brace that ends the argument which begins at ``start``. That is the matching brace,
+    or else the last closing brace of the line. None if the line has no closing brace.
+    """
     depth, last = 1, None
     for brace in _BRACE.finditer(text, start):
         if brace[0] == "\n":
@@ -151,7 +160,9 @@ def _invalid(value: Value, path: str) -> ComposeError:
 
 
 def with_dollars_escaped(data: Any) -> Any:
-    """Plain data in the form that interpolation turns back into it."""
+    """Returns plain data with each ``$`` in its values doubled, so that interpolation gives the original data
+    again.
+    """
     if isinstance(data, dict):
         return {key: with_dollars_escaped(item) for key, item in data.items()}
     if isinstance(data, list):

@@ -6,8 +6,9 @@ from pyswarm.cli.composefile.syntax.value import Value, member
 
 
 def matching(value: Value, pattern: str, path: str = "") -> Iterator[tuple[str, Value]]:
-    """The values whose path matches, with their paths. ``*`` stands for any name or list item; an empty pattern
-    matches the value itself."""
+    """Yields the dotted path and the value of everything below ``value`` that matches a pattern such as
+    ``services.*.ports``. ``*`` stands for any name or list item. An empty pattern matches ``value`` itself.
+    """
     if not pattern:
         yield path, value
         return

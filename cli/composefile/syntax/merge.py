@@ -1,4 +1,6 @@
-"""Merges several stack files: a later file adds to an earlier one and overrides it. Pure."""
+"""Merges the configurations of several stack files. A later file adds to the earlier files and overrides them.
+Pure.
+"""
 
 from collections.abc import Callable
 from typing import Any
@@ -27,7 +29,9 @@ _KEYED: dict[str, Callable[[Config], Any]] = {
 
 
 def merged(configs: list[Config]) -> Config:
-    """Merges the configurations, starting with the first."""
+    """Returns the configurations merged into one, in which later configurations override earlier
+    configurations.
+    """
     base, *others = configs
     for other in others:
         base = _merge_two(base, other)
@@ -43,6 +47,7 @@ def _merge_two(base: Config, over: Config) -> Config:
 
 
 def _fields(base: Config, over: Config) -> Config:
+    """Merges two mappings of a service key by key."""
     result = dict(base)
     for key, value in over.items():
         result[key] = _member(key, base[key], value) if key in base else value
@@ -50,6 +55,7 @@ def _fields(base: Config, over: Config) -> Config:
 
 
 def _member(key: str, base: Any, over: Any) -> Any:
+    """Returns the merged value for a ``key`` of a service that both the earlier and the later file have."""
     if key == "logging" and base.get("driver", "") != over.get("driver", base.get("driver", "")):
         return over
     if key == "ulimits":
@@ -63,6 +69,9 @@ def _member(key: str, base: Any, over: Any) -> Any:
 
 
 def _lists(key: str, base: list[Any], over: list[Any]) -> list[Any]:
+    """Merges the two lists under ``key``. They are concatenated, except that ports, secrets, configs and volumes
+    replace earlier items with the same identity, and are sorted by it.
+    """
     key_of = _KEYED.get(key)
     if key_of is None:
         return [*base, *over]

@@ -11,7 +11,9 @@ MAX_PORT = 65535
 
 
 class ShortPort(NamedTuple):
-    """The parts of a short form. ``ip`` is an address of the host, which swarm services do not use."""
+    """The parts of a port's short form, ``[IP:][PUBLISHED:]TARGET[/PROTOCOL]``, as text. ``ip`` is an address of
+    the host, which stack files ignore.
+    """
 
     ip: str
     published: str
@@ -20,7 +22,7 @@ class ShortPort(NamedTuple):
 
 
 def taken_apart(text: str) -> ShortPort:
-    """Splits a short form into its parts; raises ValueError."""
+    """Splits a port's short form, such as ``127.0.0.1:8080:80/tcp``, into its parts. Raises ValueError."""
     ports, separator, protocol = text.partition("/")
     if separator and protocol.lower() not in _PROTOCOLS:
         raise ValueError(f"invalid protocol: {protocol!r} is none of {', '.join(_PROTOCOLS)}")
@@ -34,27 +36,29 @@ def taken_apart(text: str) -> ShortPort:
 
 
 def check_address(ip: str) -> None:
-    """Raises ValueError for text that is not an address."""
+    """Raises ValueError for text that is neither empty nor an IP address."""
     if ip:
         ipaddress.ip_address(ip)
 
 
 def check_port(port: int) -> int:
-    """Checks a published port, 0 for any; raises ValueError."""
+    """Returns a published port's number, where 0 means any port. Raises ValueError if it is out of range."""
     if not 0 <= port <= MAX_PORT:
         raise ValueError(f"invalid port {port}: ports are numbers from 1 to {MAX_PORT}")
     return port
 
 
 def check_target(port: int) -> int:
-    """Checks a port of a container; raises ValueError."""
+    """Returns the number of a container's port. Raises ValueError unless it is from 1 to 65535."""
     if port == 0:
         raise ValueError(f"invalid port 0: ports are numbers from 1 to {MAX_PORT}")
     return check_port(port)
 
 
 def port_range(text: str, check: Callable[[int], int]) -> range:
-    """Parses ``80`` or ``8000-8009``; raises ValueError."""
+    """Parses ``80`` or ``8000-8009`` into a range of ports, and validates both ends with ``check``. Raises
+    ValueError.
+    """
     first, separator, last = text.partition("-")
     numbers = (first, last) if separator else (first, first)
     if not all(re.fullmatch(r"[0-9]{1,10}", number) for number in numbers):
@@ -68,7 +72,9 @@ def port_range(text: str, check: Callable[[int], int]) -> range:
 
 
 def _ranges(short: ShortPort) -> tuple[range, range]:
-    """The container's ports and the published ones, which may be none; raises ValueError."""
+    """Returns the container's ports and the published ports of a short form. The second range is empty if no
+    published port is given. Raises ValueError.
+    """
     check_address(short.ip)
     targets = port_range(short.target, check_target)
     published = port_range(short.published, check_port) if short.published else range(0)
@@ -80,7 +86,9 @@ def _ranges(short: ShortPort) -> tuple[range, range]:
 
 
 def from_short(given: str | int | float) -> list[dict[str, Any]]:
-    """The long forms that a short one stands for in a stack file; raises ValueError."""
+    """Converts a port's short form in a stack file to long forms, one for each port of a range. Raises
+    ValueError.
+    """
     short = taken_apart(given if isinstance(given, str) else f"{given:g}")
     targets, published = _ranges(short)
     if not published:
@@ -92,8 +100,11 @@ def from_short(given: str | int | float) -> list[dict[str, Any]]:
 
 
 def from_compose_short(text: str) -> list[dict[str, Any]]:
-    """The long forms that a short one stands for in Compose, where the address is kept, and a range that leads to
-    one port of the container means any one port of that range. Raises ValueError."""
+    """Converts a port's short form in a Compose file to long forms, one for each port of the container.
+
+    Unlike in a stack file, the address is kept, and a published range with a single target means any one port of
+    that range. Raises ValueError.
+    """
     short = taken_apart(text.removesuffix("/"))
     targets, published = _ranges(short)
     found = []

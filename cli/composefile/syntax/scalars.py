@@ -29,7 +29,7 @@ _SWITCHES = {
 
 
 def resolve(text: str) -> Any:
-    """The value of plain text: None, a bool, an int, a float or the text itself."""
+    """Returns what an unquoted YAML scalar stands for: None, a bool, an int, a float, or the text itself."""
     if text in _NULLS:
         return None
     if text in _BOOLEANS:
@@ -40,6 +40,7 @@ def resolve(text: str) -> Any:
 
 
 def _number(text: str) -> Any:
+    """Returns the int or float that the text spells in YAML, or the text itself if it is no number."""
     plain = text.replace("_", "")
     if match := _INT.fullmatch(plain):
         sign, *digits = match.groups()
@@ -55,7 +56,9 @@ def _number(text: str) -> Any:
 
 
 def go_time(text: str) -> str | None:
-    """What Compose makes of plain text that is a date, such as ``2024-01-31 00:00:00 +0000 UTC``; else None."""
+    """Returns the text that Compose makes of an unquoted date, such as ``2024-01-31 00:00:00 +0000 UTC``. None if
+    the text is no date.
+    """
     if (match := _DATE.fullmatch(text)) is None:
         return None
     year, month, day, hour, minute, second = (int(number or 0) for number in match.groups()[:6])
@@ -69,7 +72,9 @@ def go_time(text: str) -> str | None:
 
 
 def cast_boolean(text: str) -> bool:
-    """The boolean that a variable's text stands for; raises ValueError."""
+    """Returns the boolean that a text such as ``yes``, ``on`` or ``false`` stands for. Raises ValueError for other
+    text.
+    """
     value = _SWITCHES.get(text.lower())
     if value is None:
         raise ValueError(f"invalid boolean: {text}")
@@ -77,7 +82,7 @@ def cast_boolean(text: str) -> bool:
 
 
 def as_text(value: Any) -> str:
-    """A scalar as text; numbers are formatted as Go does."""
+    """Returns a scalar as text, with booleans and numbers formatted as Go does."""
     if isinstance(value, bool):
         return "true" if value else "false"
     return float_text(value) if isinstance(value, float) else str(value)

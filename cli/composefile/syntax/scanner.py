@@ -22,23 +22,28 @@ _BLOCK_HEADER = re.compile("(?:[-+][1-9]?|[1-9][-+]?)?")
 
 
 class LenientScanner(Reader, Scanner):
-    """Splits a text into tokens."""
+    """Splits YAML text into tokens as PyYAML does, but also accepts the spellings that go-yaml, Docker's parser,
+    accepts.
+    """
 
     ESCAPE_REPLACEMENTS = Scanner.ESCAPE_REPLACEMENTS | {"'": "'"}  # type: ignore[misc]  # final in the stubs only
 
     def __init__(self, text: str) -> None:
         self._text = text + "\0"
-        #: What a word is within each of the open brackets.
+        #: The pattern for a word of plain text: outside all brackets, and then within each open bracket.
         self._words = [_WORD]
         Reader.__init__(self, text)
         Scanner.__init__(self)
 
     def _ahead(self, pattern: re.Pattern[str]) -> str:
+        """Returns the text that the pattern matches at the current position, without consuming it."""
         found = pattern.match(self._text, self.index)
         return found[0] if found else ""
 
     def _take(self, pattern: re.Pattern[str]) -> str:
-        """Skips what the pattern matches, which has no line break. PyYAML would step through each character."""
+        """Consumes and returns the text that the pattern matches at the current position, which must have no line
+        break. PyYAML would step through each character.
+        """
         text = self._ahead(pattern)
         self.index = self.pointer = self.index + len(text)
         self.column += len(text)
@@ -67,7 +72,9 @@ class LenientScanner(Reader, Scanner):
         super().fetch_flow_collection_end(TokenClass)
 
     def _begins_list_item(self) -> bool:
-        """Whether ``?`` or ``:`` is the first character of plain text, as in ``[serve, :8080]``."""
+        """Returns whether the current ``?`` or ``:`` is the first character of a plain item in a flow list, as in
+        ``[serve, :8080]``.
+        """
         return self._words[-1] is _WORD_IN_LIST and self.allow_simple_key and self.peek(1) not in _ENDS
 
     def check_key(self) -> bool:
@@ -82,7 +89,7 @@ class LenientScanner(Reader, Scanner):
         return bool(super().check_plain())
 
     def scan_plain(self) -> ScalarToken:
-        """Plain text, which may go on in the next lines."""
+        """Scans an unquoted scalar, which may continue on the next lines, and returns its token."""
         start = end = self.get_mark()
         parts: list[str] = []
         gap: list[str] = []
@@ -97,7 +104,9 @@ class LenientScanner(Reader, Scanner):
         return ScalarToken("".join(parts), True, start, end)
 
     def _folded_breaks(self) -> list[str]:
-        """What the line breaks within plain text stand for; nothing if a document ends there."""
+        """Consumes the line breaks within an unquoted scalar, and returns the text that they stand for. The list
+        is empty if the document ends there.
+        """
         breaks: list[str] = []
         while line_break := self.scan_line_break():  # type: ignore[no-untyped-call]
             breaks.append(line_break)
@@ -110,7 +119,9 @@ class LenientScanner(Reader, Scanner):
         return (breaks[1:] or [" "]) if breaks[0] == "\n" else breaks
 
     def scan_flow_scalar(self, style: str) -> Any:
-        """Quoted text. JSON escapes a character above U+FFFF, such as an emoji, as a surrogate pair."""
+        """Scans a quoted scalar, and returns its token. Surrogate pairs are joined, because JSON escapes a
+        character above U+FFFF, such as an emoji, as such a pair.
+        """
         try:
             token: Any = super().scan_flow_scalar(style)
             token.value = token.value.encode("utf-16", "surrogatepass").decode("utf-16")
@@ -119,7 +130,9 @@ class LenientScanner(Reader, Scanner):
         return token
 
     def scan_anchor(self, TokenClass: Any) -> Any:
-        """An anchor or alias, whose name may have dots and the like."""
+        """Scans an anchor or alias, and returns its token. Unlike in PyYAML, its name may contain dots and most
+        other punctuation.
+        """
         start = self.get_mark()
         self.forward()
         if not (name := self._take(_ANCHOR)):
@@ -127,14 +140,16 @@ class LenientScanner(Reader, Scanner):
         return TokenClass(name, start, self.get_mark())
 
     def scan_tag(self) -> TagToken:
-        """A tag, which may also end at a tab."""
+        """Scans a tag, and returns its token. Unlike in PyYAML, a tab may end the tag."""
         start = self.get_mark()
         tag = next(_TAG.finditer(self._take(_TAG)))
         value = (None, tag["verbatim"] or "!") if not tag["suffix"] else (tag["handle"], tag["suffix"])
         return TagToken(value, start, self.get_mark())
 
     def scan_block_scalar_indicators(self, _start_mark: Any) -> tuple[bool | None, int | None]:
-        """Whether the final line breaks are kept, and the indentation, as far as they follow ``|`` or ``>``."""
+        """Scans the indicators after the ``|`` or ``>`` of a block scalar. Returns whether final line breaks are
+        kept (``+``) or stripped (``-``), and the indentation. Each is None if it is not given.
+        """
         header = self._take(_BLOCK_HEADER)
         digit = header.strip("+-")
         return None if header == digit else "+" in header, int(digit) if digit else None

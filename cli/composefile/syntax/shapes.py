@@ -1,8 +1,9 @@
-"""What is allowed at each place of a stack file, and what it means: shapes check and convert in one step.
+"""Defines *shapes*, the building blocks of a file's schema. A shape checks the value at one place of a file, and
+converts it in the same step.
 
-The result is plain Python: no defaults are filled in, short forms are expanded, and units become numbers
-(durations in nanoseconds, sizes in bytes). Empty values ("", 0, false, an empty list) are left out, as docker
-does, except where they have a meaning.
+The result is plain Python. For a stack file, no defaults are filled in, short forms are expanded, and units become
+numbers (durations in nanoseconds, sizes in bytes). Empty values ("", 0, false, an empty list) are left out, as
+docker does, except where they have a meaning.
 """
 
 import re
@@ -16,7 +17,9 @@ _NAME = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 class FormatVersion(NamedTuple):
-    """The version of the file's format. As with docker, a key that came with a later one is refused."""
+    """The version of a stack file's format, such as 3.8. As with docker, a key that came with a later version is
+    refused.
+    """
 
     major: int
     minor: int
@@ -26,17 +29,23 @@ class FormatVersion(NamedTuple):
 
 
 class Shape(Protocol):
-    """Checks and converts a value. ``kinds`` are the accepted kinds of values, as named in error messages."""
+    """A part of a schema, which checks one value of a file and converts it to plain data. ``kinds`` are the kinds
+    of values that it accepts, as error messages name them.
+    """
 
     @property
     def kinds(self) -> tuple[str, ...]: ...
 
     def read(self, value: Value, path: str, version: FormatVersion) -> Any:
-        """Converts the value; raises ComposeError."""
+        """Checks the value and returns it as plain data. ``path`` is its dotted key, for errors. Raises
+        ComposeError.
+        """
 
 
 def kind_of(data: Any) -> str:
-    """The kind of a value."""
+    """Returns the name that messages use for the type of a value's data: empty, boolean, integer, number, string,
+    list or mapping.
+    """
     if data is None:
         return "empty"
     if isinstance(data, bool):
@@ -51,6 +60,7 @@ def _with_article(kind: str) -> str:
 
 
 def _wrong(value: Value, path: str, kinds: tuple[str, ...]) -> ComposeError:
+    """Returns the error for a value that is of none of the expected ``kinds``."""
     wanted = [_with_article(kind) for kind in kinds]
     text = " or ".join(filter(None, (", ".join(wanted[:-1]), wanted[-1])))
     found = kind_of(value.data)
@@ -59,7 +69,9 @@ def _wrong(value: Value, path: str, kinds: tuple[str, ...]) -> ComposeError:
 
 
 class Scalar:
-    """A single value of one of ``kinds``; ``convert`` may refuse it with a ValueError."""
+    """The shape of a single value that is of one of ``kinds``. ``convert`` transforms the value, and may refuse it
+    with a ValueError.
+    """
 
     def __init__(self, *kinds: str, convert: Callable[[Any], Any] | None = None) -> None:
         self.kinds = kinds
@@ -77,14 +89,16 @@ class Scalar:
         return data if self._convert is None else converted(self._convert, data, value, path)
 
     def _cast(self, value: Value, path: str) -> Any:
-        """Converts a variable's text where a value other than text is expected."""
+        """Converts text that comes from a variable to a boolean or a number, for a key that accepts no text."""
         if "boolean" in self.kinds:
             return converted(cast_boolean, value.data, value, path)
         return resolve(value.data)
 
 
 def converted(convert: Callable[[Any], Any], data: Any, value: Value, path: str) -> Any:
-    """``convert(data)``; a ValueError is raised again with the position of ``value``."""
+    """Returns ``convert(data)``. A ValueError is raised again as a ComposeError, with the position of
+    ``value``.
+    """
     try:
         return convert(data)
     except ValueError as exc:
@@ -98,7 +112,9 @@ NUMBER = Scalar("number")
 
 
 class Items:
-    """A list. ``flat``: each item is converted to a list, and these are joined."""
+    """The shape of a list whose items all have the shape ``item``. ``unique`` refuses duplicates. With ``flat``,
+    each item is converted to a list, and these lists are concatenated.
+    """
 
     kinds = ("list",)
 
@@ -127,8 +143,11 @@ class Items:
 
 
 class Field(NamedTuple):
-    """A key of a mapping. ``since``: the minor version of the format that introduced it. ``keep``: an empty value
-    differs from a missing one."""
+    """One key in the schema of a mapping, with the shape of its value.
+
+    ``since`` is the minor version of the format that introduced the key. ``keep`` keeps an empty value in the
+    result, because it differs from a missing key.
+    """
 
     shape: Shape
     since: int = 0
@@ -136,8 +155,11 @@ class Field(NamedTuple):
 
 
 class Fields:
-    """A mapping with known keys, read in the order of this table. ``extra``: the minor version from which on keys
-    ``x-...`` are free for users. ``any_other``: unknown keys are ignored."""
+    """The shape of a mapping with known keys, which are read in the order of ``fields``.
+
+    ``extra`` is the minor version from which on users may add keys ``x-...``. With ``any_other``, unknown keys are
+    ignored instead of refused.
+    """
 
     kinds = ("mapping",)
 
@@ -172,6 +194,7 @@ class Fields:
         return found
 
     def _check_known(self, key: str, item: Value, path: str, version: FormatVersion) -> None:
+        """Raises ComposeError for a key that is unknown, or newer than the file's version."""
         field = self._fields.get(key)
         if field is not None:
             if field.since > version.minor:
@@ -192,7 +215,9 @@ def _suggestion(key: str, known: Mapping[str, Any]) -> str:
 
 
 class MappingOf:
-    """A mapping whose keys are chosen by the user; with ``named`` they are names of objects."""
+    """The shape of a mapping whose keys the user chooses, and whose values all have the shape ``item``. With
+    ``named``, the keys must be valid names of objects.
+    """
 
     kinds = ("mapping",)
 
@@ -212,14 +237,16 @@ class MappingOf:
 
 
 class Either:
-    """One of several shapes, selected by the kind of the value."""
+    """A shape that reads a value with the first of several shapes that accepts its kind, such as a string or a
+    list.
+    """
 
     def __init__(self, *shapes: Shape) -> None:
         self._shapes = shapes
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        """The kinds of all shapes."""
+        """The kinds of values that any of the shapes accepts."""
         return tuple(kind for shape in self._shapes for kind in shape.kinds)
 
     def read(self, value: Value, path: str, version: FormatVersion) -> Any:
@@ -234,7 +261,7 @@ class Either:
 
 
 class ConvertedShape:
-    """A shape whose result is passed to ``convert``, which may refuse it with a ValueError."""
+    """A shape that passes the result of another shape to ``convert``, which may refuse it with a ValueError."""
 
     def __init__(self, shape: Shape, convert: Callable[[Any], Any]) -> None:
         self._shape = shape
@@ -242,7 +269,7 @@ class ConvertedShape:
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        """The kinds of the shape."""
+        """The kinds of values that the wrapped shape accepts."""
         return self._shape.kinds
 
     def read(self, value: Value, path: str, version: FormatVersion) -> Any:
@@ -250,7 +277,7 @@ class ConvertedShape:
 
 
 def plain(value: Value) -> Any:
-    """The value without positions."""
+    """Returns a ``Value`` as plain dicts, lists and scalars, without files and lines."""
     if isinstance(value.data, dict):
         return {key: plain(item) for key, item in value.items()}
     if isinstance(value.data, list):

@@ -1,4 +1,4 @@
-"""Shapes of values that several keys of a stack file share."""
+"""Defines the shapes (see ``shapes.py``) that several keys of a stack file share."""
 
 from collections.abc import Callable
 from typing import Any
@@ -13,12 +13,16 @@ STRINGS = Items(STRING, unique=True)
 
 
 def or_nothing(shape: Shape) -> Shape:
-    """The shape, or an empty value, which means an empty mapping."""
+    """Returns a shape that accepts what ``shape`` accepts, and also an empty value, which it reads as an empty
+    mapping.
+    """
     return Either(shape, ConvertedShape(NOTHING, lambda _nothing: {}))
 
 
 def pairs(separator: str, without: str | None) -> Shape:
-    """Names and values as a mapping or as a list of ``name=value``; a name alone has the value ``without``."""
+    """Returns the shape of names with values, written as a mapping or as a list of ``name=value``. Its result is a
+    sorted dict, in which a name without a value gets ``without``.
+    """
 
     def from_mapping(given: dict[str, Any]) -> dict[str, str | None]:
         return {key: without if value is None else as_text(value) for key, value in sorted(given.items())}
@@ -40,7 +44,9 @@ def _hosts_from_mapping(given: dict[str, Any]) -> list[str]:
 
 
 def hosts_from_list(given: list[str]) -> list[str]:
-    """``HOST:IP`` for each ``HOST:IP`` or ``HOST=IP``; raises ValueError."""
+    """Returns the entries of ``extra_hosts`` as ``HOST:IP``. Each is given as ``HOST:IP`` or ``HOST=IP``. Raises
+    ValueError.
+    """
     found = []
     for text in given:
         separator = "=" if "=" in text else ":"
@@ -56,12 +62,12 @@ def _host(name: str, ip: str) -> str:
 
 
 def one_or_more(single: Callable[[str], Any]) -> Shape:
-    """A list of texts, or a single text that ``single`` converts to one."""
+    """Returns a shape that accepts a list of texts, or a single text, which ``single`` converts to a list."""
     return Either(ConvertedShape(STRING, single), Items(STRING))
 
 
 def _checked(check: Callable[[str], Any]) -> Callable[[str], str]:
-    """Returns the text unchanged after ``check`` accepted it."""
+    """Returns a function that calls ``check`` on a text, and then returns the text unchanged."""
 
     def keep(text: str) -> str:
         check(text)
@@ -71,7 +77,7 @@ def _checked(check: Callable[[str], Any]) -> Callable[[str], str]:
 
 
 def having(key: str) -> Callable[[dict[str, Any]], dict[str, Any]]:
-    """Refuses a mapping without ``key``."""
+    """Returns a function that passes a mapping through, and raises ValueError if it lacks ``key``."""
 
     def check(given: dict[str, Any]) -> dict[str, Any]:
         if key not in given:
@@ -82,7 +88,7 @@ def having(key: str) -> Callable[[dict[str, Any]], dict[str, Any]]:
 
 
 def one_of(*allowed: str) -> Shape:
-    """One of these words, or an empty text, which means nothing."""
+    """Returns a shape that accepts only one of these words, or an empty text, which counts as not set."""
 
     def check(text: str) -> str:
         if text and text not in allowed:
@@ -93,14 +99,14 @@ def one_of(*allowed: str) -> Shape:
 
 
 def not_negative(value: Any) -> Any:
-    """Raises ValueError for a negative number."""
+    """Returns the number, or raises ValueError if it is negative."""
     if value < 0:
         raise ValueError("must not be negative")
     return value
 
 
 def ratio(value: float) -> float:
-    """Raises ValueError for a number that is not between 0 and 1."""
+    """Returns the number, or raises ValueError unless it is from 0 to 1."""
     if not 0 <= value <= 1:
         raise ValueError("must be a number from 0 to 1")
     return value

@@ -1,4 +1,6 @@
-"""A value of a stack file that knows its position, and the error that reports it."""
+"""Defines ``Value``, a value of a stack or Compose file that knows its position, and the errors that report such a
+position.
+"""
 
 from typing import Any, NamedTuple
 
@@ -7,9 +9,14 @@ from pyswarm.common.text import MAX_EXCERPT_CHARS
 
 
 class Value(NamedTuple):
-    """``data`` is None, a bool, a number, text, a list of values or a dict of text to values. ``line`` is that of
-    its key or list item. ``substituted``: the text has values of variables, so it may also stand for a number.
-    ``tag`` is one that YAML itself does not define, such as Compose's ``!reset``, or that of a date."""
+    """A parsed YAML value, with the file and line where it is written.
+
+    - ``data`` is None, a bool, a number, text, a list of ``Value``, or a dict from text to ``Value``.
+    - ``line`` is the line of the value's key or list item.
+    - ``substituted`` says that variables were replaced in the text, so it may also stand for a number or a
+      boolean.
+    - ``tag`` is a tag that YAML itself does not define, such as Compose's ``!reset``, or the tag of a date.
+    """
 
     data: Any
     file: str
@@ -18,11 +25,11 @@ class Value(NamedTuple):
     tag: str = ""
 
     def items(self) -> list[tuple[str, "Value"]]:
-        """The members of a mapping; none for anything else."""
+        """Returns the keys and values of a mapping, and an empty list for any other value."""
         return list(self.data.items()) if isinstance(self.data, dict) else []
 
     def get(self, *keys: str) -> "Value | None":
-        """The value under the nested ``keys``; None if it does not exist."""
+        """Returns the value under the nested ``keys``, or None if there is no such value."""
         found: Value | None = self
         for key in keys:
             if found is None or not isinstance(found.data, dict):
@@ -32,14 +39,16 @@ class Value(NamedTuple):
 
 
 class ComposeError(CliError):
-    """An error in a stack file: ``file:line: key: message``."""
+    """An error at a position in a stack or Compose file, shown as ``file:line: key: message``."""
 
     def __init__(self, where: Value, key: str, message: str) -> None:
         super().__init__(f"{where.file}:{where.line}: " + (f"{key}: {message}" if key else message))
 
 
 class InvalidValue(Exception):
-    """The configuration has a wrong value under ``keys``. The caller finds its position."""
+    """An error about the value under ``keys`` in a configuration of plain data. The caller finds the file and line
+    of that value, and reports a ``ComposeError``.
+    """
 
     def __init__(self, message: str, *keys: str) -> None:
         super().__init__(message)
@@ -47,12 +56,16 @@ class InvalidValue(Exception):
 
 
 def member(path: str, key: str | int) -> str:
-    """The dotted path of a member, for messages. It is cut, as every value below a long key would copy that."""
+    """Returns the dotted path of a member, ``path.key``, for messages. A long path is truncated, because every
+    value below a long key would otherwise copy that key.
+    """
     return (f"{path}.{key}" if path else str(key))[: 2 * MAX_EXCERPT_CHARS]
 
 
 def position_of(files: list[Value], *keys: str) -> Value:
-    """The value under ``keys`` in the last file that has it, or else under as many of the ``keys`` as exist."""
+    """Returns the value under ``keys`` in the last file that has it, for an error's position. If no file has it,
+    returns the value under as many of the ``keys`` as exist, or else the first file.
+    """
     for count in range(len(keys), 0, -1):
         for file in reversed(files):
             found: Value | None = file.get(*keys[:count])

@@ -6,18 +6,22 @@ from typing import Any
 
 _PROPAGATIONS = ("rprivate", "private", "rshared", "shared", "rslave", "slave")
 WINDOWS_PATH = re.compile(r"[a-zA-Z]:[\\/]|\\\\")
-#: For Compose, a colon after a single letter belongs to a drive.
+#: Matches one section of a short form for Compose, to which a colon after a single letter belongs to a Windows
+#: drive.
 _COMPOSE_SECTION = re.compile(r"(?:^|:)((?:[a-zA-Z]:)?[^:]*)")
 
 
 def from_short(text: str) -> dict[str, Any]:
-    """Converts to the long form of a stack file; raises ValueError."""
+    """Converts a volume's short form, ``[SOURCE:]TARGET[:OPTIONS]``, to the long form of a stack file. Raises
+    ValueError.
+    """
     return _long(text, text.split(":"))
 
 
 def from_compose_short(text: str) -> dict[str, Any]:
-    """Converts to Compose's long form, in which ``bind`` means that a missing source is created. Raises
-    ValueError."""
+    """Converts a volume's short form to Compose's long form. A bind mount gets the key ``bind``, which means that
+    a missing source is created. Raises ValueError.
+    """
     parts = [text] if len(text) < 3 else _COMPOSE_SECTION.findall(text)
     volume = _long(text, parts)
     volume["target"] = posixpath.normpath(volume["target"])
@@ -35,6 +39,9 @@ def _options(parts: list[str]) -> list[str]:
 
 
 def _long(text: str, parts: list[str]) -> dict[str, Any]:
+    """Returns the long form for the short form ``text``, which was split at its colons into ``parts``. Raises
+    ValueError.
+    """
     if not all(parts):
         raise ValueError(f"invalid spec: {text}: empty section between colons")
     if len(parts) > 3:

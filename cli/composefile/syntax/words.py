@@ -6,7 +6,7 @@ from typing import NamedTuple
 _BLANKS = " \t\r\n"
 _OPERATORS = ";&|<>"
 _CONTROLS = {"t": "\t", "n": "\n"}
-#: The character that ends a quoted part -> its name in messages.
+#: What messages call a quoted part, by the character that ends it.
 _QUOTES = {"'": "a quote", '"': "a quote", "`": "a backtick", ")": "a $("}
 
 
@@ -19,8 +19,11 @@ class _State(Enum):
 
 
 def split(line: str) -> list[str]:
-    """Splits as the stack commands do. Quotes of both kinds keep words together; a backslash escapes the next
-    character, except in single quotes; a word that begins with ``#`` starts a comment. Raises ValueError."""
+    """Splits a command line into words as Docker's stack commands do. Raises ValueError.
+
+    Quotes of both kinds keep words together. A backslash escapes the next character, except in single quotes. A
+    word that begins with ``#`` starts a comment.
+    """
     words: list[str] = []
     word: list[str] = []
     state = _State.BETWEEN
@@ -56,15 +59,20 @@ def split(line: str) -> list[str]:
 
 
 class SplitCommand(NamedTuple):
-    """``ignored`` is the end of the line from the first unquoted shell operator on, which Compose drops."""
+    """A command line split into ``words`` as Compose does. ``ignored`` is the end of the line from the first
+    unquoted shell operator on, which Compose drops.
+    """
 
     words: list[str]
     ignored: str
 
 
 def split_as_compose(line: str) -> SplitCommand:
-    """Splits as Compose does. There are no comments; backticks and ``$(...)`` keep words together and stay in
-    them; the command ends at one of ``; & | < >``. Raises ValueError."""
+    """Splits a command line into words as Docker Compose does. Raises ValueError.
+
+    There are no comments. Backticks and ``$(...)`` keep words together and stay in them. The command ends at the
+    first unquoted ``;``, ``&``, ``|``, ``<`` or ``>``.
+    """
     words: list[str] = []
     word: list[str] = []
     start: int | None = None  # of the current word
@@ -96,7 +104,12 @@ def split_as_compose(line: str) -> SplitCommand:
 
 
 def _after(character: str, closing: str, word: list[str]) -> str:
-    """Adds a character to ``word`` unless it is a quote, and returns what closes the quoted part after it."""
+    """Processes one unescaped character of a command line: appends it to ``word``, unless it is a quote that opens
+    or closes a quoted part.
+
+    ``closing`` is the character that would end the current quoted part, or empty outside such a part. Returns its
+    new value. Raises ValueError for a parenthesis that only a shell would understand.
+    """
     if character in "'\"" and closing in ("", character):
         return "" if closing else character
     if character == "(" and not closing and word[-1:] == ["$"]:
@@ -112,6 +125,7 @@ def _after(character: str, closing: str, word: list[str]) -> str:
 
 
 def _escaped(character: str) -> str:
+    """Returns the character after a backslash. Raises ValueError if the line ends there."""
     if not character:
         raise ValueError("nothing follows the backslash at the end")
     return character

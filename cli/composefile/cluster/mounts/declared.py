@@ -9,14 +9,16 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.cli.shared.units import parse_size
 
-#: Every tmpfs has these anyway.
+#: The options that every tmpfs has anyway, and that are therefore accepted and dropped.
 _TMPFS_DEFAULTS = ("", "defaults", "rw", "noexec", "nosuid", "nodev")
 _TMPFS_OPTION = re.compile(r"exec|[ug]id=[0-9]{1,10}")
 _MODE = re.compile(r"0?[0-7]{1,4}")
 
 
 class Declared(NamedTuple):
-    """A mount in long form, with a clean target. It is written under ``keys``, in the service ``owner``."""
+    """A mount that a Compose file declares, in long form and with a normalized target. It is written under
+    ``keys``, in the service ``owner``.
+    """
 
     mount: Config
     owner: str
@@ -29,16 +31,18 @@ class Declared(NamedTuple):
 
     @property
     def is_writable(self) -> bool:
-        """Whether the service may write to it."""
+        """Whether the service may write to the mount."""
         return not self.mount.get("read_only")
 
     def error(self, message: str) -> InvalidValue:
-        """An error at the place where the mount is written."""
+        """Returns an error that points to where the mount is written in the file."""
         return InvalidValue(message, *self.keys)
 
 
 def declared_mounts(name: str, services: Mapping[str, Config]) -> list[Declared]:
-    """The mounts of the service called ``name``. Raises InvalidValue."""
+    """Returns all mounts of the service ``name``, including those that it gets through ``volumes_from``. Raises
+    InvalidValue.
+    """
     found: dict[str, Declared] = {}
     for one in _own(name, services[name]):
         if found.setdefault(one.target, one) is not one:
@@ -65,6 +69,7 @@ def declared_mounts(name: str, services: Mapping[str, Config]) -> list[Declared]
 
 
 def _own(name: str, service: Config) -> list[Declared]:
+    """Returns the mounts that the service itself lists under ``volumes`` and ``tmpfs``. Raises InvalidValue."""
     found = []
     for key in ("volumes", "tmpfs"):
         for index, given in enumerate(service.get(key, ())):
@@ -77,6 +82,9 @@ def _own(name: str, service: Config) -> list[Declared]:
 
 
 def _cleaned(mount: Config) -> Config:
+    """Returns the mount with a normalized target, and without the options of other mount types. Raises ValueError
+    for an unsupported type or an invalid path.
+    """
     kind, target = mount["type"], mount["target"]
     if kind not in ("bind", "volume", "tmpfs"):
         raise ValueError(f"the type {kind} is not supported in a swarm: there are bind, volume and tmpfs")
@@ -89,7 +97,9 @@ def _cleaned(mount: Config) -> Config:
 
 
 def _tmpfs(text: str) -> Config:
-    """Parses ``PATH[:OPTION,...]``, with the options of mount(8)."""
+    """Parses ``PATH[:OPTION,...]``, with the options of mount(8), into a tmpfs mount in long form. Raises
+    ValueError for an unsupported option.
+    """
     target, _, given = text.partition(":")
     mount: Config = {"type": "tmpfs", "target": target, "tmpfs": {}}
     for option in given.split(","):

@@ -14,18 +14,22 @@ MAX_VOLUME_NAME_CHARS = 128
 
 
 def client_path(one: Declared, paths: ClientPaths) -> str:
-    """The source of a bind mount that was written relative or with ``~``; empty for any other mount."""
+    """Returns the source of a bind mount if it is a path of the client, which means that it was written relative
+    or with ``~``. Empty for any other mount.
+    """
     source: str = one.mount.get("source", "")
     return source if one.mount["type"] == "bind" and source in paths.written else ""
 
 
 def is_directory(path: str) -> bool:
-    """Compose makes a directory of a path that does not exist."""
+    """Returns whether the path is a directory or does not exist. Compose creates a missing path as a directory."""
     return os.path.isdir(path) or not os.path.exists(path)
 
 
 def missing(project: Project, one: Declared) -> ComposeError | None:
-    """The error for a path of the client that does not exist, and may not be created."""
+    """Returns the error for a bind mount whose source does not exist on the client, and may not be created. None
+    if the source exists or may be created.
+    """
     if one.mount.get("bind", {}).get("create_host_path", True) or os.path.exists(one.mount["source"]):
         return None
     message = f"bind source path does not exist: {one.mount['source']}"
@@ -33,8 +37,12 @@ def missing(project: Project, one: Declared) -> ComposeError | None:
 
 
 def directories(project: Project, paths: ClientPaths, mounts: Iterable[Declared]) -> dict[str, Directory]:
-    """By path, those that any service can write to, also through a directory above. Each is a volume of its own,
-    as engines before 26 cannot mount a part of one. Raises InvalidValue."""
+    """Returns the client's mounted directories that become volumes, by path. These are the directories that any
+    service can write to, also through a mount of a directory above.
+
+    A nested directory is a volume of its own, because engines before version 26 cannot mount a part of a volume.
+    Raises InvalidValue if a symbolic link gives such a directory two paths.
+    """
     local = [(path, one) for one in mounts if (path := client_path(one, paths)) and is_directory(path)]
     writable = {path for path, one in local if one.is_writable}
     chosen = sorted({path for path, _ in local if any(is_within(path, outer) for outer in writable)})

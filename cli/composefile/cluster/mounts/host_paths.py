@@ -13,13 +13,17 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 
 _EXCLUDED = "is excluded by its label"
-#: The other settings need a file system of the volume's own.
+#: The volume settings that a path can have. The other settings need a volume with a file system of its own.
 _SETTINGS = ("backup-every", "backup-keep", "backup-to", "backup-max-pause", "cache")
 
 
 class HostPath(NamedTuple):
-    """A service's mount of a host's path. ``has_data``: it writes to it, or its label includes it. ``left_out``
-    says why it gets no record, as a phrase that follows "it". ``options`` are those of all services' labels."""
+    """A service's mount of a path of its host, with what decides whether the swarm keeps that path like a volume.
+
+    ``has_data`` says that the service writes to the path, or that its label includes the path. ``left_out`` says
+    why the path gets no record in the swarm, as words that follow "it", and is otherwise empty. ``options`` are
+    the path's settings from the labels of all services.
+    """
 
     service: str
     target: str
@@ -30,23 +34,27 @@ class HostPath(NamedTuple):
 
     @property
     def is_wanted(self) -> bool:
-        """Whether it is to be kept like a volume."""
+        """Whether the swarm is to keep the path like a volume."""
         return self.has_data and not self.left_out
 
     @property
     def is_excluded(self) -> bool:
-        """Whether only a label keeps it from having a record."""
+        """Whether only a label keeps the path from having a record in the swarm."""
         return self.left_out == _EXCLUDED
 
     @property
     def is_cache(self) -> bool:
-        """Whether its data may be lost."""
+        """Whether a label says that the path's data may be lost."""
         return self.options.get("cache") == "true"
 
 
 class Mounted(NamedTuple):
-    """A mount as the file has it. ``path`` is empty unless it shows a path of the host. ``is_live``: the move from
-    Docker Compose has kept the path, which is then backed up as if a label included it."""
+    """The facts about one of a service's mounts from which ``host_paths`` decides.
+
+    ``path`` is empty unless the mount shows a path of the host. ``is_of_client`` says that its source is a path of
+    the client. ``is_live`` says that the move from Docker Compose has kept the path, which is then backed up as if
+    a label included it.
+    """
 
     path: str
     is_writable: bool
@@ -55,6 +63,10 @@ class Mounted(NamedTuple):
 
 
 class _Label(NamedTuple):
+    """A service's parsed label about a host path, which excludes the path or includes it with ``options``. It is
+    written under ``keys``.
+    """
+
     service: str
     keys: tuple[str, ...]
     is_excluded: bool
@@ -62,7 +74,9 @@ class _Label(NamedTuple):
 
 
 def host_path_of(mount: Config, volumes: Mapping[str, Config]) -> str:
-    """What a translated bind mount or volume with ``o: bind`` shows; empty for any other mount."""
+    """Returns the host's path that a translated bind mount, or a volume with ``o: bind``, shows. Empty for any
+    other mount.
+    """
     path = mount["source"] if mount["type"] == "bind" else ""
     if mount["type"] == "volume":
         volume = volumes[mount["source"]]
@@ -73,14 +87,20 @@ def host_path_of(mount: Config, volumes: Mapping[str, Config]) -> str:
 
 
 def without_path_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """On a container, a change of them would restart the task."""
+    """Returns the labels without those about host paths. On a container, a change of such a label would restart
+    the task.
+    """
     return {name: text for name, text in labels.items() if not name.startswith(PATH_LABEL_PREFIX)}
 
 
 def host_paths(
     services: Mapping[str, Config], mounts: Mapping[str, Mapping[str, Mounted]], spread: set[str], notices: Notices
 ) -> list[HostPath]:
-    """``mounts`` are by service and target. The ``spread`` services run on several hosts. Raises InvalidValue."""
+    """Returns each service's mounts of host paths, with the labels about these paths applied.
+
+    ``mounts`` are by service and target. The ``spread`` services run on several hosts. Raises InvalidValue for a
+    label that is invalid, cannot take effect, or contradicts another label.
+    """
     labels: dict[str, list[_Label]] = {}
     for name, own in mounts.items():
         for path, label in _labels(name, services[name], own, notices):
@@ -108,6 +128,9 @@ def host_paths(
 def _labels(
     name: str, service: Config, mounts: Mapping[str, Mounted], notices: Notices
 ) -> Iterator[tuple[str, _Label]]:
+    """Yields the service's labels about host paths, parsed, each with the host's path that it is about. Raises
+    InvalidValue for an invalid value, or if no such path is mounted at the label's target.
+    """
     for under, part in (((), service), (("deploy",), service.get("deploy", {}))):
         for label, text in part.get("labels", {}).items():
             if not label.startswith(PATH_LABEL_PREFIX):
@@ -122,13 +145,17 @@ def _labels(
             if mount is not None and mount.path:
                 yield mount.path, read
             elif mount is not None and mount.is_of_client:
-                # It is the host's where the project was moved in.
+                # This is no error, because the same mount is a path of the host in a swarm into which the project
+                # has moved.
                 notices.add(f"the label {label} has no effect on files that are sent from this machine", name)
             else:
                 raise InvalidValue(_no_such_target(target, mounts), *keys)
 
 
 def _no_such_target(target: str, mounts: Mapping[str, Mounted]) -> str:
+    """Returns the error message for a label whose target has no mount of a host's path, with the labels that may
+    have been meant.
+    """
     meant = [at for at, mount in mounts.items() if mount.path == target]
     labels = [PATH_LABEL_PREFIX + at for at in meant or (at for at, mount in mounts.items() if mount.path)]
     remedy = f"write {' or '.join(labels)}" if labels else "remove the label"
@@ -136,9 +163,12 @@ def _no_such_target(target: str, mounts: Mapping[str, Mounted]) -> str:
 
 
 def _options(text: str) -> dict[str, str]:
+    """Parses the value of a path's label into volume settings, which are empty for a plain include or exclude.
+    Raises InvalidArgument.
+    """
     if text.strip() in (INCLUDE, EXCLUDE):
         return {}
-    # Only now, as the stored types make a command start slower.
+    # These are imported only now, because the stored types make a command start slower.
     from pyswarm.common.types.volume import VolumeSettings
     from pyswarm.common.volumes.settings import with_options
 
@@ -154,6 +184,7 @@ def _options(text: str) -> dict[str, str]:
 
 
 def _require_agreement(path: str, label: _Label, other: _Label) -> None:
+    """Raises InvalidValue if two labels about the same path contradict each other."""
     differs = any(other.options.get(name, text) != text for name, text in label.options.items())
     if differs or label.is_excluded != other.is_excluded:
         raise InvalidValue(

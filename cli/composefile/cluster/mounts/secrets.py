@@ -13,12 +13,16 @@ from pyswarm.common.docker.file_limits import MAX_SECRET_BYTES
 from pyswarm.common.docker.secret_archives import ROOT, FileInMemory, check_size, pack, part_target
 from pyswarm.common.errors import InvalidArgument
 
-#: A secret's name has up to 64 characters, and that of a part ends with two numbers.
+#: The longest name for the secrets of a path. A secret's name has up to 64 characters, and the name of an
+#: archive's part ends with two more numbers.
 _MAX_NAME_CHARS = 58
 
 
 class Sent(NamedTuple):
-    """The secrets for one path, by name. ``file`` is set if it needs no archive."""
+    """The secrets that carry one file or directory of the client to a service.
+
+    ``secrets`` has their contents by name. ``file`` is set if the path is a single file that needs no archive.
+    """
 
     secrets: dict[str, bytes]
     entries: int
@@ -26,7 +30,9 @@ class Sent(NamedTuple):
     file: FileInMemory | None = None
 
     def references(self, target: str) -> list[Config]:
-        """What a service needs under ``secrets`` to have the path at ``target``."""
+        """Returns the entries that a service needs under ``secrets`` to get the file or directory at
+        ``target``.
+        """
         if (file := self.file) is not None:
             attributes = {"uid": str(file.uid), "gid": str(file.gid), "mode": file.mode & 0o777}
             return [{"source": name, "target": target, **attributes} for name in self.secrets]
@@ -38,21 +44,27 @@ class TooLargeToSend(ValueError):
 
 
 class SentPaths:
-    """Reads each path once, however many services mount it."""
+    """Turns a project's files and directories on the client into secrets, and collects these secrets. It reads a
+    path only once for all services that mount it in the same way.
+    """
 
     def __init__(self, project: str) -> None:
         self._project = project
         self._sent: dict[str, Sent] = {}
 
     def objects(self) -> dict[str, Config]:
-        """All secrets, as the top level declares them."""
+        """Returns all collected secrets, in the form of the top-level key ``secrets``."""
         secrets = (item for sent in self._sent.values() for item in sent.secrets.items())
         return {name: {"name": name, "content": content} for name, content in secrets}
 
     def send(self, path: str, portable: str, mount_points: Mapping[str, int], earlier: list[Sent]) -> Sent:
-        """``earlier`` is what the same service gets already. Raises TooLargeToSend or another ValueError."""
+        """Returns the secrets that carry a file or directory of the client, and adds them to the collection.
+
+        ``mount_points`` are the names inside it that other mounts cover, with their modes. ``earlier`` is what the
+        same service gets already, and counts towards its limit. Raises TooLargeToSend or another ValueError.
+        """
         unique = repr(sorted(mount_points.items())) if mount_points else ""
-        # Tells ``up`` whether a service has an empty directory already, or would lose its files.
+        # The name tells ``up`` whether a service has an empty directory already, or would lose its files.
         unique += "" if os.path.exists(path) else "missing"
         name = derived_name(self._project, portable, max_chars=_MAX_NAME_CHARS, unique=unique)
         try:
@@ -70,7 +82,9 @@ class SentPaths:
 
 
 def _read(top: str, mount_points: Mapping[str, int]) -> list[FileInMemory]:
-    """Lists everything first, so that too much is refused before any of it is read."""
+    """Reads the file or directory ``top`` into entries for an archive. It lists everything first, so that a tree
+    which is too large is refused before any of it is read.
+    """
     listed: list[Found] = []
     size_bytes = 0
     for found in walk(top, mount_points):
@@ -81,6 +95,7 @@ def _read(top: str, mount_points: Mapping[str, int]) -> list[FileInMemory]:
 
 
 def _content(found: Found) -> bytes:
+    """Returns a file's bytes or a symbolic link's target, and nothing for other entries."""
     if stat.S_ISLNK(found.mode):
         return os.fsencode(os.readlink(found.path))
     if not found.size_bytes:
@@ -90,6 +105,9 @@ def _content(found: Found) -> bytes:
 
 
 def _secrets(name: str, entries: list[FileInMemory]) -> Sent:
+    """Returns the secrets for these entries: one plain secret for a small, non-empty file that is not executable,
+    or else the parts of an archive.
+    """
     top, size_bytes = entries[0], sum(len(entry.data) for entry in entries)
     if 0 < len(top.data) <= MAX_SECRET_BYTES and not top.mode & 0o111:
         return Sent({name: top.data}, 1, size_bytes, top)

@@ -10,14 +10,16 @@ from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
 from pyswarm.common.docker.volume_drivers import uses_host_disk
 from pyswarm.common.services.colocation import needs_several_hosts
 
-#: In the name of a volume that each replica has for itself.
+#: The template in the name of a volume that each replica has for itself.
 SLOT = "{{.Task.Slot}}"
-#: Services mount these to learn about whichever host they run on.
+#: The paths that keep no services together. Services mount them to learn about whichever host they run on.
 _SYSTEM_PATHS = ENGINE_SOCKETS | {"/", "/dev", "/etc/localtime", "/etc/timezone", "/lib/modules", "/proc", "/sys"}
 
 
 def is_spread(service: Config) -> bool:
-    """Whether the file asks for tasks on several hosts, which cannot share a directory."""
+    """Returns whether the file asks for the service's tasks on several hosts, which cannot share a directory. That
+    is so for a global service, and for more replicas than ``max_replicas_per_node``.
+    """
     deploy = service.get("deploy", {})
     max_per_node: int = deploy.get("placement", {}).get("max_replicas_per_node", 0)
     return str(deploy.get("mode")).startswith("global") or needs_several_hosts(_replicas(service), max_per_node)
@@ -30,7 +32,11 @@ def group_of(
     volumes: Mapping[str, Config],
     of_host: list[HostPath],
 ) -> ServiceGroup:
-    """The service by itself. ``mounts`` are translated, and ``volumes`` is the top level."""
+    """Returns a group with only this service, and with the volumes and host paths that it needs on its host.
+
+    ``mounts`` are the service's translated mounts, and ``volumes`` is the top-level key. ``of_host`` has the host
+    paths of all services.
+    """
     is_single = _replicas(service) <= 1
     names: list[str] = []
     has_tmpfs = False

@@ -1,4 +1,8 @@
-"""What ``up`` has to know of a project's data: which volumes it fills, and which services need one host. Pure."""
+"""Describes a project's data for ``compose up``: which volumes it fills from the client's directories, and which
+services need the same host. Pure.
+
+``common/services/colocation.py`` has the rules for services on one host.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
@@ -9,18 +13,21 @@ from pyswarm.cli.composefile.syntax.value import ComposeError
 from pyswarm.common.docker.recorded_paths import is_below
 from pyswarm.common.services.colocation import find_group
 
-#: On a volume that stands for a directory of the client, its portable path.
+#: The label of a volume that stands for a directory of the client. Its value is the directory's portable path.
 SOURCE_LABEL = "pyswarm.compose.source"
-#: Likewise: its ``Directory.inner`` when it was filled, as JSON.
+#: The label of such a volume that has ``Directory.inner`` as JSON, from the time when the volume was filled.
 INNER_LABEL = "pyswarm.compose.inner"
 
-#: Whether a path and one below it keep no services together.
+#: Gets a path and a path below it, and returns whether the services that mount them may be on different hosts.
 IsApart = Callable[[str, str], bool]
 
 
 class Directory(NamedTuple):
-    """A directory of the client that becomes ``volume``. ``inner`` are the relative names of those below it that
-    are volumes themselves. ``missing`` is the error if it must exist, and does not."""
+    """A directory of the client that becomes the volume ``volume``.
+
+    ``inner`` has the relative names of the directories below it that are volumes themselves. ``missing`` is the
+    error to report if the directory must exist, and does not.
+    """
 
     path: str
     portable: str
@@ -30,10 +37,14 @@ class Directory(NamedTuple):
 
 
 class ServiceGroup(NamedTuple):
-    """Services, by their names in the project, with the data that they need on one host. ``paths`` are that
-    host's, each with whether it is written to. ``is_shared``: several tasks use it. ``has_tmpfs``: one of
-    the volumes is in that host's memory, and unknown to the managers. ``owners`` are the services whose
-    networks they run in."""
+    """Services of a project that have to run on one host, with the data that they need there.
+
+    - ``services`` are their names in the project.
+    - ``paths`` are the host's paths that they mount, each with whether it is written to.
+    - ``is_shared`` says that several tasks use the group's data or network.
+    - ``has_tmpfs`` says that one of the ``volumes`` is in the host's memory, and so unknown to the managers.
+    - ``owners`` are the services in whose network namespaces they run.
+    """
 
     services: tuple[str, ...]
     volumes: tuple[str, ...]
@@ -56,6 +67,9 @@ class ServiceGroup(NamedTuple):
 
 
 def _overlap(outer: str, inner: str, is_apart: IsApart) -> bool:
+    """Returns whether two paths are equal, or ``inner`` lies below ``outer`` and ``is_apart`` does not separate
+    them.
+    """
     return outer == inner or (is_below(inner, outer) and not is_apart(outer, inner))
 
 
@@ -68,10 +82,16 @@ class Absent(NamedTuple):
 
 
 class ProjectStorage(NamedTuple):
-    """``directories`` are by their volumes' names, and include those of services that are left out. ``sent`` are
-    the paths that travel as secrets, ``missing`` the errors for those that must exist and do not. ``singles``
-    are the services by themselves, by name, without those that run on several hosts. ``home`` is the id of the
-    node that has all data, while the project moves in."""
+    """Everything that ``compose up`` has to know about a project's volumes and paths.
+
+    - ``directories`` are the client's directories that become volumes, by the volume's name. Services that are
+      left out count too.
+    - ``groups`` are the groups of services that have volumes or host paths.
+    - ``sent`` are the client's paths that are sent as secrets, and ``missing`` has an error for each of them that
+      must exist and does not.
+    - ``singles`` has a group for each service alone, by name, without the services that run on several hosts.
+    - ``home`` is the id of the node that has all data, while the project moves in from Docker Compose.
+    """
 
     paths: ClientPaths
     directories: dict[str, Directory]
@@ -87,7 +107,11 @@ class ProjectStorage(NamedTuple):
 def merged(
     singles: Iterable[ServiceGroup], is_apart: IsApart = lambda _outer, _inner: False
 ) -> list[ServiceGroup]:
-    """Joins the groups that share data, directly or through others."""
+    """Merges groups that share data or a network namespace, directly or through other groups, and returns the
+    resulting groups.
+
+    They are ordered by their last member in ``singles``. ``is_apart`` can exempt a pair of nested paths.
+    """
     groups: list[ServiceGroup] = []
     for single in singles:
         groups = _with_service(groups, single, is_apart)
@@ -113,6 +137,7 @@ def _with_service(earlier: list[ServiceGroup], single: ServiceGroup, is_apart: I
 
 
 def _joined(groups: list[ServiceGroup]) -> ServiceGroup:
+    """Returns one group with the services and the data of all these groups."""
     paths: dict[str, bool] = {}
     for group in groups:
         for path, is_written in group.paths.items():

@@ -35,7 +35,9 @@ from pyswarm.common.docker.recorded_paths import is_below, is_within
 
 
 def add_mounts(project: Project, config: Config, notices: Notices) -> ProjectStorage:
-    """Gives the services in ``config`` their mounts, and the top level what they need. Raises InvalidValue."""
+    """Adds the translated mounts to the services in ``config``, and the volumes and secrets that they need to its
+    top level, in place. Returns what ``compose up`` has to know about the project's data. Raises InvalidValue.
+    """
     mounts = _Mounts(project, config["volumes"])
     for name, service in config["services"].items():
         mounts.add_to(name, service, notices)
@@ -45,13 +47,18 @@ def add_mounts(project: Project, config: Config, notices: Notices) -> ProjectSto
 
 
 def anonymous_name(project: str, service: str, target: str) -> str:
-    """The name that an anonymous volume of the file gets, without the slot that follows it."""
+    """Returns the name that a service's anonymous volume at ``target`` gets, without the slot number that is
+    appended to it.
+    """
     return derived_name(project, f"{service} {target}", max_chars=MAX_VOLUME_NAME_CHARS)
 
 
 class _Mounts:
-    """Services that profiles or the command line left out count too: whether a directory is a volume, and on which
-    host, must not depend on what is started today."""
+    """Translates the mounts of a project's services, and collects the volumes and secrets that they need.
+
+    Services that profiles or the command line have left out count too. Whether a directory is a volume, and on
+    which host, must not depend on what is started today.
+    """
 
     def __init__(self, project: Project, volumes: dict[str, Config]) -> None:
         self._project = project
@@ -66,6 +73,9 @@ class _Mounts:
         self.volumes = dict(volumes)
 
     def _declared_by(self, name: str) -> list[Declared]:
+        """Returns a service's declared mounts. Invalid mounts raise InvalidValue, unless the service is left out:
+        it then has none.
+        """
         try:
             return declared_mounts(name, self._services)
         except InvalidValue:
@@ -74,7 +84,9 @@ class _Mounts:
             raise
 
     def add_to(self, name: str, service: Config, notices: Notices) -> None:
-        """Sets ``volumes`` of a service in the form that ``convert`` takes, and adds to its secrets."""
+        """Sets the service's ``volumes`` in the form that ``convert`` takes, adds the secrets that carry the
+        client's files, and removes the labels about host paths.
+        """
         for one in self._declared[name]:
             for text in self._notices(one):
                 notices.add(text, name)
@@ -93,7 +105,9 @@ class _Mounts:
             part["labels"] = without_path_labels(part.get("labels", {}))
 
     def storage(self, notices: Notices) -> ProjectStorage:
-        """Call it after ``add_to`` for all services."""
+        """Returns what ``compose up`` has to know about the project's data. Call it after ``add_to`` for all
+        services.
+        """
         of_host = self._host_paths(notices)
         singles = {
             name: sharing.group_of(
@@ -120,6 +134,7 @@ class _Mounts:
         )
 
     def _host_paths(self, notices: Notices) -> list[HostPath]:
+        """Returns the mounts of host paths of all services, with their labels applied."""
         mounts: dict[str, dict[str, Mounted]] = {}
         live_paths = () if self._project.moved_in is None else self._project.moved_in.live_paths
         # A service that is left out has no mounts if they are invalid, and its labels must not fail then.
@@ -135,14 +150,22 @@ class _Mounts:
         return host_paths(self._services, mounts, spread, notices)
 
     def _is_sent(self, one: Declared) -> bool:
+        """Returns whether the mount is of a client's path that is sent as secrets, instead of becoming a
+        volume.
+        """
         path = client_path(one, self._paths)
         return bool(path) and path not in self._directories
 
     def _labels(self, mount: Config) -> dict[str, str]:
+        """Returns the labels of the volume that a translated mount names. Empty for other kinds of mounts."""
         return self.volumes[mount["source"]].get("labels", {}) if mount["type"] == "volume" else {}
 
     def _attached(self, name: str) -> Iterator[tuple[Config, Declared]]:
-        """The service's mounts that stay mounts, each with the one that it comes from."""
+        """Yields the service's translated mounts, each with the declared mount that it comes from.
+
+        A client's path that is sent as secrets yields no mount for itself. Each directory in a client's path that
+        is a volume yields a mount, unless another mount covers it.
+        """
         targets = [one.target for one in self._declared[name]]
         for one in self._declared[name]:
             path = client_path(one, self._paths)
@@ -157,11 +180,17 @@ class _Mounts:
                         yield self._of_directory(directory, target, one), one
 
     def _of_directory(self, directory: Directory, target: str, one: Declared) -> Config:
+        """Returns the mount of the volume that stands for a client's directory, and adds that volume to
+        ``volumes``.
+        """
         self.volumes[directory.volume] = {"name": directory.volume, "labels": {SOURCE_LABEL: directory.portable}}
         mount = {"type": "volume", "source": directory.volume, "target": target, "volume": {"nocopy": True}}
         return mount if one.is_writable else {**mount, "read_only": True}
 
     def _translated(self, one: Declared) -> Config:
+        """Returns the translation of a mount that is not of a client's path. An anonymous volume gets a name, and
+        a volume that ``volumes`` lacks is added there.
+        """
         mount = one.mount
         if mount["type"] == "bind":
             return {**mount, "bind": {"create_host_path": True, **mount.get("bind", {})}}
@@ -178,6 +207,9 @@ class _Mounts:
         return {**mount, "source": name}
 
     def _send(self, name: str, service: Config) -> None:
+        """Adds to the service the secrets that carry the files and read-only directories which it mounts from the
+        client. Raises InvalidValue if they are too large or cannot be read.
+        """
         declared = [one for one in self._declared[name] if self._is_sent(one)]
         modes = {
             one.target: DIRECTORY_MODE if is_directory(one.mount["source"]) else FILE_MODE for one in declared
@@ -213,6 +245,7 @@ class _Mounts:
         return "build it into the image, or copy it to a host and mount it by its absolute path"
 
     def _notices(self, one: Declared) -> Iterator[str]:
+        """Yields the notices about how this mount differs in a swarm from Docker Compose."""
         mount, path = one.mount, client_path(one, self._paths)
         if mount["type"] == "volume" and not mount.get("source"):
             yield f"the anonymous volume at {one.target} gets a name, so that it survives updates"
@@ -227,6 +260,7 @@ class _Mounts:
                 yield f"{mount['source']} is a path of the host; write ./{relative} for the one on this machine"
 
     def _client_notices(self, one: Declared, path: str) -> Iterator[str]:
+        """Yields the notices about how the mount of a client's path differs in a swarm from Docker Compose."""
         shown = self._paths.portable(path)
         if propagation := one.mount.get("bind", {}).get("propagation"):
             yield f"the propagation {propagation} of {shown} is ignored: it needs an absolute path of the host"

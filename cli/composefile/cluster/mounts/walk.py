@@ -12,8 +12,11 @@ FILE_MODE = stat.S_IFREG | 0o644
 
 
 class Found(NamedTuple):
-    """``name`` is relative to the top, and empty for that itself. Without ``status`` the client does not have it:
-    it is empty and belongs to root."""
+    """A file, directory or link that ``walk`` has found.
+
+    ``name`` is relative to the top of the walk, and empty for the top itself. ``status`` is None for an entry that
+    is not read from the client's disk, such as a mount point. Such an entry is empty and belongs to root.
+    """
 
     name: str
     path: str
@@ -22,19 +25,19 @@ class Found(NamedTuple):
 
     @property
     def owner(self) -> tuple[int, int]:
-        """User and group."""
+        """The entry's user ID and group ID."""
         return (self.status.st_uid, self.status.st_gid) if self.status else (0, 0)
 
     @property
     def size_bytes(self) -> int:
-        """0 for anything but a regular file."""
+        """The size of a regular file, and 0 for anything else."""
         return self.status.st_size if self.status and stat.S_ISREG(self.mode) else 0
 
 
 def walk(top: str, mount_points: Mapping[str, int], missing_mode: int = DIRECTORY_MODE) -> Iterator[Found]:
     """Yields ``top`` and everything below it, in a fixed order. Only a link at ``top`` itself is followed.
 
-    ``mount_points`` has, with their modes, the names that other mounts cover. They are yielded empty, whether they
+    ``mount_points`` has the names that other mounts cover, with their modes. They are yielded empty, whether they
     exist or not. A ``top`` that does not exist is a directory with ``missing_mode``. Raises OSError, or ValueError
     for what cannot be sent to another host.
     """
@@ -51,6 +54,9 @@ def walk(top: str, mount_points: Mapping[str, int], missing_mode: int = DIRECTOR
 
 
 def _below(found: Found, mount_points: Mapping[str, int]) -> Iterator[Found]:
+    """Yields ``found`` and, if it is a directory, everything below it, including the directories that lead to
+    mount points.
+    """
     yield found
     if not stat.S_ISDIR(found.mode):
         return
