@@ -123,7 +123,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "claims-on-two-nodes",
         "a slot's data is in one place",
         "claims_for",
-        "            changed += _moved_away(view, spec.name, claim, object_id)\n",
+        "            changed += _released_on_other_nodes(view, spec.name, claim, object_id)\n",
         "            pass\n",
         VOLUMES,
     ),
