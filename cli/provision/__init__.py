@@ -1,1 +1,3 @@
-"""Hosts over SSH: ``swarm create``, ``node add`` and ``swarm upgrade``."""
+"""The commands that work on hosts over SSH: ``swarm create``, ``node add``, ``swarm upgrade`` and ``node
+reboot``.
+"""

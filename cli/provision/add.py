@@ -1,4 +1,4 @@
-"""``pyswarm node add``."""
+"""``pyswarm node add``: installs pyswarm on a host over SSH, and joins the host to the swarm."""
 
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
@@ -103,6 +103,10 @@ def add(client: Client, destination: str, advertise_addr: str, metrics_token: bo
 
 
 def _check_manager(client: Client) -> None:
+    """Raises CliError if other hosts cannot reach the manager, or if its release is newer than this client.
+
+    Warns if its release is older.
+    """
     if client.get("/info")["Swarm"]["NodeAddr"].startswith("127."):
         raise CliError("other hosts cannot reach this manager: run 'pyswarm swarm advertise ADDRESS' first")
     release = next(part["Version"] for part in client.get("/version")["Components"] if part["Name"] == "pyswarm")
@@ -118,7 +122,11 @@ def _has_synchronous_volume(client: Client) -> bool:
 
 
 def _metrics_token(client: Client, login: _ManagerLogin, is_wanted: bool | None) -> str:
-    """The manager's token. If that cannot be read, a new one is safer than none."""
+    """Returns the token that is to protect the new host's metrics, or an empty text for none.
+
+    That is the manager's token, unless ``is_wanted`` is False. A new token is made if one is wanted and the
+    manager has none. A new token is also made if the manager's cannot be read, as that is safer than none.
+    """
     if is_wanted is False:
         return ""
     try:
@@ -129,6 +137,7 @@ def _metrics_token(client: Client, login: _ManagerLogin, is_wanted: bool | None)
 
 
 def _managers_token(client: Client, login: _ManagerLogin) -> str:
+    """Reads the manager's metrics token, from this machine or over SSH. Empty if it has none. Raises CliError."""
     if not client.host.endpoint.is_remote:
         return read_local_token()
     manager, facts = login()
@@ -138,7 +147,10 @@ def _managers_token(client: Client, login: _ManagerLogin) -> str:
 
 
 def _manager_for_ports(client: Client, login: _ManagerLogin) -> SshHost | None:
-    """Without it, a closed UDP port is found after the join."""
+    """Returns an SSH login on the manager for trying ports, or None if the manager is local or the login fails.
+
+    Without that login, a closed UDP port is found only after the join.
+    """
     try:
         return login()[0] if client.host.endpoint.is_remote else None
     except CliError:
@@ -146,6 +158,9 @@ def _manager_for_ports(client: Client, login: _ManagerLogin) -> SshHost | None:
 
 
 def _log_in_to_manager(client: Client, logins: ExitStack) -> tuple[SshHost, ServerFacts]:
+    """Logs in over SSH to the manager that the client talks to, and returns the login and the host's facts. Raises
+    CliError.
+    """
     node = client.one("nodes", client.get("/info")["Swarm"]["NodeID"])
     endpoint = client.host.endpoint
     destination = endpoint.url if endpoint.url.startswith("ssh://") else ssh_destination(node)

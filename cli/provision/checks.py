@@ -1,4 +1,4 @@
-"""Why a host cannot be installed, or cannot join a swarm. Pure."""
+"""Finds the reasons why a host cannot be installed, cannot join a swarm, or is not healthy. Pure."""
 
 from __future__ import annotations
 
@@ -17,26 +17,27 @@ if TYPE_CHECKING:
 #: A node or a swarm, as the API shows it.
 Json = Mapping[str, Any]
 
-#: On the swarm: tells a repeated ``swarm create`` from one that names a host of another swarm by mistake.
+#: The label of a swarm that ``swarm create`` has made. It tells a repeated ``swarm create`` from a command that
+#: names a host of another swarm by mistake.
 CREATED_LABEL = "pyswarm.created-over-ssh"
-#: The first versions that have Python 3.11.
+#: The oldest supported version of each system. These are the first versions that have Python 3.11.
 _OLDEST_SYSTEMS = {"debian": (12,), "ubuntu": (24, 4)}
 _ARCHITECTURES = ("x86_64", "aarch64")
 _OWN_DAEMON_PATH = "/opt/pyswarm/current/bin/pyswarmd"
 
 
 def version_numbers(version: str) -> tuple[int, ...]:
-    """The numbers of a version, for comparisons."""
+    """Returns the first three numbers of a version, as a tuple for comparisons."""
     return tuple(int(number) for number in re.findall(r"\d+", version)[:3])
 
 
 def is_newer(release: str) -> bool:
-    """Whether a release is newer than this client."""
+    """Returns whether a release is newer than this client."""
     return version_numbers(release) > version_numbers(VERSION)
 
 
 def install_problems(host: ServerFacts) -> Iterator[str]:
-    """Why this client's release cannot be installed on the host."""
+    """Yields each reason why this client's release cannot be installed on the host."""
     oldest = _OLDEST_SYSTEMS.get(host.system)
     # Debian's testing has no version.
     if oldest is None or (version_numbers(host.system_version) or oldest) < oldest:
@@ -55,7 +56,7 @@ def install_problems(host: ServerFacts) -> Iterator[str]:
 
 
 def config_problems(host: ServerFacts) -> Iterator[str]:
-    """Why the daemon's configuration cannot be read."""
+    """Yields the reason why the daemon's configuration file on the host is invalid, if it is."""
     try:
         host.settings()
     except ValueError as exc:
@@ -63,7 +64,10 @@ def config_problems(host: ServerFacts) -> Iterator[str]:
 
 
 def join_problems(host: ServerFacts, others: Sequence[ServerFacts], nodes: Sequence[Node]) -> Iterator[str]:
-    """Why the host cannot be in the swarm that has ``nodes``, together with the ``others``."""
+    """Yields each reason why the host cannot be in the swarm that has ``nodes``.
+
+    ``others`` are further hosts of the same command, with which the host must not share its hostname.
+    """
     if host.node_id in {node["ID"] for node in nodes}:
         yield from config_problems(host)
     else:
@@ -76,6 +80,7 @@ def join_problems(host: ServerFacts, others: Sequence[ServerFacts], nodes: Seque
 
 
 def _newcomer_problems(host: ServerFacts, nodes: Sequence[Node]) -> Iterator[str]:
+    """Yields each reason why a host that is not yet a node of this swarm cannot be installed and join it."""
     if host.is_member and not host.swarm:
         yield "it is in a swarm, and pyswarmd does not respond: 'journalctl -u pyswarmd' there says why"
         return
@@ -107,18 +112,20 @@ def _same_hostname(host: ServerFacts, other: str) -> str:
 
 
 def encryption_problems(host: ServerFacts) -> Iterator[str]:
-    """Why the host cannot join an encrypted swarm."""
+    """Yields the reason why the host cannot join an encrypted swarm, if its kernel cannot run WireGuard."""
     if not host.can_encrypt:
         yield "its kernel has neither WireGuard nor /dev/net/tun: use another, or a swarm with --encrypted=false"
 
 
 def is_encrypted(swarm: Swarm) -> bool:
-    """Whether a swarm encrypts all its networks."""
+    """Returns whether a swarm encrypts all its networks."""
     return bool((swarm["Spec"].get("Pyswarm") or {}).get("Encrypted"))
 
 
 def advertise_problems(host: ServerFacts, wanted: str) -> Iterator[str]:
-    """Why the host cannot advertise an address or interface that the user has given, if any."""
+    """Yields the reason why the host cannot advertise ``wanted``, the address or interface that the user has
+    given, if any.
+    """
     name = wanted.partition(":")[0]
     if name and name == host.translated_addr:
         yield (
@@ -132,7 +139,10 @@ def advertise_problems(host: ServerFacts, wanted: str) -> Iterator[str]:
 
 
 def node_of(host: ServerFacts, nodes: Sequence[Node]) -> Node | None:
-    """The host's node. While its daemon does not respond, that is the one with its hostname and address."""
+    """Returns the host's node among ``nodes``, or None.
+
+    The node is found by its ID. While the host's daemon does not respond, it is found by its hostname and address.
+    """
     for node in nodes:
         is_alike = node["Description"]["Hostname"] == host.hostname and node["Status"]["Addr"] in host.addrs
         if node["ID"] == host.node_id or (host.is_member and not host.swarm and is_alike):
@@ -141,7 +151,9 @@ def node_of(host: ServerFacts, nodes: Sequence[Node]) -> Node | None:
 
 
 def is_resumable(swarm: Swarm, nodes: Sequence[Node], hosts: Sequence[ServerFacts]) -> bool:
-    """Whether ``swarm create`` made this swarm, of none but these hosts."""
+    """Returns whether ``swarm create`` may continue with this swarm: it has made the swarm, and all nodes are
+    among these hosts.
+    """
     ids, addrs = {host.node_id for host in hosts}, {addr for host in hosts for addr in host.addrs}
     # An interrupted join can leave a node that its host does not know.
     are_named = all(node["ID"] in ids or node["Status"]["Addr"] in addrs for node in nodes)
@@ -149,7 +161,7 @@ def is_resumable(swarm: Swarm, nodes: Sequence[Node], hosts: Sequence[ServerFact
 
 
 def why_unhealthy(node: Node) -> str:
-    """Why the managers do not consider a node healthy; empty if they do."""
+    """Returns why the managers do not consider a node healthy, or an empty text if they do."""
     status, manager = node["Status"], node.get("ManagerStatus") or {}
     if status["State"] != "ready":
         return f"the node is {status['State']}"
@@ -163,12 +175,15 @@ def why_unhealthy(node: Node) -> str:
 
 
 def unhealthy_manager_addrs(nodes: Sequence[Node]) -> list[str]:
-    """The ``IP:PORT`` of each manager that the swarm knows to be down or locked."""
+    """Returns the ``IP:PORT`` of each manager that is not healthy, for example because it is down or locked."""
     return [node["ManagerStatus"]["Addr"] for node in nodes if node.get("ManagerStatus") and why_unhealthy(node)]
 
 
 def why_disconnected(swarm: Json) -> str:
-    """Why a host does not work in its swarm, by its own ``/info``; empty if it does."""
+    """Returns why a host has no working session with its swarm's managers, or an empty text if it has one.
+
+    ``swarm`` is the field ``Swarm`` of the host's own ``/info``.
+    """
     # Release 0.2 does not report its session.
     if swarm["LocalNodeState"] == "active" and swarm.get("Connected", True):
         return ""
@@ -176,8 +191,10 @@ def why_disconnected(swarm: Json) -> str:
 
 
 def why_unreached(check: Json, node_id: str) -> str:
-    """Which hosts a node does not reach, by a network check; for any node without ``node_id``.
+    """Returns a sentence that names the hosts which a node's containers cannot reach, or an empty text if they
+    reach all.
 
+    ``check`` is the result of a network check. If ``node_id`` is empty, the first node with a failure is named.
     Hosts that did not take part are left out, as they may have been down for long.
     """
     names = {node["NodeID"]: node["Hostname"] for node in check["Nodes"] if not node["Error"]}
@@ -189,10 +206,10 @@ def why_unreached(check: Json, node_id: str) -> str:
 
 
 def ssh_destination(node: Node) -> str:
-    """Where the node was last reached over SSH; empty if it was installed by hand."""
+    """Returns the SSH destination at which the node was last reached. Empty if it was installed by hand."""
     return str((node["Spec"].get("Labels") or {}).get(SSH_LABEL, ""))
 
 
 def hostnames(nodes: Sequence[Node]) -> str:
-    """The nodes' hostnames, for a message."""
+    """Returns the nodes' hostnames, sorted and abridged, for a message."""
     return abridged(sorted(node["Description"]["Hostname"] for node in nodes))

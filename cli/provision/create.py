@@ -1,4 +1,12 @@
-"""``pyswarm swarm create``."""
+"""``pyswarm swarm create``: installs pyswarm on hosts over SSH, and forms a new swarm of them.
+
+The rules:
+
+1. All hosts are checked before any is changed, so that one run names all problems.
+2. The hosts are installed in parallel, and the ports between them are tried before any host joins.
+3. The hosts join one at a time, and the first hosts become the managers.
+4. No progress is stored. A repeated command finds the swarm that it has begun, and continues if its options agree.
+"""
 
 from __future__ import annotations
 
@@ -136,7 +144,10 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
 
 
 def _check(hosts: Hosts, options: plan.ProvisionOptions) -> SshHost:
-    """Raises CliError unless all hosts can be in the swarm. Returns the host that is or becomes its manager."""
+    """Examines all hosts, and returns the host that is or becomes the swarm's first manager.
+
+    Raises CliError unless all hosts can be in the swarm.
+    """
     hosts.examine()
     first, swarm, nodes = _resumed_swarm(hosts) or (hosts.all[0], {}, [])
     encrypted = is_encrypted(swarm) if swarm else options.encrypted is not False
@@ -154,20 +165,26 @@ def _check(hosts: Hosts, options: plan.ProvisionOptions) -> SshHost:
 
 
 def _resumed_swarm(hosts: Hosts) -> tuple[SshHost, Swarm, list[Node]] | None:
-    """The swarm that an earlier run has begun: a manager, the swarm and its nodes."""
+    """Returns a manager, the swarm and its nodes if an earlier run of this command has begun a swarm, and None
+    otherwise.
+    """
     for host, facts in hosts.facts.items():
         if facts.swarm.get("ControlAvailable"):
             swarm, nodes = _swarm_of(host)
             if is_resumable(swarm, nodes, list(hosts.facts.values())):
                 return host, swarm, nodes
     if any(facts.is_member for facts in hosts.facts.values()):
-        # The rest of their swarm may be the hosts that could not be examined: nobody is told to leave it.
+        # The hosts that could not be examined may be the rest of that swarm. Stop here, so that the user is not
+        # told to leave it.
         hosts.stop_if_failed("nothing was changed")
     return None
 
 
 def _swarm_of(manager: SshHost) -> tuple[Swarm, list[Node]]:
-    """Waits for a leader, as the interrupted run may just have started a manager."""
+    """Returns the swarm of a manager, and its nodes. Raises CliError if the swarm does not answer in time.
+
+    It waits for a leader, as the interrupted run may just have started a manager.
+    """
 
     def problem() -> str:
         manager.client.get("/swarm")
@@ -179,6 +196,9 @@ def _swarm_of(manager: SshHost) -> tuple[Swarm, list[Node]]:
 
 
 def _context_name(wanted: str, first: SshHost, facts: ServerFacts) -> str:
+    """Returns the name of the client's context for the new swarm. Raises CliError if another swarm has the
+    ``wanted`` name.
+    """
     existing = _context_urls()
     if wanted and existing.get(wanted, first.url) != first.url:
         raise CliError(f'context "{wanted}" already exists, for {existing[wanted]}: choose another --name')
@@ -190,12 +210,19 @@ def _context_urls() -> dict[str, str]:
 
 
 def _metrics_token(first: SshHost, facts: ServerFacts) -> str:
-    """A swarm that exists keeps its token, or its lack of one."""
+    """Returns the metrics token for all hosts: the first host's token, or else a new one.
+
+    If the first host is in the swarm already and has no token, the result is empty, so the swarm stays without
+    one.
+    """
     return read_token(first, facts) or ("" if facts.is_member else new_token())
 
 
 def _form(hosts: Hosts, first: SshHost, options: plan.ProvisionOptions) -> None:
-    """Joins one host at a time, as each new manager changes the quorum."""
+    """Tries the ports between the hosts, creates the swarm on the first host, and joins the other hosts to it.
+
+    They join one at a time, as each new manager changes the quorum.
+    """
     managers = plan.choose_managers(list(hosts.facts.values()), options.managers)
     addr = "" if hosts.facts[first].is_member else _first_addr(hosts, first, options)
     ports.check_new_swarm(hosts, first, addr, managers, encrypted=options.encrypted is not False)
@@ -224,6 +251,9 @@ def _init(first: SshHost, addr: str, options: plan.ProvisionOptions) -> None:
 
 
 def _best_addr(hosts: Hosts, first: SshHost) -> str:
+    """Returns the address that the first host should advertise, after trying which of its addresses the other
+    hosts reach.
+    """
     others = [host for host in hosts.all if host is not first]
     addrs = plan.own_addrs(hosts.facts[first], [hosts.facts[host] for host in others])
     reached = set(addrs) if others else set()
@@ -234,17 +264,18 @@ def _best_addr(hosts: Hosts, first: SshHost) -> str:
 
 
 def _reached(host: SshHost, first: ServerFacts, addrs: Sequence[str]) -> set[str]:
-    """The addresses at which the host finds the first one's SSH server.
+    """Returns the addresses among ``addrs`` at which ``host`` reaches the SSH server of the first host.
 
-    The host key is the proof, as private networks of different providers use the same addresses.
+    The host key proves that it is that server, as private networks of different providers use the same addresses.
     """
     _, lines = host.run(f"ssh-keyscan -T {_SCAN_TIMEOUT_S} -p {first.ssh_port} {shlex.join(addrs)} 2>/dev/null")
     return plan.addrs_with_key(lines, first.host_keys)
 
 
 def _use_context(name: str, url: str) -> None:
+    """Creates a context for the swarm at ``url`` unless it exists, and makes it the client's current context."""
     endpoint = DaemonEndpoint(url, context=name)
-    # On a new connection and without sudo, as later commands connect.
+    # This uses a new connection without sudo, because later commands connect in that way.
     with closing(DaemonHost(endpoint)) as host:
         swarm = known_swarm(Client(host))
     if name not in _context_urls():
@@ -273,7 +304,10 @@ def _print_summary(manager: Client, has_token: bool) -> None:
 
 
 def _print_recovery_key(manager: Client) -> None:
-    """It opens all secrets, so it must not get into the log of a script."""
+    """Prints the swarm's recovery key if the output is a terminal, and otherwise the command that prints it.
+
+    The key opens all secrets, so it must not get into the log of a script.
+    """
     if sys.stdout.isatty():
         emit("")
         print_key(manager.get("/pyswarm/recovery-key")["RecoveryKey"])

@@ -1,4 +1,4 @@
-"""What is known about a host before it is changed, and the script that reports it. Pure."""
+"""The facts about a host that provisioning reads over SSH, the script that reports them, and its parser. Pure."""
 
 import base64
 import json
@@ -13,9 +13,10 @@ from pyswarm.common.system.text_files import text_of
 
 CONFIG_FILE = "/etc/pyswarm/pyswarmd.toml"
 METRICS_TOKEN_SETTING = "metrics-token-file"  # noqa: S105 - a name
-#: Held while install.sh runs, which it continues to do when the client is interrupted.
+#: The lock file that is held while install.sh runs. The script continues to run when the client is interrupted.
 INSTALL_LOCK = "/run/lock/pyswarm-install"
-#: Changes nothing, and needs only what a minimal Debian has.
+#: The shell script that prints a host's facts as ``NAME=VALUE`` lines. It changes nothing, and needs only what a
+#: minimal Debian has.
 PROBE = f"""
 set +e
 exec 2>/dev/null
@@ -48,7 +49,10 @@ fact host_keys "$(cut -d' ' -f2 /etc/ssh/ssh_host_*_key.pub | tr '\\n' ' ')"
 
 @dataclass(frozen=True, kw_only=True)
 class ServerFacts:
-    """``name`` is the host's SSH destination. Texts are empty for what the host does not have."""
+    """What ``PROBE`` has found on a host: its system, its addresses, its installation of pyswarm and its swarm.
+
+    ``name`` is the host's SSH destination. A text is empty for something that the host does not have.
+    """
 
     name: str
     hostname: str = ""
@@ -59,7 +63,7 @@ class ServerFacts:
     #: Whether the kernel has WireGuard, or what wireguard-go needs.
     can_encrypt: bool = False
     addresses: tuple[HostAddress, ...] = ()
-    #: Those to which the client's ssh connects; none through a jump host.
+    #: The addresses to which the client's ssh connects. Empty if it connects through a jump host.
     ssh_addrs: tuple[str, ...] = ()
     host_keys: frozenset[str] = frozenset()
     ssh_port: int = 22
@@ -67,7 +71,7 @@ class ServerFacts:
     #: Where the command pyswarmd is, or what it links to.
     daemon_path: str = ""
     release: str = ""
-    #: Of the source from which install.sh completed an installation.
+    #: The checksum of the source from which install.sh last completed an installation.
     checksum: str = ""
     has_membership_file: bool = False
     #: ``Swarm`` in the daemon's ``/info``; empty if it does not respond.
@@ -86,12 +90,14 @@ class ServerFacts:
 
     @property
     def addrs(self) -> list[str]:
-        """The addresses without their interfaces."""
+        """The host's IP addresses, without the names of their interfaces."""
         return [address.addr for address in self.addresses]
 
     @property
     def translated_addr(self) -> str:
-        """The address at which the client reaches the host, if NAT translates it to one of the host's own."""
+        """The address at which the client reaches the host through NAT. Empty if the client uses one of the host's
+        own addresses.
+        """
         if set(self.ssh_addrs) & set(self.addrs):
             return ""
         return next((addr for addr in self.ssh_addrs if not is_local(addr)), "")
@@ -107,21 +113,24 @@ class ServerFacts:
         return str(self.settings().get(METRICS_TOKEN_SETTING, ""))
 
     def has(self, checksum: str) -> bool:
-        """Whether that source is installed, and still runs: an upgrade of Debian replaces its Python."""
+        """Returns whether the release with this checksum is installed on the host, and still runs.
+
+        An installation can stop running because an upgrade of Debian replaces its Python.
+        """
         return self.checksum == checksum and bool(self.release)
 
     def settings(self) -> dict[str, Any]:
-        """The daemon's configuration. Raises ValueError."""
+        """Returns the parsed configuration file of the host's daemon. Raises ValueError if it is invalid."""
         return parse_config(self.config)
 
 
 def parse_config(content: bytes) -> dict[str, Any]:
-    """Reads a configuration file as the daemon does. Raises ValueError."""
+    """Parses the daemon's TOML configuration file, as the daemon does. Raises ValueError."""
     return tomllib.loads(with_line_feeds(text_of(content)))
 
 
 def parse_facts(name: str, lines: Iterable[str]) -> ServerFacts:
-    """Reads the output of ``PROBE``."""
+    """Returns a host's facts, from the lines that the script ``PROBE`` has printed there."""
     said = dict(line.partition("=")[::2] for line in lines)
     return ServerFacts(
         name=name,

@@ -21,13 +21,17 @@ _POLL_S = 0.5
 
 
 class Doctor:
-    """Runs ``pyswarm doctor``, and prints each finding of a host once."""
+    """Runs ``pyswarm doctor`` on hosts over SSH, and prints each finding of a host only once."""
 
     def __init__(self) -> None:
         self._shown: set[tuple[str, str]] = set()
 
     def examine(self, host: SshHost, down_addrs: Sequence[str] = ()) -> None:
-        """Fails if something is broken, other than the managers at ``down_addrs``."""
+        """Runs ``pyswarm doctor`` on the host, and prints its new findings.
+
+        Raises CliError if doctor fails or finds something broken. Findings about the managers at ``down_addrs`` do
+        not count.
+        """
         report(host, "running doctor")
         code, lines = host.run("pyswarm doctor")
         findings = [line for line in lines if line.startswith(("broken: ", "warning: "))]
@@ -45,7 +49,11 @@ class Doctor:
 
 
 def wait_until_healthy(host: SshHost, manager: Client, node_id: str, timeout_s: float) -> Node:
-    """Waits until both the host and the managers say so. Returns the node."""
+    """Waits until the host says that it is connected and the managers say that its node is healthy, and returns
+    the node.
+
+    Raises CliError after the timeout.
+    """
     node: Node = {}
 
     def problem() -> str:
@@ -60,7 +68,11 @@ def wait_until_healthy(host: SshHost, manager: Client, node_id: str, timeout_s: 
 
 
 def wait_while(problem: Callable[[], str], timeout_s: float) -> str:
-    """Waits until there is no problem, which includes daemons that restart. Returns the one that remains."""
+    """Calls ``problem`` repeatedly until it returns an empty text or the timeout ends, and returns its last
+    result.
+
+    An error of the daemon or of the connection counts as a problem, so the wait outlasts a daemon's restart.
+    """
     deadline = time.monotonic() + timeout_s
     while True:
         try:
@@ -73,7 +85,11 @@ def wait_while(problem: Callable[[], str], timeout_s: float) -> str:
 
 
 def check_overlay(manager: Client, node_id: str = "") -> None:
-    """Fails unless containers' traffic gets from a node, or from all, to the others. Joining proves only TCP."""
+    """Raises CliError unless containers on a node reach the other nodes within 30 seconds.
+
+    If ``node_id`` is empty, all nodes are checked. A successful join proves only that TCP works, and the overlay
+    uses UDP.
+    """
 
     def problem() -> str:
         return why_unreached(manager.get("/pyswarm/networks/check"), node_id)

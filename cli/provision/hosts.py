@@ -1,4 +1,4 @@
-"""The hosts of a command: logs in, works on them side by side, and reports on each."""
+"""Logs in to the hosts of a command over SSH, runs steps on them in parallel, and reports on each host."""
 
 import sys
 import threading
@@ -24,7 +24,7 @@ def report(host: SshHost, text: str) -> None:
 
 
 def examine(host: SshHost) -> ServerFacts:
-    """The facts of a host that is logged in to."""
+    """Runs the script ``PROBE`` on a host that is logged in to, and returns the host's facts."""
 
     def show_waiting(line: str) -> None:
         if line.startswith("waiting "):
@@ -35,7 +35,10 @@ def examine(host: SshHost) -> ServerFacts:
 
 
 class Hosts:
-    """Collects what is wrong with any host, so that one run names all of it. ``close`` logs out."""
+    """The SSH sessions to a command's hosts, with their facts and their failures.
+
+    It collects the failures of all hosts, so that one run names them all. ``close`` logs out.
+    """
 
     def __init__(self, destinations: Iterable[str]) -> None:
         self.all = [SshHost(destination) for destination in destinations]
@@ -48,9 +51,12 @@ class Hosts:
             host.close()
 
     def examine(self) -> None:
-        """Fills ``facts``, in the hosts' order, for those that can be reached."""
+        """Logs in to all hosts, and stores their facts in ``facts``, in the hosts' order.
+
+        A host that cannot be reached is reported as failed, and gets no entry.
+        """
         reached = []
-        # One after the other, as ssh and sudo may ask questions.
+        # The logins happen one after the other, as ssh and sudo may ask questions.
         for host in self.all:
             report(host, "checking")
             if self.attempt(host, lambda host: host.log_in()):
@@ -60,18 +66,20 @@ class Hosts:
         self.facts = {host: found[host] for host in reached if host in found}
 
     def examine_again(self, host: SshHost) -> ServerFacts:
-        """Returns the current facts of a host that was examined before."""
+        """Reads a host's facts again, stores them in ``facts``, and returns them."""
         self.facts[host] = examine(host)
         return self.facts[host]
 
     def fail(self, host: SshHost, problems: Iterable[str]) -> None:
-        """Reports a host's problems, if it has any."""
+        """Prints a host's problems as errors, and marks the host as failed if there are any."""
         for problem in problems:
             self._failed[host.name] = None
             report(host, f"error: {problem}")
 
     def attempt(self, host: SshHost, step: Callable[[SshHost], None]) -> bool:
-        """Whether the step succeeds. Its error is reported as the host's."""
+        """Runs a step on a host, and returns whether it has succeeded. A CliError is reported as the host's
+        failure.
+        """
         try:
             step(host)
         except CliError as exc:
@@ -81,7 +89,9 @@ class Hosts:
         return True
 
     def in_parallel(self, hosts: Sequence[SshHost], step: Callable[[SshHost], None]) -> None:
-        """Attempts a step on all these hosts."""
+        """Runs a step on these hosts in parallel, and waits for all of them. A CliError is reported as that host's
+        failure.
+        """
         pool = ThreadPoolExecutor(_MAX_PARALLEL)
         try:
             list(pool.map(lambda host: self.attempt(host, step), hosts))
@@ -97,7 +107,9 @@ class Hosts:
 
 @contextmanager
 def resumable() -> Iterator[None]:
-    """For the part of a command that changes hosts: says how to continue after an error or Ctrl-C."""
+    """Wraps the part of a command that changes hosts. After an error or Ctrl-C, it advises running the same
+    command again.
+    """
     advice = "Run the same command again to continue"
     try:
         yield

@@ -12,7 +12,8 @@ from pyswarm.common.version import VERSION
 
 _INSTALL_LOG = "/var/log/pyswarm-install.log"
 _SHOWN_LOG_LINES = 15
-#: Restarts the daemon only for a new configuration, as it may be busy with the request of an interrupted run.
+#: The script that starts the daemon. It restarts a running daemon only for a new configuration, as the daemon may
+#: be busy with the request of an interrupted run.
 _START = f"""
 [ ! -e {CONFIG_FILE} ] || [ /run/pyswarm/pyswarmd.pid -nt {CONFIG_FILE} ] || systemctl restart pyswarmd
 systemctl start pyswarmd
@@ -20,7 +21,7 @@ systemctl start pyswarmd
 
 
 def install(host: SshHost, release: Release) -> None:
-    """Installs the release in place of any other, which restarts the daemon."""
+    """Sends the release to the host and installs it in place of any other, which restarts the daemon."""
 
     def show_progress(line: str) -> None:
         if line.startswith("installing "):
@@ -42,7 +43,9 @@ def install(host: SshHost, release: Release) -> None:
 
 
 def prepare(host: SshHost, facts: ServerFacts, release: Release, metrics_token: str) -> None:
-    """Makes a host that is in no swarm ready to join one."""
+    """Makes a host ready to join a swarm: stores the metrics token, and installs the release or starts the
+    installed daemon.
+    """
     store_token(host, facts, metrics_token)
     if facts.has(release.checksum):
         report(host, f"pyswarm {VERSION} is installed already")

@@ -1,4 +1,4 @@
-"""Makes an installed host a node. Each step can be repeated, and raises CliError."""
+"""Joins an installed host to a swarm. Each step can be repeated, and raises CliError."""
 
 from __future__ import annotations
 
@@ -21,12 +21,19 @@ if TYPE_CHECKING:
 
 
 def has_joined(host: SshHost) -> bool:
-    """Whether the host is in a swarm by now: its daemon completes the request of an interrupted run."""
+    """Asks the host's daemon whether it is in a swarm by now.
+
+    The earlier facts may be outdated, because the daemon completes the join request of an interrupted run.
+    """
     return bool(host.client.get("/info")["Swarm"]["NodeID"])
 
 
 def join(host: SshHost, facts: ServerFacts, manager: Client, role: str, advertise_addr: str = "") -> None:
-    """Joins the manager's swarm. By default, the host advertises the address from which it reaches the manager."""
+    """Joins the host to the manager's swarm.
+
+    Without ``advertise_addr``, the host advertises the address in its configuration, or else the address from
+    which it reaches the manager.
+    """
     swarm = manager.get("/info")["Swarm"]
     addrs = [each["Addr"] for each in swarm["RemoteManagers"]]
     addrs.sort(key=lambda addr: addr.rpartition(":")[0] != swarm["NodeAddr"])
@@ -37,7 +44,9 @@ def join(host: SshHost, facts: ServerFacts, manager: Client, role: str, advertis
 
 
 def source_addr(host: SshHost, addr: str) -> str:
-    """The address from which the host reaches a manager's."""
+    """Returns the host's own address on its route to ``addr``, a manager's address. Raises CliError if it has no
+    route.
+    """
     code, lines = host.run(f"ip -j route get {shlex.quote(addr)}")
     if code:
         raise CliError(f"it has no route to the manager at {addr}: {NO_COMMON_NETWORK}")
@@ -45,7 +54,10 @@ def source_addr(host: SshHost, addr: str) -> str:
 
 
 def complete(host: SshHost, facts: ServerFacts, manager: Client, role: str) -> None:
-    """Labels a host that has joined, promotes it if need be, and waits until it is healthy."""
+    """Finishes a join: labels the host's node, promotes it if ``role`` is manager, and waits until it is healthy.
+
+    It also gives the SSH user access to the daemon's socket.
+    """
     node_id = host.client.get("/info")["Swarm"]["NodeID"]
     label_node(manager, node_id, facts, promote=role == "manager")
     node = wait_until_healthy(host, manager, node_id, DEFAULT_TIMEOUT_S)
@@ -54,7 +66,9 @@ def complete(host: SshHost, facts: ServerFacts, manager: Client, role: str) -> N
 
 
 def label_node(manager: Client, node_id: str, facts: ServerFacts, *, promote: bool = False) -> None:
-    """Records on its node how the host was reached."""
+    """Stores the host's SSH destination, and any public address, in the labels of its node. ``promote`` also makes
+    it a manager.
+    """
 
     def change(spec: NodeSpec) -> bool:
         before = dict(spec)
@@ -67,8 +81,10 @@ def label_node(manager: Client, node_id: str, facts: ServerFacts, *, promote: bo
 
 
 def _grant_access(host: SshHost) -> None:
-    """Lets a user who is not root use the daemon's socket, as a context cannot use sudo. Workers need it
-    too, as they may be promoted."""
+    """Adds an SSH user who is not root to the group ``docker``, so that the user can use the daemon's socket.
+
+    A context cannot use sudo. Workers need this too, as they may be promoted.
+    """
     user = shlex.quote(host.sudo_user)
     if host.sudo_user and "docker" not in host.check(f"id -nG -- {user}")[0].split():
         report(host, f"adding {host.sudo_user} to the group docker, whose members are effectively root")

@@ -1,4 +1,4 @@
-"""Reaches the hosts of a swarm's nodes, for commands that restart their daemons."""
+"""Finds, checks and unlocks the hosts of a swarm's nodes over SSH, for commands that restart their daemons."""
 
 from __future__ import annotations
 
@@ -21,9 +21,11 @@ if TYPE_CHECKING:
 
 
 def unlock_key(client: Client, timeout_s: float) -> str:
-    """The key, if the swarm has autolock.
+    """Asks the user for the swarm's unlock key, checks it, and returns it. Returns an empty text if the swarm has
+    no autolock.
 
-    The managers know it too. Asking makes sure that the user can unlock them if this command is interrupted.
+    If the client's manager is locked, this unlocks it. The managers know the key too, but asking makes sure that
+    the user can unlock them if this command is interrupted. Raises CliError for a missing or wrong key.
     """
     is_locked = client.get("/info")["Swarm"]["LocalNodeState"] == "locked"
     if not is_locked and not _has_autolock(client):
@@ -40,7 +42,7 @@ def unlock_key(client: Client, timeout_s: float) -> str:
 
 
 def can_unlock(client: Client, key: str) -> bool:
-    """Whether a manager that restarts now needs no key, or can be unlocked with this key."""
+    """Returns whether a manager that restarts now needs no key, or can be unlocked with this key."""
     return not _has_autolock(client) or _is_unlock_key(client, key)
 
 
@@ -53,7 +55,11 @@ def _is_unlock_key(client: Client, key: str) -> bool:
 
 
 def known_destinations(nodes: Sequence[Node], command: str) -> list[str]:
-    """The SSH addresses of all nodes, for a command such as ``pyswarm swarm upgrade``."""
+    """Returns the stored SSH destinations of all the nodes.
+
+    Raises CliError if a node has none. The error shows how to name the hosts to ``command``, such as ``pyswarm
+    swarm upgrade``.
+    """
     if unknown := [node for node in nodes if not ssh_destination(node)]:
         raise CliError(
             f"the SSH address of {hostnames(unknown)} is not known: name the hosts, as in "
@@ -65,7 +71,11 @@ def known_destinations(nodes: Sequence[Node], command: str) -> list[str]:
 def examine_members(
     hosts: Hosts, nodes: Sequence[Node], problems: Callable[[ServerFacts], Iterable[str]]
 ) -> dict[str, SshHost]:
-    """Raises CliError unless all hosts are nodes without ``problems``. Returns them by their nodes' IDs."""
+    """Examines the hosts, and returns them by the IDs of their nodes.
+
+    Raises CliError unless each host is a different node of this swarm, and ``problems`` finds nothing in its
+    facts.
+    """
     hosts.examine()
     by_node: dict[str, SshHost] = {}
     for host, facts in hosts.facts.items():
@@ -82,7 +92,7 @@ def examine_members(
 
 
 def unlock(host: SshHost, key: str) -> None:
-    """Unlocks the host's manager if it is locked."""
+    """Unlocks the host's manager with the key, if it is locked. Does nothing if the key is empty."""
     if key and host.client.get("/info")["Swarm"]["LocalNodeState"] == "locked":
         report(host, "unlocking")
         host.client.post("/swarm/unlock", {"UnlockKey": key})

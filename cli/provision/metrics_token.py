@@ -1,4 +1,7 @@
-"""The token that protects the metrics. All hosts get the same, so that one job of Prometheus reads them."""
+"""Creates, reads and stores the token that protects a host's metrics.
+
+All hosts get the same token, so that one job of Prometheus can read them all.
+"""
 
 import secrets
 import shlex
@@ -11,7 +14,8 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.system.text_files import text_of
 
 TOKEN_FILE = "/etc/pyswarm/metrics-token"  # noqa: S105 - a path
-#: The token comes first, as the daemon does not start with the setting and without the file.
+#: The script that stores the token and the configuration. The token comes first, as the daemon does not start with
+#: the setting and without the file.
 _STORE = f"""
 mkdir -p "$(dirname {CONFIG_FILE})"
 install -m 600 token {TOKEN_FILE}.new
@@ -24,22 +28,25 @@ if cmp -s config {CONFIG_FILE}; then rm {CONFIG_FILE}.new; else mv {CONFIG_FILE}
 
 
 def new_token() -> str:
-    """A random token."""
+    """Returns a new random token for the metrics."""
     return secrets.token_hex(32)
 
 
 def read_token(host: SshHost, facts: ServerFacts) -> str:
-    """The token that the host's metrics need; empty if they need none."""
+    """Reads over SSH the token that the host's metrics need. Returns an empty text if they need none."""
     path = facts.metrics_token_file
     if not path:
         return ""
-    # The output is read as UTF-8. Without these bytes, a token in UTF-16 is that too.
+    # The output is read as UTF-8. Deleting these bytes turns a token in UTF-16 into UTF-8.
     lines = host.check(rf"LC_ALL=C tr -d '\000\376\377' < {shlex.quote(path)}")
     return text_of("".join(lines).encode()).strip()
 
 
 def read_local_token() -> str:
-    """The same for the host on which the client runs."""
+    """Reads the token that the metrics of this machine's daemon need. Returns an empty text if they need none.
+
+    Raises CliError if a file cannot be read.
+    """
     config = Path(CONFIG_FILE)
     try:
         path = parse_config(config.read_bytes()).get(METRICS_TOKEN_SETTING) if config.exists() else None
@@ -49,14 +56,21 @@ def read_local_token() -> str:
 
 
 def config_with_token(facts: ServerFacts) -> bytes | None:
-    """The host's configuration with the setting; None if it names a token file of the user's own."""
+    """Returns the host's configuration file with the setting that points at ``TOKEN_FILE``.
+
+    Returns None if the configuration names a token file of the user's own.
+    """
     if METRICS_TOKEN_SETTING in facts.settings():
         return facts.config if facts.metrics_token_file == TOKEN_FILE else None
     return f'{METRICS_TOKEN_SETTING} = "{TOKEN_FILE}"\n{text_of(facts.config)}'.encode()
 
 
 def store_token(host: SshHost, facts: ServerFacts, token: str) -> None:
-    """Makes the host's metrics need the token, from the daemon's next start. No setting is ever removed."""
+    """Stores the token on the host, so that its metrics need the token from the daemon's next start.
+
+    No setting is ever removed or replaced. If the host has a token file of the user's own, or has one although
+    ``token`` is empty, this only warns.
+    """
     if token and (config := config_with_token(facts)) is not None:
         host.check(_STORE, {"token": f"{token}\n".encode(), "config": config})
     elif token or facts.metrics_token_file:

@@ -1,4 +1,16 @@
-"""The options, roles, address and context of a new swarm, and the order of an upgrade. Pure."""
+"""Decides the settings, roles, address and context of a new swarm, and the order of an upgrade. Pure.
+
+The rules:
+
+1. Unless its options say otherwise, a new swarm is encrypted and backs up its volumes every hour.
+2. It has one manager, three managers from three hosts, and five from seven. Hosts that are managers already stay
+   so, and the first of the other hosts fill the remaining places.
+3. The first host advertises an address that all other hosts reach, preferably a private one. Failing that, it
+   advertises a public address.
+4. A repeated ``swarm create`` continues only if the options that are given agree with the swarm that exists.
+5. An upgrade takes unhealthy nodes first, then workers, then managers, and the leader last.
+6. While some manager is unreachable or locked, no other manager restarts if that would lose the quorum.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +30,7 @@ if TYPE_CHECKING:
 
 
 class ProvisionOptions(NamedTuple):
-    """The options of ``swarm create``. Those that were not given are empty or None."""
+    """The options of ``swarm create``. An option that was not given is empty or None."""
 
     managers: int
     advertise_addr: str = ""
@@ -31,7 +43,9 @@ class ProvisionOptions(NamedTuple):
 
 
 def init_request(options: ProvisionOptions, addr: str) -> Json:
-    """The body of ``POST /swarm/init``, with the defaults of ``swarm create`` for options that were not given."""
+    """Returns the body of ``POST /swarm/init``, with the defaults of ``swarm create`` for options that were not
+    given.
+    """
     spec = {"Labels": {CREATED_LABEL: "true"}, "Pyswarm": {"Encrypted": options.encrypted is not False}}
     apply_https(spec, options.https)
     every_s = options.volume_backup_every_s
@@ -40,7 +54,7 @@ def init_request(options: ProvisionOptions, addr: str) -> Json:
 
 
 def resume_problems(options: ProvisionOptions, swarm: Swarm, manager: ServerFacts) -> Iterator[str]:
-    """The options that contradict the swarm which an earlier run has created."""
+    """Yields a message for each given option that contradicts the swarm which an earlier run has created."""
     addr = manager.swarm["NodeAddr"]
     names = {"", addr, *(each.interface for each in manager.addresses if each.addr == addr)}
     pools, has_token = swarm["DefaultAddrPool"], bool(manager.metrics_token_file)
@@ -70,40 +84,50 @@ def resume_problems(options: ProvisionOptions, swarm: Swarm, manager: ServerFact
 
 
 def manager_count(host_count: int) -> int:
-    """An odd number, as an even one tolerates no more failures than the one below it."""
+    """Returns the default number of managers for a swarm of so many hosts: 1, 3 from three hosts, and 5 from
+    seven.
+
+    The number is odd, as an even number tolerates no more failures than the odd number below it.
+    """
     return 1 if host_count < 3 else 3 if host_count < 7 else 5
 
 
 def manager_count_warnings(count: int) -> list[str]:
-    """A warning for an even number of managers."""
+    """Returns a list with one warning if the number of managers is even, and an empty list otherwise."""
     return [] if count % 2 else [f"{count} managers tolerate no more failures than {count - 1}: add another"]
 
 
 def choose_managers(hosts: Sequence[ServerFacts], count: int) -> set[str]:
-    """The names of the hosts that are managers already, and of the first of the others."""
+    """Returns the names of the hosts that are to be managers: the present managers, and the first other hosts, up
+    to ``count``.
+    """
     present = [host.name for host in hosts if host.swarm.get("ControlAvailable")]
     others = [host.name for host in hosts if host.name not in present]
     return {*present, *others[: max(0, count - len(present))]}
 
 
 def own_addrs(first: ServerFacts, others: Sequence[ServerFacts]) -> list[str]:
-    """The first host's addresses, without those that all virtual machines of a kind have, such as 10.0.2.15."""
+    """Returns the first host's addresses that no other host has too, or all its addresses if that leaves none.
+
+    All virtual machines of a kind may have the same address, such as 10.0.2.15.
+    """
     shared = {addr for host in others for addr in host.addrs}
     return [addr for addr in first.addrs if addr not in shared] or first.addrs
 
 
 def addrs_with_key(scan: Sequence[str], host_keys: Collection[str]) -> set[str]:
-    """The addresses that have one of these keys, in the lines of ``ssh-keyscan``."""
+    """Returns the addresses for which the output of ``ssh-keyscan`` shows one of these host keys."""
     rows = (line.split() for line in scan)
     # With a port, an address is written [192.0.2.1]:2222.
     return {row[0].removeprefix("[").partition("]")[0] for row in rows if row[-1] in host_keys}
 
 
 def choose_advertise_addr(addrs: Sequence[str], reached: Collection[str]) -> str:
-    """Prefers a private address that all other hosts have ``reached``, then a public one.
+    """Returns the address among ``addrs`` that the first host should advertise.
 
-    Public addresses need no proof, as a firewall may only let the laptop connect to SSH. An address that is
-    neither, such as Tailscale's, comes last.
+    The addresses that all other hosts have ``reached`` come first, and among them a private address. Of the rest,
+    a public address is preferred. It needs no proof, as a firewall may let only the user's machine connect to SSH.
+    An address that is neither public nor private, such as Tailscale's, comes last.
     """
 
     def rank(addr: str) -> tuple[bool, ...]:
@@ -113,7 +137,11 @@ def choose_advertise_addr(addrs: Sequence[str], reached: Collection[str]) -> str
 
 
 def node_labels(labels: Mapping[str, str], host: ServerFacts) -> dict[str, str]:
-    """A node's labels with the host's SSH destination, and with its public address if the host cannot know it."""
+    """Returns a node's labels with the host's SSH destination added, and with its public address if the host is
+    behind NAT.
+
+    A host behind NAT cannot know that address, unless its configuration sets ``public-addr``.
+    """
     changed = {**labels, SSH_LABEL: host.name}
     if host.translated_addr and not host.settings().get("public-addr"):
         changed[PUBLIC_ADDR_LABEL] = host.translated_addr
@@ -121,7 +149,10 @@ def node_labels(labels: Mapping[str, str], host: ServerFacts) -> dict[str, str]:
 
 
 def context_name(hostname: str, url: str, existing: Mapping[str, str]) -> str:
-    """A name for the context of ``url``: one that it has among the ``existing`` URLs by name, or a free one."""
+    """Returns the name of the existing context for ``url``, or else a free name such as ``swarm-HOSTNAME``.
+
+    ``existing`` has the URLs of the contexts, by name.
+    """
     if known := [name for name, other in existing.items() if other == url]:
         return known[0]
     name = "swarm-" + re.sub(r"[^a-zA-Z0-9_-]", "", hostname.partition(".")[0])
@@ -130,9 +161,10 @@ def context_name(hostname: str, url: str, existing: Mapping[str, str]) -> str:
 
 
 def upgrade_order(nodes: Sequence[Node]) -> list[Node]:
-    """Unhealthy nodes come first, so that a repeated upgrade does not pass the host at which it stopped.
+    """Returns the nodes in the order of an upgrade: unhealthy nodes, workers, managers, and the leader last.
 
-    Workers follow, as a bad release does the least harm there. The leader is last, which takes one election.
+    Unhealthy nodes come first, so that a repeated upgrade does not pass the host at which it stopped. A bad
+    release does the least harm on workers. With the leader last, the upgrade causes only one election.
     """
 
     def rank(node: Node) -> tuple[bool, bool, bool, str]:
@@ -143,7 +175,8 @@ def upgrade_order(nodes: Sequence[Node]) -> list[Node]:
 
 
 def why_quorum_needs(node_id: str, nodes: Sequence[Node]) -> str:
-    """Why the node's daemon must not restart now; empty if it may.
+    """Returns why a restart of the node's daemon would lose the quorum now, or an empty text if the daemon may
+    restart.
 
     One or two managers never have a quorum during a restart, so they only have to be reachable.
     """
@@ -157,5 +190,6 @@ def why_quorum_needs(node_id: str, nodes: Sequence[Node]) -> str:
 
 
 def _votes(node: Node) -> bool:
+    """Returns whether a manager counts for the quorum now: it is reachable, and not locked."""
     status = node["ManagerStatus"]
     return status["Reachability"] == "reachable" and not status.get("Locked")

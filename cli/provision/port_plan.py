@@ -1,4 +1,4 @@
-"""Which ports must be open from which host to which, and what is said about closed ones. Pure."""
+"""Says which ports must be open from which host to which, and writes the messages about closed ports. Pure."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ _DEFAULT_MANAGER_PORT = 2377
 
 
 class PlannedHost(NamedTuple):
-    """A host as it will be in the swarm. ``manager_port`` is 0 for a worker."""
+    """The addresses and the manager's port that a host will have in the swarm. ``manager_port`` is 0 for a
+    worker.
+    """
 
     name: str
     addr: str
@@ -33,7 +35,7 @@ class PlannedHost(NamedTuple):
 
 
 class PortProbe(NamedTuple):
-    """A port that ``source`` has to reach on ``target``."""
+    """One test of the network: a port that the host ``source`` has to reach on the host ``target``."""
 
     source: PlannedHost
     target: PlannedHost
@@ -43,12 +45,17 @@ class PortProbe(NamedTuple):
 
     @property
     def addr(self) -> str:
-        """The target's address."""
+        """The address that the probe is sent to: the target's data path address for UDP, and its advertised
+        address for TCP.
+        """
         return self.target.data_path_addr if self.protocol == "udp" else self.target.addr
 
     @property
     def is_futile(self) -> bool:
-        """Whether the source has the target's address too, as hosts in different private networks may."""
+        """Whether the probe would only reach its sender, which has the target's address too.
+
+        That can happen with hosts in different private networks.
+        """
         return self.addr in (self.source.addr, self.source.data_path_addr)
 
     def __str__(self) -> str:
@@ -56,14 +63,20 @@ class PortProbe(NamedTuple):
 
 
 def new_peer(host: ServerFacts, advertise_addr: str, *, is_manager: bool) -> PlannedHost:
-    """A host that is to join with an address or an interface, which may have a port. Raises ValueError."""
+    """Returns the address and port that a host will have once it has joined with ``advertise_addr``.
+
+    That is an address or an interface, and may have a port. Raises ValueError if it gives no IPv4 address.
+    """
     name = advertise_addr.partition(":")[0]
     addr = str(IPv4Address(next((each.addr for each in host.addresses if each.interface == name), name)))
     return PlannedHost(host.name, addr, addr, _manager_port(host, advertise_addr) if is_manager else 0)
 
 
 def member_peer(name: str, node: Node, promoted: ServerFacts | None = None) -> PlannedHost:
-    """A node of the swarm. ``promoted`` is its host, if that is to be a manager."""
+    """Returns the addresses and port of a host that is a node of the swarm already.
+
+    ``promoted`` has the facts of that host if it is to be a manager, and is None otherwise.
+    """
     addr, _, port = (node.get("ManagerStatus") or {}).get("Addr", "").rpartition(":")
     addr = addr or node["Status"]["Addr"]
     manager_port = int(port) if port else _manager_port(promoted, "") if promoted else 0
@@ -71,7 +84,10 @@ def member_peer(name: str, node: Node, promoted: ServerFacts | None = None) -> P
 
 
 def _manager_port(host: ServerFacts, advertise_addr: str) -> int:
-    """As the daemon chooses it."""
+    """Returns the port on which the host will listen as a manager, chosen as the daemon chooses it.
+
+    That is the first port other than 2377 in its ``listen-addr`` or in ``advertise_addr``, or else 2377.
+    """
     given = (text.partition(":")[2] for text in (str(host.settings().get("listen-addr", "")), advertise_addr))
     ports = (int(port) for port in given if is_number(port))
     return next((port for port in ports if port != _DEFAULT_MANAGER_PORT), _DEFAULT_MANAGER_PORT)
@@ -80,8 +96,12 @@ def _manager_port(host: ServerFacts, advertise_addr: str) -> int:
 def needed_probes(
     peers: Sequence[PlannedHost], data_path_port: int, *, encrypted: bool, replicates: bool = False
 ) -> Iterator[PortProbe]:
-    """All that is needed while no host is behind NAT. An encrypted swarm sends nothing to VXLAN's port.
-    ``replicates``: the swarm has synchronous volumes, which use WireGuard in any case."""
+    """Yields a probe for each port that one of the hosts must reach on another, assuming that no host is behind
+    NAT.
+
+    An encrypted swarm sends nothing to VXLAN's port. ``replicates`` says that the swarm has synchronous volumes,
+    which use WireGuard in any case.
+    """
     data_path = (data_path_port + 1, "WireGuard") if encrypted else (data_path_port, "VXLAN")
     for target in peers:
         for source in (peer for peer in peers if peer != target):
@@ -97,7 +117,10 @@ def needed_probes(
 
 
 def is_needed(probe: PortProbe, behind_nat: Collection[PlannedHost]) -> bool:
-    """A worker behind NAT only has to reach the managers, which relay its traffic in an encrypted swarm."""
+    """Returns whether the probe's port must be open, given the hosts that are behind NAT.
+
+    A worker behind NAT only has to reach the managers, which relay its traffic in an encrypted swarm.
+    """
     is_relayed = any(end in behind_nat and not end.manager_port for end in (probe.source, probe.target))
     return bool(probe.target.manager_port) or not is_relayed
 
@@ -105,8 +128,10 @@ def is_needed(probe: PortProbe, behind_nat: Collection[PlannedHost]) -> bool:
 def closed_ports(
     closed: Sequence[PortProbe], opened: Iterable[PortProbe], behind_nat: Collection[PlannedHost]
 ) -> Iterator[tuple[PlannedHost, str]]:
-    """One sentence for each closed port of each target, or for all ports of a private address that some hosts do
-    not reach at all."""
+    """Yields a target host and an error message for each of its closed ports.
+
+    If some hosts reach no port at all of a manager's private address, those ports get one message together.
+    """
     connected = {(probe.source, probe.target) for probe in opened}
     sources: dict[tuple[PlannedHost, str], list[str]] = {}
     unreached: dict[PlannedHost, list[PortProbe]] = {}

@@ -1,7 +1,7 @@
-"""The program that tries ports. It is sent to hosts, whatever release they have, and needs only Python itself.
+"""A program that tries whether ports between hosts are open.
 
-``listen`` prints ``ready PID``, and then a line for each probe that arrives over UDP. ``send`` prints the result
-of each TCP connection.
+It is sent to the hosts, whatever release they have, and needs only Python itself. ``listen`` prints ``ready PID``,
+and then a line for each probe that arrives over UDP. ``send`` prints the result of each TCP connection.
 """
 
 import ctypes
@@ -16,10 +16,11 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
-#: Neither VXLAN nor WireGuard takes a packet that begins like this for one of its own.
+#: The first bytes of a UDP probe. Neither VXLAN nor WireGuard takes a packet that begins like this for one of its
+#: own.
 _MAGIC = b"pswp"
 _DATAGRAMS, _DATAGRAM_INTERVAL_S = 10, 0.03
-#: Long enough for the first retransmission of a SYN.
+#: How long to wait for a TCP connection. It is long enough for the first retransmission of a SYN.
 _CONNECT_TIMEOUT_S = 1.5
 _HEARTBEAT_S = 0.2
 _MAX_LISTEN_S = 120.0
@@ -28,7 +29,11 @@ _SO_ATTACH_FILTER = 26
 
 
 def listen(token: str, tcp_ports: Sequence[int]) -> None:
-    """Runs until it is killed, or until its SSH session ends, which makes the heartbeat fail."""
+    """Listens on the TCP ports, and prints a line for each UDP probe with this token that arrives on any port.
+
+    It runs until it is killed, or for at most ``_MAX_LISTEN_S``. It also ends with its SSH session, because
+    printing the empty heartbeat lines then fails.
+    """
     with ExitStack() as stack:
         for port in tcp_ports:
             # If the port is in use, its holder accepts the connections.
@@ -51,7 +56,10 @@ def listen(token: str, tcp_ports: Sequence[int]) -> None:
 
 
 def _receive_only_probes(udp: socket.socket) -> None:
-    """Otherwise the overlay's traffic would fill the socket's buffer."""
+    """Attaches a BPF filter to the raw socket that drops all packets except probes.
+
+    Otherwise the overlay's traffic would fill the socket's buffer.
+    """
     instructions = (
         (0xB1, 0, 0, 0),  # X = the length of the IP header
         (0x40, 0, 0, _UDP_HEADER_BYTES),  # A = the first word of the payload
@@ -66,6 +74,11 @@ def _receive_only_probes(udp: socket.socket) -> None:
 
 
 def _arrival(udp: socket.socket, token: str) -> str:
+    """Receives a packet, and returns ``NUMBER open`` for a probe, or ``NUMBER translated`` if NAT has changed its
+    source.
+
+    Returns an empty text for a packet that is no probe with this token.
+    """
     packet, (source, _) = udp.recvfrom(512)
     payload = packet[(packet[0] & 0xF) * 4 + _UDP_HEADER_BYTES :]
     match payload.decode(errors="replace").split():
@@ -75,7 +88,11 @@ def _arrival(udp: socket.socket, token: str) -> str:
 
 
 def send(token: str, probes: Sequence[str]) -> None:
-    """Each probe is ``NUMBER,PROTOCOL,ADDRESS,PORT``."""
+    """Sends all probes in parallel, and prints ``NUMBER RESULT`` for each TCP probe. Each probe is
+    ``NUMBER,PROTOCOL,ADDRESS,PORT``.
+
+    UDP probes are reported by the listener that receives them.
+    """
 
     def attempt(probe: str) -> str:
         number, protocol, addr, port = probe.split(",")

@@ -1,4 +1,4 @@
-"""Tries the ports between hosts before they join. Functions raise CliError."""
+"""Tries whether the ports between hosts are open, before the hosts join a swarm. The functions raise CliError."""
 
 from __future__ import annotations
 
@@ -25,14 +25,18 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 _PROGRAM = "port_probe.py"
-#: Rounds for what has not arrived yet, after the one that finds the hosts behind NAT.
+#: How many rounds send the probes that have not arrived yet, after the first round, which finds the hosts behind
+#: NAT.
 _ROUNDS = 2
 
 
 def check_new_swarm(
     hosts: Hosts, first: SshHost, first_addr: str, managers: Collection[str], *, encrypted: bool
 ) -> None:
-    """Fails if a port is closed between two hosts. ``first`` has the swarm, or creates it at ``first_addr``."""
+    """Raises CliError if a port that the swarm needs is closed between two of the hosts.
+
+    ``first`` is a manager of the swarm already, or will create the swarm at ``first_addr``.
+    """
     swarm: Swarm = {}
     nodes: list[Node] = []
     if hosts.facts[first].is_member:
@@ -60,8 +64,11 @@ def check_new_node(
     *,
     replicates: bool = False,
 ) -> None:
-    """Fails if a port is closed from the only one of the ``hosts`` to a healthy manager. UDP and the opposite
-    direction need a login at both ends, so they are tried only with ``manager``."""
+    """Raises CliError if a port that the swarm needs is closed between a new host and a healthy manager.
+
+    ``hosts`` has only the new host. UDP, and connections toward the new host, need a login at both ends, so they
+    are tried only with the one ``manager`` that is logged in to, if any.
+    """
     (host,) = hosts.all
     own = node_of(hosts.facts[host], nodes)
     managers = {
@@ -92,6 +99,10 @@ def check_new_node(
 def _peer(
     hosts: Hosts, host: SshHost, nodes: Sequence[Node], advertise_addr: str, toward: str, *, is_manager: bool
 ) -> PlannedHost:
+    """Returns the addresses and port that the host has in the swarm, or will have once it has joined.
+
+    By default a new host advertises its configured address, or else the address from which it reaches ``toward``.
+    """
     facts = hosts.facts[host]
     if node := node_of(facts, nodes):
         return port_plan.member_peer(host.name, node, facts if is_manager else None)
@@ -104,6 +115,9 @@ def _peer(
 
 
 def _check(logins: Mapping[PlannedHost, SshHost], probes: Sequence[PortProbe], *, encrypted: bool) -> None:
+    """Runs the probes between the hosts. If a needed port is closed, reports each such port and raises
+    CliError.
+    """
     if not probes:
         return
     for host in logins.values():
@@ -115,7 +129,8 @@ def _check(logins: Mapping[PlannedHost, SshHost], probes: Sequence[PortProbe], *
         return [probe for probe in probes if not trial.is_open(probe) and port_plan.is_needed(probe, relayed)]
 
     with trial.listening():
-        # Managers first, which see who is behind NAT: such a host's address means nothing to the others.
+        # The probes to managers go first, because they show which hosts are behind NAT. The address of such a host
+        # means nothing to the other hosts.
         trial.send([probe for probe in probes if probe.target.manager_port])
         for _ in range(_ROUNDS):
             trial.send(missing())
@@ -132,7 +147,7 @@ def _check(logins: Mapping[PlannedHost, SshHost], probes: Sequence[PortProbe], *
 
 
 class _Trial:
-    """Runs ``port_probe.py`` on the hosts, and collects the results by the numbers of the probes."""
+    """One test of the ports: runs ``port_probe.py`` on the hosts, and collects the result of each probe."""
 
     def __init__(self, logins: Mapping[PlannedHost, SshHost], probes: Sequence[PortProbe]) -> None:
         self._logins = logins
@@ -142,12 +157,16 @@ class _Trial:
         self._results: dict[str, str] = {}
 
     def is_open(self, probe: PortProbe) -> bool:
-        """A manager may refuse because it is just starting. If it goes on doing so, the join says that."""
+        """Returns whether the probe has reached its target's port.
+
+        A refused connection to a running manager counts as open, as the manager may just be starting. If it goes
+        on refusing, the join reports that.
+        """
         result = self._results.get(self._numbers[probe])
         return result in ("open", "translated") or (result == "refused" and probe.target.is_serving)
 
     def behind_nat(self) -> set[PlannedHost]:
-        """The hosts whose packets have reached a manager from another address than their own."""
+        """Returns the hosts whose packets have reached a manager from another address than their own."""
         return {
             probe.source
             for probe, number in self._numbers.items()
@@ -156,13 +175,19 @@ class _Trial:
 
     @contextmanager
     def listening(self) -> Iterator[None]:
-        """All ports are free again afterwards. After an error, the listeners end with their sessions."""
+        """Runs a listener on every host during the ``with`` block, and stops the listeners afterwards, which frees
+        their ports.
+
+        After an error in the block, the listeners end only with their SSH sessions.
+        """
         stoppers = _side_by_side(self._start_listener, list(self._logins))
         yield
         _side_by_side(lambda stop: stop(), stoppers)
 
     def _start_listener(self, peer: PlannedHost) -> Callable[[], None]:
-        """Returns the function that stops it."""
+        """Starts the listener of ``port_probe.py`` on a host, waits until it is ready or has ended, and returns a
+        function that stops it.
+        """
         host, started = self._logins[peer], threading.Event()
         ports = {str(probe.port) for probe in self._numbers if probe.target == peer and probe.protocol == "tcp"}
         # Another host may have the target's address in the sender's network.
@@ -198,7 +223,7 @@ class _Trial:
         return stop
 
     def send(self, probes: Sequence[PortProbe]) -> None:
-        """Sends the probes from all their sources at once."""
+        """Has the hosts send these probes, all at once, and records the results of the TCP probes."""
 
         def send_from(source: PlannedHost) -> None:
             own = (probe for probe in probes if probe.source == source and not probe.is_futile)
@@ -219,6 +244,7 @@ class _Trial:
 
 @contextmanager
 def _naming(host: SshHost) -> Iterator[None]:
+    """Adds the host's name to the message of a CliError that the block raises."""
     try:
         yield
     except CliError as exc:
@@ -226,7 +252,10 @@ def _naming(host: SshHost) -> Iterator[None]:
 
 
 def _side_by_side(step: Callable[[T], R], items: Sequence[T]) -> list[R]:
-    """With a thread for each, as the steps mostly wait."""
+    """Runs ``step`` on all items in parallel, and returns the results in order.
+
+    Each item gets its own thread, as the steps mostly wait.
+    """
     pool = ThreadPoolExecutor(len(items) or 1)
     try:
         return list(pool.map(step, items))

@@ -21,7 +21,11 @@ _ADVICE = (
 
 
 def print_projects(client: Client, say: Callable[[str], None], hostname: str = "") -> None:
-    """Of all hosts, or of one. They have joined already, so a failure is only a warning."""
+    """Prints the projects that Docker Compose has on the hosts, each with the command that moves it in.
+
+    With ``hostname``, only that host's projects are printed. The hosts have joined already, so a failure is only a
+    warning.
+    """
     try:
         hosts = [host for host in foreign_hosts(client) if hostname in ("", host.hostname)]
     except CliError as exc:
@@ -36,7 +40,9 @@ def print_projects(client: Client, say: Callable[[str], None], hostname: str = "
 
 
 def project_rows(hosts: Sequence[ForeignHost]) -> Iterator[list[str]]:
-    """Host, directory and command of each project."""
+    """Yields a table row for each project of Docker Compose: its host, its directory, and the command that moves
+    it in.
+    """
     for host in hosts:
         # A container that runs was made by a later command than one that was left behind.
         ordered = sorted(host.containers, key=lambda container: container.is_running)
@@ -45,7 +51,11 @@ def project_rows(hosts: Sequence[ForeignHost]) -> Iterator[list[str]]:
 
 
 def _command(project: str, container: ForeignContainer) -> str:
-    """With the options that Docker Compose was given, and paths that hold in a copy of the directory too."""
+    """Returns the ``pyswarm compose up --move-in`` command for a project, with the files that Docker Compose was
+    given.
+
+    Paths inside the project's directory are relative, so that the command also works in a copy of the directory.
+    """
     directory = container.labels.get(COMPOSE_DIRECTORY_LABEL, "")
 
     def paths(label: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""``pyswarm node reboot``."""
+"""``pyswarm node reboot``: reboots hosts over SSH, one at a time. ``reboot_plan.py`` has the rules."""
 
 from __future__ import annotations
 
@@ -40,14 +40,17 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _NANOSECONDS_PER_S = 1e9
-#: A boot empties /run. The kernel's boot ID would stay the same for a host that is a system container.
+#: A file that is created before the reboot, and whose absence proves the reboot, as a boot empties /run. The
+#: kernel's boot ID would stay the same for a host that is a system container.
 _BOOT_MARKER = "/run/pyswarm-reboot"
-#: A shell's exit codes from here on stand for signals.
+#: The lowest exit code of a shell that stands for a signal.
 _KILLED = 128
 _BUSY_TIMEOUT_S = 60.0
-#: A status may be this old, and so not count the tasks that a node gets back.
+#: How long to wait before the swarm's status is read. A status may be this old, and so not count the tasks that a
+#: node gets back.
 _STATUS_AGE_S = 2
-#: The leader may still judge a status in which the node is being rebooted.
+#: How long notifications stay silenced after a reboot, as the leader may still judge a status in which the node is
+#: being rebooted.
 _LAST_SILENCE_S = 5
 
 
@@ -88,7 +91,10 @@ def reboot(client: Client, refs: tuple[str, ...], everything: bool, force: bool,
 
 
 def _destinations(refs: Sequence[str], nodes: Sequence[Node]) -> list[str]:
-    """What names no node with a known address is left to ssh."""
+    """Returns the SSH destinations for the command's arguments, without duplicates.
+
+    A node's hostname or ID stands for its stored SSH destination. Any other argument is passed to ssh as it is.
+    """
     known = {ref: ssh_destination(node) for node in nodes for ref in (node["Description"]["Hostname"], node["ID"])}
     return list(dict.fromkeys(known.get(ref) or ref for ref in refs))
 
@@ -100,11 +106,14 @@ def _reboot_all(
     checks: RebootChecks,
     timeout_s: float,
 ) -> None:
+    """Reboots the hosts one after the other. After an error or Ctrl-C, stops and names the command that
+    continues.
+    """
     remaining = dict(by_node)
     current: _Reboot | None = None
     try:
         while remaining:
-            # Each time, as the leader may have changed.
+            # The nodes are read again for each host, as the leader may have changed.
             nodes = asked_again(lambda: client.listed("nodes", {"id": list(remaining)}), note)
             if not nodes:
                 raise CliError("the remaining nodes were removed")
@@ -122,7 +131,9 @@ def _reboot_all(
 
 
 class _Reboot:
-    """The reboot of one host."""
+    """Carries out the reboot of one host: takes its DNS records, volumes and tasks away, reboots it, and waits for
+    the swarm.
+    """
 
     def __init__(self, manager: Client, host: SshHost, node: Node, checks: RebootChecks, timeout_s: float) -> None:
         self._manager = manager
@@ -134,21 +145,24 @@ class _Reboot:
         self._is_rebooted = False
 
     def has_rebooted(self, host: SshHost) -> bool:
-        """Whether this has told the host to reboot."""
+        """Returns whether ``host`` is the host of this reboot, and has been told to reboot."""
         return self._is_rebooted and host is self._host
 
     def run(self, managers: Sequence[SshHost]) -> None:
-        """Returns once the swarm is as healthy as before. However it ends, the node gets its settings back, if
-        need be through one of the ``managers``."""
+        """Drains and reboots the host, and returns once the swarm is as healthy as before. Raises CliError.
+
+        However it ends, it tries to give the node its earlier settings back, if need be through one of the
+        ``managers``.
+        """
         self._checks.check_again(self._host, self._node_id)
         before, zones = self._health(), reboot_plan.zones_with(self._node_id, self._zones())
         if reboot_plan.is_marked(self._node):
-            before = before._replace(missing_tasks=0)  # they may be missing because of the killed run
+            before = before._replace(missing_tasks=0)  # Tasks may be missing because of the killed run.
         silent_until_s = self._silent_until_s()
         try:
             self._silence(self._timeout_s)
             if silent_until_s and self._silent_until_s() == silent_until_s:
-                silent_until_s = 0.0  # these managers keep the user's silence apart, so it need not be given back
+                silent_until_s = 0.0  # These managers keep the user's silence apart, so it need not be given back.
             self._change(reboot_plan.mark)
             self._leave_dns()
             self._move_volumes()
@@ -167,7 +181,7 @@ class _Reboot:
             self._give_up([self._manager, *(each.client for each in managers if each is not self._host)])
             raise
         finally:
-            with suppress(CliError):  # then it ends by itself
+            with suppress(CliError):  # If this fails, the silence ends by itself.
                 # Managers of release 0.5 have only one silence, so the user's own has to be given back.
                 left_s = max(round(silent_until_s - time.time()), _LAST_SILENCE_S)
                 silence_reboot(self._manager, self._node_id, min(left_s, MAX_SILENCE_S))
@@ -178,6 +192,8 @@ class _Reboot:
         report(self._host, "rebooted")
 
     def _leave_dns(self) -> None:
+        """Waits until the node's DNS records are removed, and until resolvers can no longer have them cached."""
+
         def problem() -> str:
             return reboot_plan.why_in_dns(self._node_id, self._zones())
 
@@ -189,7 +205,10 @@ class _Reboot:
             time.sleep(left_s)
 
     def _move_volumes(self) -> None:
-        """A move takes the other volumes of its tasks along, so the list is read again after each."""
+        """Moves each volume of the node that should move to the host of its standby, one at a time.
+
+        A move takes the other volumes of its tasks along, so the list is read again after each move.
+        """
         tried: set[str] = set()
         while volume := next((each for each in self._movable() if each["Name"] not in tried), None):
             name, target = volume["Name"], reboot_plan.standby_of(volume)
@@ -199,7 +218,10 @@ class _Reboot:
             follow(self._manager, self._begin_move(name, target))
 
     def _begin_move(self, name: str, target: str) -> Any:
-        """The managers refuse while a backup of the volume is made."""
+        """Starts the move of a volume to the host ``target``, and returns the operation.
+
+        It retries for up to a minute, because the managers refuse the move while a backup of the volume is made.
+        """
         path, begun = f"/pyswarm/volumes/{quote(name, safe='')}/move", []
 
         def attempt() -> str:
@@ -222,6 +244,7 @@ class _Reboot:
         follow_drain(self._manager, self._node_id, node["Description"]["Hostname"], tasks, Display(quiet=False))
 
     def _restart(self) -> None:
+        """Checks the host once more, tells it to reboot, and waits until it is back and healthy."""
         self._silence(self._timeout_s)
         self._host.check(f"touch {_BOOT_MARKER}")
         # Minutes may have passed since the host's turn began.
@@ -231,7 +254,7 @@ class _Reboot:
         try:
             code, lines = self._host.run("systemctl reboot")
         except CliError:
-            code, lines = 0, []  # the shutdown has ended the session
+            code, lines = 0, []  # The shutdown has ended the session.
         if 0 < code < _KILLED:
             self._is_rebooted = False
             raise CliError(f"{self._host.name} does not reboot: {' '.join(lines[-2:])}")
@@ -239,6 +262,9 @@ class _Reboot:
         self._wait("until it is back", self._why_away)
 
     def _why_away(self) -> str:
+        """Returns why the host is not back from its reboot yet, or an empty text once it is healthy. Unlocks its
+        manager if need be.
+        """
         try:
             # Any other code comes from a shell that the shutdown has disturbed.
             if self._host.run(f"test -e {_BOOT_MARKER}").code != 1:
@@ -251,8 +277,13 @@ class _Reboot:
             return str(exc)
 
     def _give_up(self, managers: Sequence[Client]) -> None:
-        """A host that returns late must not stay drained, as tasks wait for its data. The command's own manager
-        may be that host. Nothing is printed before the change, as the terminal may be gone."""
+        """Gives the node its earlier settings back after a failure, through the first of the ``managers`` that can
+        do so.
+
+        A host that returns late must not stay drained, as tasks wait for its data. Several managers are tried
+        because the command's own manager may be that host. If all fail, this prints the command for the user.
+        Nothing is printed before the change, as the terminal may be gone.
+        """
         with suppress(KeyboardInterrupt):
             for manager in managers:
                 with suppress(CliError):
@@ -262,20 +293,30 @@ class _Reboot:
         report(self._host, f"warning: it may still be drained and without DNS records: run {in_quotes(remedy)}")
 
     def _wait(self, what: str, problem: Callable[[], str]) -> None:
+        """Reports what it waits for, and waits until ``problem`` returns an empty text. Raises CliError after the
+        timeout.
+        """
         report(self._host, f"waiting {what}")
         if reason := wait_while(problem, self._timeout_s):
             raise CliError(f"{self._host.name}: waited {self._timeout_s:g} s {what}: {reason}")
 
     def _change(self, change: Callable[[NodeSpec], bool]) -> None:
-        """Each change may be made twice, so it is repeated while managers elect a leader."""
+        """Applies a change to the node's spec, and retries while the managers elect a leader. Each change is safe
+        to make twice.
+        """
         self._ask(lambda: change_node(self._manager, self._node_id, change))
 
     def _silence(self, duration_s: float) -> None:
+        """Silences the notifications that the node's reboot would cause, for this long plus the time that retries
+        may take.
+        """
         seconds = min(round(duration_s + RETRY_TIMEOUT_S), MAX_SILENCE_S)
         self._if_supported(lambda: silence_reboot(self._manager, self._node_id, seconds))
 
     def _silent_until_s(self) -> float:
-        """The end of the user's own silence."""
+        """Returns until when the user has silenced notifications, in seconds since 1970, or 0 if they are not
+        silenced.
+        """
         found = self._if_supported(lambda: self._manager.get("/pyswarm/notify")) or {}
         return parse_time(found["SilentUntil"]).timestamp() if found.get("SilentUntil") else 0.0
 
@@ -289,11 +330,16 @@ class _Reboot:
         return self._if_supported(lambda: self._manager.get("/pyswarm/zones")) or []
 
     def _if_supported(self, ask: Callable[[], T]) -> T | None:
-        """Returns the answer, or None from releases before 0.5, which have neither zones nor notifications."""
+        """Calls ``ask`` with retries and returns its answer, or None if the manager is too old to support the
+        request.
+
+        Releases before 0.5 have neither zones nor notifications.
+        """
         try:
             return self._ask(ask)
         except Unsupported:
             return None
 
     def _ask(self, ask: Callable[[], T]) -> T:
+        """Calls ``ask`` and returns its answer, and retries while the managers elect a leader."""
         return asked_again(ask, lambda text: report(self._host, f"manager: {text}"))

@@ -31,7 +31,10 @@ if TYPE_CHECKING:
 
 
 class RebootChecks:
-    """The checks of one run of ``node reboot``, with what the user has accepted at its start."""
+    """Checks whether hosts may be rebooted during one run of ``node reboot``.
+
+    It remembers for which nodes the user has accepted a loss of the quorum at the start.
+    """
 
     def __init__(self, client: Client, hosts: Hosts, unlock_key: str) -> None:
         self.unlock_key = unlock_key
@@ -62,6 +65,7 @@ class RebootChecks:
             raise CliError(f"{host.name} was not rebooted: {reason}")
 
     def _why_not_now(self, facts: ServerFacts, node_id: str) -> str:
+        """Returns why the host must not be rebooted now, or an empty text if it may."""
         if obstacles := self._obstacles(facts):
             return obstacles[0]
         if not can_unlock(self._client, self.unlock_key):
@@ -74,6 +78,7 @@ class RebootChecks:
         return why_quorum_forbids(node_id, nodes, self._accepted_ids)
 
     def _obstacles(self, facts: ServerFacts) -> list[str]:
+        """Returns a list with the reason why this command can never reboot the host, or an empty list."""
         if self._local_node_id and facts.node_id == self._local_node_id:
             return [
                 "this command runs there, and would end with it: run it on your own machine or another manager"

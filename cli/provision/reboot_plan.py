@@ -1,4 +1,18 @@
-"""What ``node reboot`` changes, and what it waits for. Pure."""
+"""Decides what ``node reboot`` changes, and what it waits for. Pure.
+
+The rules:
+
+1. Before a node is changed, it is *marked*: a label stores its availability and drain order. The label lets a
+   later run give them back if this run is killed.
+2. A node that is still marked is rebooted first. The other nodes follow in the order of an upgrade.
+3. The node's DNS records must be gone, also from the caches of resolvers, unless no other host could take its
+   visitors.
+4. A volume with a complete standby moves to that standby if it is in use, or if the standby is synchronous.
+5. The node is drained start-first.
+6. A reboot may lose the quorum only if the user has accepted that for this node (``reboot_checks.py``).
+7. The next host follows once the swarm has a leader, no new or graver problem, no more missing tasks, and all the
+   complete standbys and DNS records that it had before.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +29,11 @@ if TYPE_CHECKING:
 
 
 def mark(spec: NodeSpec) -> bool:
-    """Labels the node with the settings to restore, unless an earlier run has. Returns whether it has changed."""
+    """Stores the node's availability and drain order in a label of its spec, so that they can be restored after
+    the reboot.
+
+    The label of an earlier run is kept. Returns whether the spec has changed.
+    """
     labels = spec.get("Labels") or {}
     order = (spec.get("Pyswarm") or {}).get("DrainOrder") or "stop-first"
     spec["Labels"] = {REBOOT_LABEL: f"{spec['Availability']},{order}", **labels}
@@ -23,13 +41,16 @@ def mark(spec: NodeSpec) -> bool:
 
 
 def drain(spec: NodeSpec) -> bool:
-    """Drains the node, start-first."""
+    """Sets the node's spec to ``drain``, in the order start-first. Always returns True, for a changed spec."""
     _set(spec, "drain", "start-first")
     return True
 
 
 def restore(spec: NodeSpec) -> bool:
-    """Gives a marked node its earlier settings."""
+    """Sets the availability and drain order in the node's spec back to those that its reboot label stores.
+
+    Returns False, and changes nothing, if the spec has no such label.
+    """
     if (before := (spec.get("Labels") or {}).get(REBOOT_LABEL)) is None:
         return False
     availability, _, order = before.partition(",")
@@ -38,22 +59,31 @@ def restore(spec: NodeSpec) -> bool:
 
 
 def finish(spec: NodeSpec) -> bool:
-    """Restores the node, and removes its mark."""
+    """Gives the node's spec its settings from before the reboot, and removes the reboot label. Returns whether it
+    had that label.
+    """
     return restore(spec) and spec["Labels"].pop(REBOOT_LABEL) is not None
 
 
 def is_marked(node: Node) -> bool:
-    """Whether a run has begun with the node, and has not finished."""
+    """Returns whether the node has the reboot label, as a run of ``node reboot`` has begun with it and has not
+    finished.
+    """
     return REBOOT_LABEL in (node["Spec"].get("Labels") or {})
 
 
 def next_node(nodes: Sequence[Node]) -> Node:
-    """A node that a killed run has left is first, as it may still be drained."""
+    """Returns the node to reboot next, in the order of an upgrade.
+
+    A node that a killed run has left marked comes first, as it may still be drained.
+    """
     return min(upgrade_order(nodes), key=lambda node: not is_marked(node))
 
 
 def finish_command(node: Node) -> str:
-    """The command that gives the node its availability back, and removes its mark."""
+    """Returns the command with which the user can give the node its earlier availability back, and remove its
+    reboot label.
+    """
     spec = node["Spec"].copy()
     restore(spec)
     return command_line(
@@ -70,13 +100,13 @@ def _set(spec: NodeSpec, availability: str, order: str) -> None:
 
 
 def is_needed_for_quorum(node_id: str, nodes: Sequence[Node]) -> bool:
-    """Whether the node is a manager without which the swarm has no quorum."""
+    """Returns whether the node is a manager without which the swarm has no quorum."""
     manager_ids = {node["ID"] for node in nodes if node.get("ManagerStatus")}
     return node_id in manager_ids and (len(manager_ids) < 3 or bool(why_quorum_needs(node_id, nodes)))
 
 
 def why_quorum_forbids(node_id: str, nodes: Sequence[Node], accepted_ids: Collection[str]) -> str:
-    """Returns why the quorum forbids a node's reboot now, or nothing if the node may reboot.
+    """Returns why the quorum forbids a node's reboot now, or an empty text if the node may reboot.
 
     ``accepted_ids`` are the nodes for whose reboots the user has accepted a loss of the quorum.
     """
@@ -86,25 +116,35 @@ def why_quorum_forbids(node_id: str, nodes: Sequence[Node], accepted_ids: Collec
 
 
 def standby_of(volume: Volume) -> str:
-    """The host of the volume's standby, if that has a complete copy."""
+    """Returns the name of the host with the volume's standby, or an empty text unless the standby has a complete
+    copy.
+    """
     standby = volume["Pyswarm"].get("Standby", {})
     is_complete = standby["State"] == "current" if standby.get("State") else standby.get("Age") is not None
     return standby.get("Hostname", "") if is_complete else ""
 
 
 def should_move(volume: Volume) -> bool:
-    """A synchronous standby would take over by a failover, also for a task that only waits for the volume."""
+    """Returns whether the volume should move to its standby before its host reboots.
+
+    It should if the standby is complete, and the volume is in use or the standby is synchronous. A synchronous
+    standby would otherwise take over by a failover, even for a task that only waits for the volume.
+    """
     about = volume["Pyswarm"]
     return bool(standby_of(volume) and (about.get("UsedBy") or about["Standby"].get("State")))
 
 
 def zones_with(node_id: str, zones: Iterable[Any]) -> frozenset[str]:
-    """The names of the zones that have records of the node."""
+    """Returns the names of the DNS zones that publish records of the node."""
     return frozenset(zone["Name"] for zone, host in _records(node_id, zones) if host["Published"])
 
 
 def why_in_dns(node_id: str, zones: Iterable[Any]) -> str:
-    """Why visitors may still be sent to the node; empty if they are not, or no other host could take them."""
+    """Returns a sentence that names a DNS zone which still publishes the node's address, or an empty text if none
+    does.
+
+    A zone does not count if no other host could take the node's visitors, as the records then stay.
+    """
     for zone, host in _records(node_id, zones):
         if host["Published"] and not host["Last"]:
             return f"the zone {zone['Name']} still has its address{': ' * bool(zone['Error'])}{zone['Error']}"
@@ -112,16 +152,19 @@ def why_in_dns(node_id: str, zones: Iterable[Any]) -> str:
 
 
 def cached_for_s(node_id: str, zones: Iterable[Any]) -> int:
-    """For how long resolvers may still have the node's address."""
+    """Returns for how many more seconds resolvers may have the node's withdrawn DNS records in their caches."""
     return max((host["CachedFor"] for _, host in _records(node_id, zones) if not host["Published"]), default=0)
 
 
 def _records(node_id: str, zones: Iterable[Any]) -> list[tuple[Any, Any]]:
+    """Returns each zone that lists the node, with the node's entry in it."""
     return [(zone, host) for zone in zones for host in zone["Hosts"] if host["NodeID"] == node_id]
 
 
 class Health(NamedTuple):
-    """What is wrong with a swarm, and which volumes have a standby."""
+    """A summary of a swarm's health, to compare before and after a reboot: its problems, missing tasks and
+    complete standbys.
+    """
 
     #: The title of each problem, by its id and severity.
     problems: dict[tuple[str, str], str]
@@ -131,7 +174,9 @@ class Health(NamedTuple):
 
 
 def health_of(status: Any, volumes: Iterable[Volume]) -> Health:
-    """Leaves out that nodes are being rebooted."""
+    """Returns the swarm's health, from its status and its volumes. The problem that a node is being rebooted is
+    left out.
+    """
     problems = (each for each in status["Problems"] if not re.fullmatch("node/.+/reboot", each["ID"]))
     tasks = status["Summary"]["Tasks"]
     return Health(
@@ -143,7 +188,9 @@ def health_of(status: Any, volumes: Iterable[Volume]) -> Health:
 
 
 def why_worse(now: Health, before: Health) -> str:
-    """What is worse than before; empty if nothing is."""
+    """Returns one way in which the swarm is less healthy ``now`` than ``before``, or an empty text if there is
+    none.
+    """
     if now.is_stale:
         return "the swarm has no leader"
     for (problem_id, severity), title in now.problems.items():
@@ -157,6 +204,8 @@ def why_worse(now: Health, before: Health) -> str:
 
 
 def why_not_in_dns(node_id: str, zones: Sequence[Any], before: Collection[str]) -> str:
-    """Which zone that had records of the node has none yet."""
+    """Returns a sentence that names a zone of ``before`` which does not publish the node again yet. Empty if there
+    is none.
+    """
     lacking = {zone["Name"] for zone in zones if zone["Name"] in before} - zones_with(node_id, zones)
     return f"the zone {min(lacking)} does not have its address yet" if lacking else ""

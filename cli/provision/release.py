@@ -24,7 +24,7 @@ _WHEEL_METADATA = b"Wheel-Version: 1.0\nGenerator: pyswarm\nRoot-Is-Purelib: tru
 
 
 class Release(NamedTuple):
-    """A wheel, and the script that installs it."""
+    """A release of pyswarm that can be sent to a host: its wheel, and the script that installs the wheel."""
 
     wheel_name: str
     wheel: bytes
@@ -32,12 +32,15 @@ class Release(NamedTuple):
 
     @property
     def checksum(self) -> str:
-        """What the script records of an installation."""
+        """The SHA-256 of the wheel, which the script records on a host after the installation."""
         return hashlib.sha256(self.wheel).hexdigest()
 
 
 def own_release() -> Release:
-    """The same files always give the same wheel, so that a host which has it is not installed again."""
+    """Packs this client's installed files as a wheel, and returns it with its installer. Raises CliError.
+
+    The same files always give the same wheel, so that a host which has it is not installed again.
+    """
     try:
         distribution = metadata.distribution(_DISTRIBUTION)
         name = f"{_DISTRIBUTION.replace('-', '_')}-{distribution.version}"
@@ -59,18 +62,26 @@ def own_release() -> Release:
 
 
 def _read(path: Path) -> bytes:
-    """Git for Windows checks files out with CRLF, with which Bash cannot run the script."""
+    """Returns a file's bytes with LF line endings.
+
+    Git for Windows checks files out with CRLF, with which Bash cannot run the script.
+    """
     return path.read_bytes().replace(b"\r\n", b"\n")
 
 
 def _sources(root: Path) -> Iterator[Path]:
-    """The files of the packages. In a clone, other directories are beside them."""
+    """Yields the source files of the Python packages in ``root``. The other directories that a clone has there are
+    skipped.
+    """
     for package in root.glob("*/__init__.py"):
         yield from (path for path in package.parent.rglob("[!.]*") if path.suffix in _SOURCE_SUFFIXES)
 
 
 def _data_files(distribution: metadata.Distribution, root: Path) -> list[Path]:
-    """The units, the script and its constraints. An editable installation leaves them in the clone."""
+    """Returns the paths of the systemd units, the installation script and its constraints file.
+
+    An editable installation leaves them in the clone's ``deploy`` directory.
+    """
     if (root / "setup.py").exists():
         found = list((root / "deploy").iterdir())
     else:
@@ -79,7 +90,10 @@ def _data_files(distribution: metadata.Distribution, root: Path) -> list[Path]:
 
 
 def _wheel(files: Mapping[str, bytes], record_path: str) -> bytes:
-    """Without times and compression, which would differ between machines."""
+    """Returns the zip archive of a wheel with these files, and with their ``RECORD`` at ``record_path``.
+
+    The archive has no real timestamps and no compression, which would differ between machines.
+    """
     entries = sorted(files.items())
     record = [f"{path},sha256={_digest(content)},{len(content)}\n" for path, content in entries]
     entries.append((record_path, "".join([*record, f"{record_path},,\n"]).encode()))

@@ -1,4 +1,4 @@
-"""``pyswarm swarm upgrade``."""
+"""``pyswarm swarm upgrade``: installs this client's release on the swarm's hosts over SSH, one at a time."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def upgrade(client: Client, destinations: tuple[str, ...], timeout: int) -> None
 
 
 class _Upgrader:
-    """Upgrades one host at a time."""
+    """Installs a release on the hosts of a swarm, one at a time, and waits until each is healthy again."""
 
     def __init__(self, manager: Client, release: Release, key: str, timeout_s: float) -> None:
         self._manager = manager
@@ -70,7 +70,11 @@ class _Upgrader:
         self._timeout_s = timeout_s
 
     def upgrade(self, host: SshHost, facts: ServerFacts, node_id: str) -> None:
-        """Returns once the host runs the release, and is healthy."""
+        """Installs the release on the host unless it has it already, unlocks its manager, and waits until it is
+        healthy.
+
+        Raises CliError, also if the restart would lose the quorum.
+        """
         is_current = facts.has(self._release.checksum)
         if not is_current:
             self._require_spare(node_id)
@@ -94,6 +98,10 @@ class _Upgrader:
             raise
 
     def _require_spare(self, node_id: str) -> None:
+        """Waits until the node's daemon can restart without losing the quorum. Raises CliError after the
+        timeout.
+        """
+
         def problem() -> str:
             return plan.why_quorum_needs(node_id, self._manager.listed("nodes"))
 

@@ -6,33 +6,42 @@ _ALL, _RESET = "ALL", "RESET"
 
 
 def normalized(names: Iterable[str]) -> set[str]:
-    """``net_admin`` -> ``CAP_NET_ADMIN``; ALL and RESET stay as they are."""
+    """Returns the names of capabilities in their full form: ``net_admin`` becomes ``CAP_NET_ADMIN``. ALL and RESET
+    get no prefix.
+    """
     found = {name.strip().upper() for name in names}
     return {name if name in (_ALL, _RESET) or name.startswith("CAP_") else f"CAP_{name}" for name in found}
 
 
 def effective(add: Iterable[str], drop: Iterable[str]) -> tuple[list[str], list[str]]:
-    """The capabilities to add and to drop, sorted: ALL replaces all others, and adding wins over dropping."""
+    """Returns the sorted lists of capabilities to add and to drop.
+
+    ALL replaces all other names in its list, and a capability that is in both lists is added.
+    """
     added, dropped = _alone(normalized(add)), _alone(normalized(drop))
     return sorted(added), sorted(dropped - added)
 
 
 def contradictory(add: Iterable[str], drop: Iterable[str]) -> list[str]:
-    """Capabilities that one command both adds and drops; docker adds them. ALL does not count."""
+    """Returns the capabilities that one command both adds and drops, other than ALL and RESET. Docker would add
+    them.
+    """
     return sorted((normalized(add) & normalized(drop)) - {_ALL, _RESET})
 
 
 def _alone(names: set[str]) -> set[str]:
+    """Returns only ALL if the names contain it, and otherwise the names without RESET."""
     return {_ALL} if _ALL in names else names - {_RESET}
 
 
 def updated(
     present: tuple[Iterable[str], Iterable[str]], add: Iterable[str], drop: Iterable[str]
 ) -> tuple[list[str], list[str]]:
-    """The capabilities that a service adds and drops after an update.
+    """Returns the capabilities that a service adds and drops after an update. ``present`` are its two lists before
+    the update.
 
-    Adding one that was dropped only undoes that, and dropping one that was added likewise; only a second time it
-    is added or dropped. RESET empties a list first.
+    Adding a capability that was dropped only undoes the drop, and dropping a capability that was added only undoes
+    the addition. It takes a second update to add or drop it. RESET empties its list first.
     """
     added, dropped = (normalized(names) for names in present)
     to_add, to_drop = normalized(add), normalized(drop)

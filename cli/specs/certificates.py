@@ -1,4 +1,4 @@
-"""Tells the user when browsers will reject the certificate of a public name."""
+"""Warns the user when browsers will reject the certificate of a public domain."""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
@@ -14,8 +14,10 @@ _STAGING_HOST = "acme-staging-v02.api.letsencrypt.org"
 
 
 def warn_if_untrusted(client: Client, specs: Sequence[Mapping[str, Any]]) -> None:
-    """Warns of the domains of services that have just been deployed with these specs."""
-    from pyswarm.common.domains.labels import (  # slow to import, and few commands get here
+    """Warns of each public domain in these specs whose certificate browsers will reject. Call it after deploying
+    the services.
+    """
+    from pyswarm.common.domains.labels import (  # This module is slow to import, and few commands get here.
         is_private_name,
         read_labels,
     )
@@ -32,12 +34,16 @@ def warn_if_untrusted(client: Client, specs: Sequence[Mapping[str, Any]]) -> Non
         https = https_of(client.get("/info")["Swarm"].get("Cluster", {}).get("Spec", {}))
         statuses = client.get("/pyswarm/domains")
     except CliError:
-        return  # the deployment has succeeded, also if the leader changes just now
+        return  # The deployment has succeeded, even if the leader changes just now.
     warn(None, [escaped(text) for text in why_untrusted(names, statuses, https)])
 
 
 def why_untrusted(names: Collection[str], statuses: Sequence[Any], https: Mapping[str, Any]) -> Iterator[str]:
-    """Why browsers will reject certificates of these public names, by their status and the swarm's settings."""
+    """Yields the warnings that say why browsers will reject the certificates of these public domains.
+
+    ``statuses`` are the states of the swarm's domains, and ``https`` are its settings. Domains with a certificate
+    from a secret are left out.
+    """
     ordered = {each["Name"]: each for each in statuses if each["Name"] in names and each["Issuer"] != "secret"}
     if not ordered:
         return
@@ -56,4 +62,5 @@ def why_untrusted(names: Collection[str], statuses: Sequence[Any], https: Mappin
 
 
 def _awaits_first(status: Any) -> bool:
+    """Returns whether a domain is still waiting for its first certificate from the ACME CA."""
     return bool(status["Issuer"] != "acme") and any(each["State"] == "pending" for each in status["Problems"])

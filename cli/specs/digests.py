@@ -1,5 +1,7 @@
-"""Finds the digest that an image's tag stands for now, so that all hosts run the same version, and updates find a
-new one."""
+"""Finds the digest that an image's tag stands for now.
+
+With the digest in the spec, all hosts run the same version, and an update notices a new version.
+"""
 
 from typing import Any
 
@@ -7,12 +9,16 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import DaemonError, NoAnswer
 from pyswarm.common.docker.image import is_image_reference, registry_of, with_tag
 
-#: Registries answer in a second or two; an engine that cannot reach one may try for 20 seconds.
+#: How long to wait for a registry. Registries answer in a second or two, but an engine that cannot reach one may
+#: try for 20 seconds.
 ANSWER_LIMIT_S = 5.0
 
 
 class ImageResolver:
-    """Looks up images for one command: each once, and none in a registry that did not answer before."""
+    """Asks registries, through the daemon, for the digests of images during one command.
+
+    ``put`` asks once for each image. A registry that did not answer is not asked again.
+    """
 
     def __init__(self, client: Client) -> None:
         self._client = Client(client.host, ANSWER_LIMIT_S)
@@ -20,8 +26,12 @@ class ImageResolver:
         self._silent: set[str] = set()
 
     def put(self, template: dict[str, Any], image: str, auth: str, *, ask: bool) -> list[str]:
-        """Sets the image in a service's ``template``, with its present digest if ``ask``; returns warnings, one
-        per image. If the registry does not answer, a digest that is known for the same tag is kept."""
+        """Sets the image in a service's ``template``, in place, and returns a list of warnings.
+
+        With ``ask``, the image gets its present digest from its registry, and the template gets its platforms. If
+        the registry does not answer, a digest that the template has for the same tag is kept, and the first call
+        for that image returns a warning.
+        """
         container = template["ContainerSpec"]
         present, image = container["Image"], with_tag(image)
         container["Image"] = image
@@ -44,11 +54,13 @@ class ImageResolver:
         return []
 
     def has(self, image: str) -> bool:
-        """Whether the image's registry gives it without the client's credentials."""
+        """Returns whether the image's registry has the image, and gives it without the client's credentials."""
         return self._asked(image, "") is not None
 
     def _asked(self, image: str, auth: str) -> Any:
-        """The registry's answer about the image, or None."""
+        """Asks the image's registry for its digest and platforms, and returns the answer, or None after any
+        failure.
+        """
         registry = registry_of(image)
         # An invalid name is refused, with the reason, when the service is created.
         if registry in self._silent or not is_image_reference(image):
@@ -63,8 +75,11 @@ class ImageResolver:
 
 
 def unless_spread(answer: Any, warnings: list[str]) -> list[str]:
-    """The warnings of ``ImageResolver.put``, or none if the daemon's answer says that the swarm spreads the image
-    itself. All nodes run the same version then."""
+    """Returns the warnings of ``ImageResolver.put``, or none if the daemon's answer says that the swarm
+    distributes the image itself.
+
+    All nodes then run the same version even without a digest.
+    """
     return [] if ((answer or {}).get("Pyswarm") or {}).get("ImageFromSwarm") else warnings
 
 
@@ -75,8 +90,10 @@ def _platform(platform: dict[str, str]) -> dict[str, str]:
 
 
 def _warning(image: str, is_known: bool) -> str:
-    """The warning that no registry answered: docker's text, unless the service keeps a version that
-    ``is_known``."""
+    """Returns the warning that an image could not be looked up in a registry.
+
+    It is Docker's text, unless ``is_known`` says that the service keeps the digest that it has.
+    """
     if is_known:
         return f"image {image} could not be accessed on a registry: the service stays with the version it has"
     return (

@@ -1,4 +1,4 @@
-"""The options ``--domain*``, which write a service's labels, and how its domains are shown.
+"""Turns the options ``--domain*`` into a service's labels, and shows and checks the service's domains.
 
 ``common.domains.labels`` is imported only when an option is given, as the stored types make each command start
 slower.
@@ -36,7 +36,7 @@ _SETTINGS = {
     label.removeprefix("pyswarm.").replace(".", "_"): label for label in DOMAIN_LABELS if label != DOMAIN_LABEL
 }
 _FIRST_RESTRICTING_RELEASE = (0, 5)
-#: Managers of earlier releases store ``PROTECTION_LABELS``, and ignore them.
+#: The first release that acts on ``PROTECTION_LABELS``. Managers of earlier releases store them, and ignore them.
 _FIRST_PROTECTING_RELEASE = (0, 4)
 
 
@@ -50,7 +50,11 @@ def _parse_domain(text: str) -> str:
 
 
 def setting_type(name: str, label: str) -> ParsedType:
-    """The type of an option whose value goes into a label. An empty value, or 0, removes the label."""
+    """Returns the click type of an option whose value goes into the domain label ``label``, and is checked as that
+    label is.
+
+    An empty value removes the label. So does 0, except for a label that protects the domain.
+    """
 
     def parse(text: str) -> str:
         from pyswarm.common.domains.labels import read_labels
@@ -70,14 +74,16 @@ DOMAIN = ParsedType("domain", _parse_domain)
 
 
 def without_port(domain: str) -> str:
-    """``NAME[/PATH]`` of a value of the type ``DOMAIN``."""
+    """Returns a domain of the form ``NAME[:PORT][/PATH]`` without its port."""
     return re.sub(r":\d+", "", domain)
 
 
 def apply_domains(spec: Spec, given: Mapping[str, Any], add: Sequence[str], remove: Collection[str] = ()) -> None:
-    """Changes the service's labels in place. Raises CliError.
+    """Adds and removes domains in a service's labels, and sets the labels of the given ``--domain-*`` options, in
+    place.
 
-    The settings go with the last domain, except those that would leave the next one unprotected.
+    When the last domain is removed, its settings are removed too. Only the protecting settings stay, so that the
+    next domain is not left unprotected. Raises CliError for a setting without a domain.
     """
     changes = {
         label: _value(given[option]) for option, label in _SETTINGS.items() if given[option] not in (None, ())
@@ -100,7 +106,11 @@ def apply_domains(spec: Spec, given: Mapping[str, Any], add: Sequence[str], remo
 
 
 def refuse_empty_protection(given: Mapping[str, Any]) -> None:
-    """Raises CliError if a new service would be open to all because a variable of the shell was not set."""
+    """Raises CliError if an option that protects a domain, such as ``--domain-auth``, was given with an empty
+    value.
+
+    That happens when a variable of the shell is not set, and would leave a new service open to all.
+    """
     for option, label in _SETTINGS.items():
         if label in PROTECTION_LABELS and given[option] not in (None, ()) and not _value(given[option]):
             raise CliError(f"{_flag(label)} is empty, which protects nothing: give it a value, or leave it out")
@@ -111,13 +121,18 @@ def _flag(label: str) -> str:
 
 
 def _value(given: str | bool | tuple[str, ...]) -> str:
+    """Returns an option's value as the text of a label. Repeated values are joined by commas, and False is an
+    empty text.
+    """
     if isinstance(given, bool):
         return "true" if given else ""
     return given if isinstance(given, str) else ",".join(filter(None, given))
 
 
 def require_protection(client: Client, specs: Iterable[Spec]) -> None:
-    """Raises CliError if the daemon would store one of the services, and serve it without its protection."""
+    """Raises CliError if a spec restricts who may use its domains or ports, and the daemon's release would ignore
+    that.
+    """
     labels = list(map(labels_in, specs))
     used = [label for label in PROTECTION_LABELS if any(each.get(label) for each in labels)]
     if used:
@@ -127,7 +142,9 @@ def require_protection(client: Client, specs: Iterable[Spec]) -> None:
 
 
 def domains_in(spec: Spec) -> list[str]:
-    """The domains that the labels of a spec ask for, as ``NAME[:PORT][/PATH]``. Raises CliError."""
+    """Returns the domains that the labels of a spec ask for, as ``NAME[:PORT][/PATH]``. Raises CliError for an
+    invalid label.
+    """
     from pyswarm.common.domains.labels import format_domain, parse_domains
 
     try:
@@ -141,39 +158,43 @@ def _container_labels(spec: Mapping[str, Any]) -> dict[str, str]:
 
 
 def labels_in(spec: Mapping[str, Any]) -> dict[str, str]:
-    """The labels that name domains: the service's, else its containers'."""
+    """Returns the labels of a service and of its containers together. The service's own labels win."""
     return {**_container_labels(spec), **(spec.get("Labels") or {})}
 
 
 def served_domains(service: Service) -> list[str]:
-    """The domains that the proxy routes to a service, as ``NAME[/PATH]``."""
+    """Returns the domains that the proxy routes to a service, as ``NAME[/PATH]``."""
     return list(_extras(service).get("Domains", ()))
 
 
 def url_of(domain: str) -> str:
-    """What a browser opens."""
+    """Returns the HTTPS URL of a domain."""
     return f"https://{domain}"
 
 
 def warn_if_not_served(service: Service) -> None:
-    """Managers of release 0.2 store the labels, and ignore them."""
+    """Warns if the service's label asks for domains, and the swarm serves none of them.
+
+    Managers of release 0.2 store the labels, and ignore them.
+    """
     if service["Spec"].get("Labels", {}).get(DOMAIN_LABEL, "").strip(", ") and not served_domains(service):
         name = service["Spec"]["Name"]
         warn(None, [f"this swarm's release ignores the domains of {name}: upgrade it, then update the service"])
 
 
 def warn_if_unavailable(client: Client, service: Service) -> bool:
-    """Warns if requests for the domains do not reach the healthy tasks, as with a wrong port. Returns whether it
-    did."""
+    """Warns if requests for the service's domains do not reach its healthy tasks, as with a wrong port. Returns
+    whether it has warned.
+    """
     if not served_domains(service):
         return False
     try:
         domains = client.get(f"/pyswarm/services/{service['ID']}/why").get("Domains") or []
     except CliError:
-        return False  # the deployment has succeeded, also if the leader changes just now
+        return False  # The deployment has succeeded, even if the leader changes just now.
     reasons: dict[str, str] = {}
     for domain in domains:
-        # Without tasks, it was scaled to 0.
+        # A domain without ports has no tasks, as its service was scaled to 0.
         if domain["Ports"] and domain["State"] == "unavailable":
             worst = domain["Problems"][0]
             reason = "; ".join(filter(None, (worst["Text"], worst.get("Detail"), worst.get("Hint"))))
@@ -183,7 +204,11 @@ def warn_if_unavailable(client: Client, service: Service) -> bool:
 
 
 def address_lines(client: Client, service_id: str, added: Sequence[str]) -> list[str]:
-    """What ``service create`` and ``service update`` end with when they have added domains."""
+    """Returns a line "Serving URL" for each added domain that is served, for the end of ``service create`` and
+    ``service update``.
+
+    It also warns if the domains are ignored, or if browsers will reject their certificates.
+    """
     if not added:
         return []
     service = client.one("services", service_id)
@@ -194,7 +219,7 @@ def address_lines(client: Client, service_id: str, added: Sequence[str]) -> list
 
 
 def pretty_domains(service: Service) -> list[str]:
-    """The lines about domains in ``service inspect --pretty``."""
+    """Returns the lines about domains in ``service inspect --pretty``."""
     if not (domains := served_domains(service)):
         return []
     extras = _extras(service)

@@ -1,4 +1,4 @@
-"""The versions of secrets and configs, as the API shows them."""
+"""Reads the version number of a secret or config from the API's objects."""
 
 from __future__ import annotations
 
@@ -10,5 +10,7 @@ if TYPE_CHECKING:
 
 
 def newest_version(obj: SecretOrConfig | SecretReference | ConfigReference) -> int:
-    """The number of the version that a secret or config has."""
+    """Returns the version number in a secret or config, or in a service's reference to one. It is 1 if the object
+    has none.
+    """
     return (obj.get("Pyswarm") or {}).get("Version", 1)

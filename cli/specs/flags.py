@@ -1,4 +1,4 @@
-"""The options that ``service create`` and ``service update`` share."""
+"""Declares the options that ``service create`` and ``service update`` share."""
 
 import shlex
 from collections.abc import Callable
@@ -32,7 +32,11 @@ def _option(*names: str, **kwargs: Any) -> Declare:
 
 
 def _update_options(kind: str, done: str, actions: list[str]) -> tuple[Declare, ...]:
-    """The six options about how tasks are replaced; ``done`` names the operation."""
+    """Returns the declarations of the six options ``--KIND-*`` that say how an update or a rollback replaces
+    tasks.
+
+    ``done`` names the operation in the help texts, and ``actions`` are the choices of ``--KIND-failure-action``.
+    """
     return (
         _option(f"--{kind}-delay", type=POSITIVE_DURATION, help=f"Delay between task {done}s [0s]"),
         _option(f"--{kind}-failure-action", type=click.Choice(actions), help=f"Action on {done} failure [pause]"),
@@ -52,6 +56,8 @@ def _update_options(kind: str, done: str, actions: list[str]) -> tuple[Declare, 
 
 
 def _plain_option(option: PlainOption) -> Declare:
+    """Returns the click declaration for a row of the table ``PLAIN_OPTIONS``."""
+
     def parse(text: str) -> int:
         number = parse_size(text) if option.kind == "bytes" else parse_int(text)
         option.check(number)
@@ -173,5 +179,5 @@ _SHARED = (
 
 
 def shared_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Declares the options."""
+    """Decorates a command with all options that ``service create`` and ``service update`` share."""
     return together(*_SHARED)(function)

@@ -15,7 +15,7 @@ from pyswarm.common.text import abridged, escaped
 
 ACME_ADVICE = "to use Let's Encrypt and accept its terms, run 'pyswarm swarm update --acme-email YOUR_EMAIL'"
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
-#: Option -> its field in ``Pyswarm.Https``.
+#: The field in ``Pyswarm.Https`` that each option sets.
 _FIELDS = {
     "access_log": "AccessLog",
     "acme_ca": "AcmeCA",
@@ -25,7 +25,11 @@ _FIELDS = {
 
 
 def _roots(path: str) -> str:
-    """The certificates in a PEM file, without its comments and keys."""
+    """Returns the certificates in a PEM file, without its comments and keys. Returns an empty text for an empty
+    path.
+
+    Raises ValueError if the file cannot be read, or has no certificate.
+    """
     if not path:
         return ""
     try:
@@ -58,12 +62,12 @@ _OPTIONS = (
 
 
 def https_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Declares the options."""
+    """Decorates a command with the swarm's options for HTTPS, such as ``--acme-email``."""
     return together(*_OPTIONS)(function)
 
 
 def given_https(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The fields of ``Pyswarm.Https`` that the options set."""
+    """Returns the fields of the swarm's ``Pyswarm.Https`` that the given options set."""
     fields = {field: given[option] for option, field in _FIELDS.items() if given[option] is not None}
     if given["trusted_proxy"]:
         networks = (part.strip() for text in given["trusted_proxy"] for part in text.split(","))
@@ -72,12 +76,16 @@ def given_https(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def https_of(spec: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The settings in a swarm's spec."""
+    """Returns the settings for HTTPS in a swarm's spec, or an empty mapping."""
     return (spec.get("Pyswarm") or {}).get("Https") or {}
 
 
 def apply_https(spec: dict[str, Any], fields: Mapping[str, Any]) -> None:
-    """Puts the result of ``given_https`` into a swarm's spec, in place."""
+    """Merges fields from ``given_https`` into the settings for HTTPS in a swarm's spec, in place.
+
+    Warns of an ACME directory without an email address, and of a trusted proxy's network that contains every
+    address.
+    """
     if not fields:
         return
     https = {**https_of(spec), **fields}
@@ -92,12 +100,14 @@ def apply_https(spec: dict[str, Any], fields: Mapping[str, Any]) -> None:
 def _has_every_address(network: str) -> bool:
     try:
         return ip_network(network).prefixlen == 0
-    except ValueError:  # the manager says what is wrong with it
+    except ValueError:  # The manager will say what is wrong with the network.
         return False
 
 
 def https_lines(spec: Mapping[str, Any]) -> list[str]:
-    """The lines of ``pyswarm info`` about the settings that differ from the defaults."""
+    """Returns the lines of ``pyswarm info`` about the swarm's settings for HTTPS. Settings that are not set get no
+    line.
+    """
     https = https_of(spec)
     values = {
         "ACME Email": https.get("AcmeEmail"),

@@ -18,13 +18,13 @@ TURN_ON_IPV6_PORTS = quoted_command("pyswarm swarm update --ipv6-ports")
 
 
 def apply_ipv6_ports(spec: dict[str, Any], is_on: bool | None) -> None:
-    """Puts the setting into a swarm's spec, in place, if it was given."""
+    """Turns published ports over IPv6 on or off in a swarm's spec, in place. Does nothing if ``is_on`` is None."""
     if is_on is not None:
         spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "IPv6Ports": is_on}
 
 
 def has_ipv6_ports(spec: Mapping[str, Any]) -> bool:
-    """Returns whether the setting is on in a swarm's spec."""
+    """Returns whether a swarm's spec says that published ports answer over IPv6."""
     return bool((spec.get("Pyswarm") or {}).get("IPv6Ports"))
 
 
@@ -41,7 +41,9 @@ def _families_of(service: Service) -> PortFamilies:
 
 
 def changed_port_lines(services: Iterable[Service], *, is_on: bool) -> list[str]:
-    """Returns the lines that name the ports which have opened and closed since the setting was changed."""
+    """Returns the lines that tell the user which published ports open and close, now that ``--ipv6-ports`` is
+    turned on or off.
+    """
     with_ipv6, without_ipv4 = [], []
     for service in sorted(services, key=lambda service: service["Spec"]["Name"]):
         families = _families_of(service)

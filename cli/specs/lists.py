@@ -1,4 +1,6 @@
-"""Service options that may be repeated: ``--X`` of create, ``--X-add`` and ``--X-rm`` of update."""
+"""Declares and applies the service options that may be repeated: ``--X`` of create, ``--X-add`` and ``--X-rm`` of
+update.
+"""
 
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
@@ -25,7 +27,8 @@ from pyswarm.cli.specs.values import (
 
 Spec = dict[str, Any]
 Function = Callable[..., Any]
-#: (present values, added ones, removed ones) -> new values
+#: A function that returns an option's new values, from its present values, the added values and the removed
+#: values.
 Merge = Callable[[Any, tuple[Any, ...], tuple[Any, ...]], Any]
 
 _CONTAINER = ("TaskTemplate", "ContainerSpec")
@@ -33,7 +36,11 @@ _HOST = ("TaskTemplate", "Pyswarm")
 
 
 class ListOption(NamedTuple):
-    """``path``: the place of the values in a service's spec. ``what``: a description of one value."""
+    """A service option that may be repeated, such as ``--mount``: how its values are parsed, stored and merged.
+
+    ``path`` is the place of the values in a service's spec, and ``what`` describes one value for the help.
+    ``removed`` and ``removed_type`` are the metavar and the type of ``--NAME-rm``.
+    """
 
     name: str
     metavar: str
@@ -48,7 +55,7 @@ class ListOption(NamedTuple):
 
     @property
     def key(self) -> str:
-        """The name of the parameter with its values."""
+        """The name of the click parameter that has the option's values."""
         return self.name.replace("-", "_")
 
 
@@ -65,8 +72,11 @@ def _preferences(present: Any, add: tuple[Spec, ...], remove: tuple[Spec, ...]) 
 
 
 def _hosts(present: Any, add: tuple[str, ...], remove: tuple[str, ...]) -> list[str]:
-    """Lines of a hosts file in the order in which they were added, as the order counts. A name is removed from all
-    lines, or from those of the address that is given with it."""
+    """Returns a service's lines for its hosts file after ``--host-rm`` and ``--host-add``.
+
+    The lines stay in the order in which they were added, as the order counts. A name is removed from all lines, or
+    only from the lines of the address that is given with it.
+    """
     kept: list[str] = []
     for line in present or ():
         ip, *names = line.split()
@@ -80,7 +90,11 @@ def _hosts(present: Any, add: tuple[str, ...], remove: tuple[str, ...]) -> list[
 
 
 def _by(key: Callable[[Any], str], *, in_order: bool = False) -> Merge:
-    """For values with a key: an added one replaces that with the same key. Sorted by key, or kept ``in_order``."""
+    """Returns a merge function for values that have a key. An added value replaces the value with the same key.
+
+    Values are removed by their keys. The result is sorted by key, unless ``in_order`` keeps the order in which
+    they were added.
+    """
 
     def merge(present: Any, add: tuple[Any, ...], remove: tuple[str, ...]) -> list[Any]:
         found = {key(value): value for value in (*(present or ()), *add)}
@@ -186,13 +200,13 @@ def _declared(options: Iterable[tuple[str, str, ParsedType | None, str]]) -> Cal
 
 
 def create_options(function: Function) -> Function:
-    """Declares the options for ``create``."""
+    """Decorates ``service create`` with all options that may be repeated."""
     rows = [(o.name, o.metavar, o.type, f"Add {o.what}") for o in OPTIONS]
     return _declared(rows)(function)
 
 
 def update_options(function: Function) -> Function:
-    """Declares the options for ``update``."""
+    """Decorates ``service update`` with ``--X-add`` and ``--X-rm`` for all options that may be repeated."""
     rows = []
     for o in OPTIONS:
         rows.append((f"{o.name}-add", o.metavar, o.type, f"Add or update {o.what}"))
@@ -201,14 +215,14 @@ def update_options(function: Function) -> Function:
 
 
 def apply_created(spec: Spec, given: Mapping[str, Any]) -> None:
-    """Puts the values given to ``create`` into a new spec, in place."""
+    """Puts the values of the repeatable options of ``service create`` into a new spec, in place."""
     for option in OPTIONS:
         if values := given[option.key]:
             _holder(spec, option)[option.path[-1]] = option.made(values)
 
 
 def apply_updated(spec: Spec, given: Mapping[str, Any]) -> None:
-    """Applies the values given to ``update`` to a spec, in place."""
+    """Applies the ``--X-add`` and ``--X-rm`` options of ``service update`` to a spec, in place."""
     for option in OPTIONS:
         add, remove = given[f"{option.key}_add"], given[f"{option.key}_rm"]
         if add or remove:
@@ -217,7 +231,7 @@ def apply_updated(spec: Spec, given: Mapping[str, Any]) -> None:
 
 
 def _holder(spec: Spec, option: ListOption) -> Spec:
-    """The mapping that contains the option's values."""
+    """Returns the dictionary in the spec that contains the option's values, and creates it if it is missing."""
     found = spec
     for key in option.path[:-1]:
         if not found.get(key):

@@ -1,4 +1,4 @@
-"""Combines ``--mode``, ``--replicas`` and ``--max-concurrent``. Pure."""
+"""Reads and builds a service's mode, from ``--mode``, ``--replicas`` and ``--max-concurrent``. Pure."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 Spec = dict[str, Any]
 
-#: Mode on the command line -> its name in the API.
+#: The name of each mode in the API, by its name on the command line.
 MODES = {
     "replicated": "Replicated", "global": "Global", "replicated-job": "ReplicatedJob", "global-job": "GlobalJob",
 }  # fmt: skip
@@ -21,28 +21,31 @@ _CONCURRENT = "max-concurrent can only be used with replicated-job mode"
 
 
 def mode_of(spec: Mapping[str, Any]) -> str:
-    """The mode of a service's spec, named as on the command line."""
+    """Returns the mode of a service's spec, by its name on the command line, such as ``replicated-job``."""
     present = spec.get("Mode") or {}
     return next((name for name, field in MODES.items() if present.get(field) is not None), "replicated")
 
 
 def is_job(mode: str) -> bool:
-    """Whether the tasks of this mode are supposed to end."""
+    """Returns whether the mode is that of a job, whose tasks are supposed to end."""
     return mode.endswith("-job")
 
 
 def concurrent_of(spec: Mapping[str, Any]) -> int:
-    """How many tasks of a replicated job run at once."""
+    """Returns how many tasks of a replicated job run at once."""
     return int((spec["Mode"]["ReplicatedJob"]).get("MaxConcurrent", 1))
 
 
 def completions_of(spec: Mapping[str, Any]) -> int:
-    """How many tasks of a replicated job are to complete."""
+    """Returns how many tasks of a replicated job are to complete."""
     return int(spec["Mode"]["ReplicatedJob"].get("TotalCompletions", concurrent_of(spec)))
 
 
 def new_mode(given: dict[str, Any]) -> Spec:
-    """The mode of a new service; raises CliError for options that do not fit it."""
+    """Returns the ``Mode`` of a new service's spec, from the options of ``service create``.
+
+    Raises CliError for options that do not fit the mode.
+    """
     modes = given["mode"] or ("replicated",)
     if len(set(modes)) > 1:
         raise CliError("must specify only one service mode")
@@ -67,7 +70,11 @@ def new_mode(given: dict[str, Any]) -> Spec:
 
 
 def updated_mode(spec: Spec, given: dict[str, Any]) -> Spec:
-    """The spec's mode with the numbers given to ``update``; the mode itself never changes."""
+    """Returns the spec's ``Mode`` with the numbers that were given to ``service update``. The kind of mode never
+    changes.
+
+    Raises CliError for options that do not fit the mode.
+    """
     mode = mode_of(spec)
     content: Spec = spec["Mode"]
     if given["replicas"] is not None:
@@ -84,7 +91,10 @@ def updated_mode(spec: Spec, given: dict[str, Any]) -> Spec:
 
 
 def scaled(spec: ServiceSpec, number: int) -> Spec:
-    """The spec's mode with another number of tasks; raises CliError for a mode without one."""
+    """Returns the spec's ``Mode`` with ``number`` replicas, or for a job with so many completions.
+
+    Raises CliError for a global mode, which has no such number.
+    """
     mode = mode_of(spec)
     if mode == "replicated":
         return {"Replicated": {"Replicas": number}}

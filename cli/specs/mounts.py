@@ -1,4 +1,4 @@
-"""``--mount``: parsed and changed as Docker does."""
+"""Parses the values of ``--mount``, and applies ``--mount-add`` and ``--mount-rm``, as Docker does."""
 
 import csv
 import os
@@ -41,6 +41,7 @@ MOUNT = ParsedType("mount", parse_mount)
 
 
 def _set(mount: Mount, field: str) -> None:
+    """Applies one ``KEY[=VALUE]`` field of ``--mount`` to the mount. Raises ValueError."""
     key, has_value, value = field.partition("=")
     if key != key.strip():
         raise ValueError(f"invalid option '{key.strip()}' in '{field}': option should not have whitespace")
@@ -121,6 +122,10 @@ def _tmpfs_mode(mount: Mount, key: str, value: str) -> None:
 
 
 def _field(name: str, convert: Callable[[str, str], Any], part: str = "") -> Callable[[Mount, str, str], None]:
+    """Returns a setter that converts an option's value, and stores it as the field ``name`` of the mount or of its
+    ``part``.
+    """
+
     def put(mount: Mount, key: str, value: str) -> None:
         (_part(mount, part) if part else mount)[name] = convert(key, value)
 
@@ -176,8 +181,11 @@ def _check(mount: Mount) -> None:
 
 
 def changed_mounts(present: Iterable[Mount] | None, add: Iterable[Mount], remove: Iterable[str]) -> list[Mount]:
-    """Applies ``--mount-add`` and ``--mount-rm``: an added mount replaces the one with the same target. Sorted as
-    Docker does, so that the same mounts give the same spec."""
+    """Returns a service's mounts after ``--mount-add`` and ``--mount-rm``. An added mount replaces the mount with
+    the same target.
+
+    The mounts are sorted as Docker sorts them, so that the same mounts give the same spec.
+    """
     added: dict[str, Mount] = {}
     for mount in add:
         target = mount.get("Target", "")

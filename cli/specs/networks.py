@@ -1,4 +1,4 @@
-"""``--network`` of services: parses its values, finds the networks' ids, and applies changes."""
+"""Parses the values of a service's ``--network``, looks up the networks' IDs, and applies changes."""
 
 from collections.abc import Mapping
 from typing import Any, NamedTuple
@@ -10,7 +10,10 @@ Spec = dict[str, Any]
 
 
 class NetworkOption(NamedTuple):
-    """A value of ``--network``. The daemon checks which driver options exist."""
+    """A parsed value of ``--network``: the network's name, and the service's aliases and driver options on it.
+
+    The daemon checks which driver options exist.
+    """
 
     name: str
     aliases: tuple[str, ...] = ()
@@ -18,7 +21,9 @@ class NetworkOption(NamedTuple):
 
 
 def network_option(text: str) -> NetworkOption:
-    """Parses a value in its short or long form."""
+    """Parses a value of ``--network``: ``NAME``, or ``name=NAME,alias=ALIAS,driver-opt=KEY=VALUE``. Raises
+    UsageError.
+    """
     if "=" not in text:
         return NetworkOption(text)
     name, aliases = "", []
@@ -45,7 +50,9 @@ def network_option(text: str) -> NetworkOption:
 
 
 def network_attachment(client: Client, text: str) -> Spec:
-    """The attachment for a value, with the network's id."""
+    """Returns the entry of a service's ``Networks`` for a value of ``--network``. It asks the daemon for the
+    network's ID.
+    """
     option = network_option(text)
     attachment: Spec = {"Target": str(client.one("networks", option.name, scope="swarm")["Id"])}
     if option.aliases:
@@ -56,15 +63,19 @@ def network_attachment(client: Client, text: str) -> Spec:
 
 
 def attachments(client: Client, given: tuple[str, ...]) -> list[Spec]:
-    """The attachments for ``--network`` options, sorted as Docker does."""
+    """Returns a service's ``Networks`` for the values of ``--network``, sorted by the networks' IDs as Docker
+    does.
+    """
     return sorted((network_attachment(client, text) for text in given), key=_target)
 
 
 def changed_attachments(
     client: Client, present: list[Spec], add: tuple[str, ...], remove: tuple[str, ...]
 ) -> list[Spec]:
-    """Applies ``--network-add`` and ``--network-rm``; raises CliError for a network that the service already
-    has."""
+    """Returns a service's ``Networks`` after ``--network-rm`` and ``--network-add``.
+
+    Raises CliError for an added network that the service already has.
+    """
     removed = {network_attachment(client, text)["Target"] for text in remove}
     networks = [n for n in present if n["Target"] not in removed]
     for text in add:

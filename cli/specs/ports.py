@@ -1,4 +1,4 @@
-"""Published ports on the command line: parsed, changed and shown as Docker does."""
+"""Parses, changes and shows the published ports of services, as Docker's client does."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 Port = dict[str, Any]
 
-#: As many as the managers accept for a service.
+#: The largest number of ports that the managers accept for a service.
 MAX_PORTS = 1_000
 _LAST_PORT = 65_535
 _PROTOCOLS = ("tcp", "udp", "sctp")
@@ -32,7 +32,11 @@ def parse_publish(text: str) -> list[Port]:
 
 
 def _ports_up_to(max_ports: int) -> Callable[[click.Context, click.Parameter, Sequence[str]], list[list[Port]]]:
-    """The callback that parses all values of an option. It counts as it goes, as each may be a wide range."""
+    """Returns a click callback that parses all values of a port option, and refuses more than ``max_ports`` ports
+    in all.
+
+    The callback counts after each value, because each may be a wide range.
+    """
 
     def parse(ctx: click.Context, param: click.Parameter, texts: Sequence[str]) -> list[list[Port]]:
         found: list[list[Port]] = []
@@ -84,7 +88,7 @@ def _long_form(text: str) -> Port:
 
 
 def _address(text: str) -> str:
-    import ipaddress  # imported here, as lists use this module without it
+    import ipaddress  # It is imported here, as the commands that list services use this module without it.
 
     try:
         return str(ipaddress.ip_address(text.strip("[]")))
@@ -138,8 +142,11 @@ def _span(text: str, what: str) -> range:
 
 
 def changed_ports(present: Sequence[Port], add: Iterable[list[Port]], remove: Iterable[list[Port]]) -> list[Port]:
-    """Applies ``--publish-add`` and ``--publish-rm``. Ports are removed by target, protocol and mode, regardless
-    of the published port. Sorted as Docker does, so that the same ports give the same spec."""
+    """Returns a service's ports after ``--publish-rm`` and ``--publish-add``.
+
+    Ports are removed by target, protocol and mode, regardless of the published port. The result is sorted as
+    Docker sorts it, so that the same ports give the same spec.
+    """
     gone = {_target(port) for ports in remove for port in ports}
     kept = {_key(port): port for port in present if _target(port) not in gone}
     for ports in add:
@@ -149,8 +156,11 @@ def changed_ports(present: Sequence[Port], add: Iterable[list[Port]], remove: It
 
 
 def unpublished(present: Sequence[Port], remove: Iterable[list[Port]]) -> list[str]:
-    """Those of the ports to remove that are not published, such as ``port of mode ingress with target 8080/tcp``.
-    Ports are removed by their target port, and it is a common mistake to give the published one."""
+    """Returns a phrase for each port of ``--publish-rm`` that the service does not have.
+
+    An example is ``port of mode ingress with target 8080/tcp``. Ports are removed by their target port, and it is
+    a common mistake to give the published port.
+    """
     there = {_target(port) for port in present}
     wanted = [_target(port) for ports in remove for port in ports]
     return [
@@ -170,7 +180,9 @@ def _key(port: Port) -> str:
 
 
 def published_ports(service: Service) -> str:
-    """The PORTS column of services: ports published on every host, with consecutive ones as a range."""
+    """Returns the text of a service's PORTS column: the ports that are published on every host, with consecutive
+    ports as a range.
+    """
     ports = [p for p in service.get("Endpoint", {}).get("Ports") or [] if p.get("PublishMode") == "ingress"]
     ports.sort(key=lambda p: (p.get("Protocol", "tcp"), p.get("PublishedPort", 0), p["TargetPort"]))
     shown: list[str] = []
@@ -184,8 +196,11 @@ def published_ports(service: Service) -> str:
 
 
 def _continues(run: list[PortConfig], port: PortConfig) -> bool:
-    """Whether ``port`` extends the range: its published port is the next, and its target is the next or always the
-    same."""
+    """Returns whether ``port`` extends the range of ports in ``run``.
+
+    It does if it has the same protocol, its published port is at most one higher, and its target is the next or
+    always the same.
+    """
     first, last = run[0], run[-1]
     published = [p.get("PublishedPort", 0) for p in (last, port)]
     targets = [p["TargetPort"] for p in (first, last, port)]
@@ -206,7 +221,7 @@ def _shown_span(first: int, last: int) -> str:
 
 
 def host_ports(task: Task) -> str:
-    """The PORTS column of tasks: ports published on the task's host."""
+    """Returns the text of a task's PORTS column: the ports that are published on the task's host."""
     ports = (task["Status"].get("PortStatus") or {}).get("Ports") or []
     return ",".join(
         f"{p.get('HostIP') or '*'}:{p.get('PublishedPort', 0)}->{p['TargetPort']}/{p.get('Protocol', 'tcp')}"
@@ -215,7 +230,7 @@ def host_ports(task: Task) -> str:
 
 
 def pretty_ports(service: Service) -> list[str]:
-    """The lines about ports in ``service inspect --pretty``."""
+    """Returns the lines about ports in ``service inspect --pretty``."""
     ports = service.get("Endpoint", {}).get("Ports") or []
     lines = ["Ports:"] if ports else []
     for port in ports:

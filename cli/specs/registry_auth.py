@@ -1,6 +1,8 @@
-"""The credentials for an image's registry, as stored by ``docker login``, for ``--with-registry-auth``.
+"""Reads the credentials for an image's registry, as ``docker login`` has stored them, for
+``--with-registry-auth``.
 
-Credentials that may exist but cannot be read are an error: an update with empty ones removes those of the service.
+Credentials that may exist but cannot be read are an error, because an update with empty credentials removes those
+of the service.
 """
 
 import base64
@@ -24,13 +26,20 @@ _FIELDS = ("username", "password", "identitytoken", "registrytoken")
 
 
 def registry_auth(image: str) -> str:
-    """The header value with the credentials, or with empty ones if there are none. Raises CliError."""
+    """Returns the value of the header ``X-Registry-Auth`` with the user's credentials for the image's registry.
+
+    The credentials in it are empty if the user has none. Raises CliError.
+    """
     address = address_of(registry_of(image))
     return encoded_auth(**credentials(address), serveraddress=address)
 
 
 def credentials(address: str) -> dict[str, str]:
-    """The fields of the credentials for a registry's address; empty if there are none. Raises CliError."""
+    """Returns the user's credentials for a registry, from ``DOCKER_AUTH_CONFIG`` or else from Docker's
+    ``config.json``.
+
+    The result has fields such as ``username`` and ``password``, and is empty if there are none. Raises CliError.
+    """
     return _from_environment(address) or _from_file(address)
 
 
@@ -54,7 +63,10 @@ def _from_file(address: str) -> dict[str, str]:
 
 
 def _stored(config: dict[str, Any], address: str) -> dict[str, str]:
-    """The credentials in ``auths``, whose keys may be URLs. Raises ValueError."""
+    """Returns a registry's credentials from the ``auths`` of a Docker configuration, or an empty dictionary.
+
+    The keys of ``auths`` may be URLs. Raises ValueError.
+    """
     auths = _object(config, "auths")
     key = address if address in auths else next((key for key in auths if _host(key) == _host(address)), None)
     if key is None:
@@ -75,7 +87,11 @@ def _host(address: str) -> str:
 
 
 def _from_helper(helper: str, address: str) -> dict[str, str]:
-    """The credentials from a credential helper. Its output is secret unless it fails."""
+    """Runs the credential helper ``docker-credential-HELPER``, and returns its credentials for a registry, if it
+    has any.
+
+    Raises CliError. The helper's output is secret, so an error quotes it only if the helper has failed.
+    """
     program = f"docker-credential-{helper}"
     try:
         done = subprocess.run(
@@ -98,7 +114,9 @@ def _from_helper(helper: str, address: str) -> dict[str, str]:
 
 
 def _decode(text: str | bytes) -> dict[str, Any]:
-    """Decodes a JSON object; blank text is an empty one. Raises ValueError, which quotes none of the text."""
+    """Decodes a JSON object. Blank text gives an empty object. Raises ValueError, which quotes none of the
+    text.
+    """
     try:
         found = json.loads(text) if text.strip() else {}
     except (ValueError, RecursionError):
@@ -109,7 +127,7 @@ def _decode(text: str | bytes) -> dict[str, Any]:
 
 
 def _member(parent: dict[str, Any], name: str) -> Any:
-    """The value of a key regardless of case, as Docker's JSON decoder finds it."""
+    """Returns the value of a key regardless of its case, as Docker's JSON decoder finds it, or None."""
     return parent.get(name, next((value for key, value in parent.items() if key.lower() == name.lower()), None))
 
 

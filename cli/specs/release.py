@@ -1,4 +1,6 @@
-"""Keeps labels from a daemon whose release would store them, and not act on them."""
+"""Checks that the daemon's release is new enough for a label. An older daemon would store the label, and not act
+on it.
+"""
 
 import re
 
@@ -8,14 +10,17 @@ from pyswarm.common.text import escaped
 
 
 def require_release(client: Client, first: tuple[int, int], would: str) -> None:
-    """Raises CliError, which says what it ``would`` do, if the daemon's release is older than ``first``."""
+    """Raises CliError if the daemon's release is older than ``first``.
+
+    ``would`` says in the message what that release would do wrong, such as "ignore the schedule".
+    """
     if is_before(client, first):
         release = escaped(_release_of(client))
         raise CliError(f"pyswarm {release} at {client.host} would {would}: upgrade the swarm first")
 
 
 def is_before(client: Client, first: tuple[int, int]) -> bool:
-    """Whether the daemon's release is older than ``first``."""
+    """Asks the daemon for its release, and returns whether that is older than ``first``."""
     return tuple(map(int, re.findall(r"\d+", _release_of(client))[:2])) < first
 
 

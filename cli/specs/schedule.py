@@ -1,5 +1,4 @@
-"""The options ``--schedule`` and ``--schedule-timezone``, which write a job's labels, and how its schedule is
-shown."""
+"""Turns the options ``--schedule`` and ``--schedule-timezone`` into a job's labels, and shows a job's schedule."""
 
 from __future__ import annotations
 
@@ -16,12 +15,16 @@ from pyswarm.common.docker.labels import SCHEDULE_LABEL, SCHEDULE_LABELS, SCHEDU
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
 
-#: Earlier managers take the labels for any others.
+#: The first release that runs jobs by a schedule. Earlier managers store the labels, and ignore them.
 _FIRST_RELEASE = (0, 4)
 
 
 def apply_schedule(spec: dict[str, Any], given: Mapping[str, Any], *, is_new: bool) -> None:
-    """Changes the service's labels in place. An empty value removes the schedule, or its time zone."""
+    """Sets the labels for ``--schedule`` and ``--schedule-timezone`` in a service's spec, in place.
+
+    An empty time zone removes its label, and an empty schedule removes both. Raises CliError for an empty schedule
+    of a new service.
+    """
     labels = spec["Labels"]
     for label, value in zip(SCHEDULE_LABELS, (given["schedule"], given["schedule_timezone"]), strict=True):
         if value:
@@ -35,28 +38,35 @@ def apply_schedule(spec: dict[str, Any], given: Mapping[str, Any], *, is_new: bo
 
 
 def has_schedule(spec: Mapping[str, Any]) -> bool:
-    """Whether the spec of a service asks for a schedule."""
+    """Returns whether the spec of a service has the label that asks for a schedule."""
     return SCHEDULE_LABEL in (spec.get("Labels") or {})
 
 
 def require_schedules(client: Client, specs: Iterable[Mapping[str, Any]]) -> None:
-    """Raises CliError if the daemon would run one of the jobs at once."""
+    """Raises CliError if a spec has a schedule, and the daemon's release would ignore it and run the job at
+    once.
+    """
     if any(map(has_schedule, specs)):
         require_release(client, _FIRST_RELEASE, "ignore the schedule, and run the job at once")
 
 
 def is_scheduled(service: Service) -> bool:
-    """Whether the service is a job that runs only when it is due or forced."""
+    """Returns whether the managers run the service by a schedule, so that it runs only when it is due or
+    forced.
+    """
     return "Schedule" in service.get("Pyswarm", {})
 
 
 def is_idle(service: Service) -> bool:
-    """Whether the service is a scheduled job without a run."""
+    """Returns whether the service is a scheduled job that is not running now."""
     return is_scheduled(service) and not service["Pyswarm"]["Schedule"]["IsRunning"]
 
 
 def next_run(service: Service) -> str:
-    """When the job runs next, in the user's time zone; empty if it does not."""
+    """Returns when a scheduled job runs next, as text in the user's time zone. Empty if no run is planned.
+
+    If the next run is due while a run is in progress, the result is "after this one".
+    """
     text = service.get("Pyswarm", {}).get("Schedule", {}).get("NextRun")
     if text is None:
         return ""
@@ -66,12 +76,14 @@ def next_run(service: Service) -> str:
 
 
 def schedule_status(service: Service) -> str:
-    """What commands say of a scheduled job instead of waiting for it."""
+    """Returns the status that commands print for a scheduled job instead of waiting for it, with the time of its
+    next run.
+    """
     return f"scheduled, next run {when}" if (when := next_run(service)) else "not scheduled"
 
 
 def pretty_schedule(service: Service) -> list[str]:
-    """The lines about the schedule in ``service inspect --pretty``."""
+    """Returns the lines about the schedule in ``service inspect --pretty``."""
     labels = service["Spec"].get("Labels") or {}
     if not (is_scheduled(service) and has_schedule(service["Spec"])):
         return []

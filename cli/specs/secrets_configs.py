@@ -1,4 +1,4 @@
-"""``--secret`` and ``--config``: parses their short and long form, and finds the ids for the API."""
+"""Parses the values of ``--secret`` and ``--config``, and looks up the IDs that the API needs."""
 
 import csv
 import re
@@ -16,7 +16,7 @@ _BASES = {"x": 16, "b": 2, "o": 8, "d": 10}
 
 
 def _mode(text: str) -> int:
-    """Parses a mode as Go does: octal numbers begin with 0."""
+    """Parses a file's permission bits as Go parses numbers: octal numbers begin with 0. Raises ValueError."""
     match = _NUMBER.fullmatch(text)
     if match is None:
         raise ValueError(f'invalid mode specified: strconv.ParseUint: parsing "{text}": invalid syntax')
@@ -28,7 +28,11 @@ def _mode(text: str) -> int:
 
 
 def _reference(kind: str, text: str) -> Reference:
-    """``tok`` or ``source=tok,target=x,uid=0,gid=0,mode=0400`` -> the API's reference, without the id."""
+    """Parses ``NAME`` or ``source=NAME,target=x,uid=0,gid=0,mode=0400`` into the API's reference to a secret or
+    config.
+
+    The reference has no ID yet. Raises ValueError.
+    """
     name_field = f"{kind.capitalize()}Name"
     file: dict[str, Any] = {"Name": "", "UID": "0", "GID": "0", "Mode": _DEFAULT_MODE}
     try:
@@ -65,8 +69,10 @@ CONFIG = ParsedType("config", lambda text: _reference("config", text))
 
 
 def resolved(client: Client, kind: str, given: tuple[Reference, ...]) -> list[Reference]:
-    """``given`` with the ids of the secrets or configs. Raises CliError for a missing one and for a repeated
-    target."""
+    """Returns the given references with the IDs of their secrets or configs, which it looks up by name.
+
+    Raises CliError if one of them does not exist, or if two have the same target.
+    """
     if not given:
         return []
     name_field, id_field = f"{kind.capitalize()}Name", f"{kind.capitalize()}ID"
@@ -87,7 +93,7 @@ def resolved(client: Client, kind: str, given: tuple[Reference, ...]) -> list[Re
 def change(
     client: Client, container: dict[str, Any], kind: str, remove: tuple[str, ...], add: tuple[Reference, ...]
 ) -> None:
-    """Removes references by name, and adds others, in a container's spec in place."""
+    """Removes secrets or configs from a container's spec by name, and adds the references in ``add``, in place."""
     field, name_field = f"{kind.capitalize()}s", f"{kind.capitalize()}Name"
     if remove or add:
         kept = [reference for reference in container.get(field) or [] if reference[name_field] not in remove]

@@ -45,13 +45,15 @@ _HEALTH = (
     ("health_start_interval", "StartInterval"), ("health_retries", "Retries"),
 )  # fmt: skip
 _BANDWIDTH = (("limit_ingress", "IngressBps"), ("limit_egress", "EgressBps"))
-#: Options that Docker's services do not have, in the spec's ``Pyswarm``.
+#: The options that Docker's services do not have, each with its field in the spec's ``Pyswarm``.
 _EXTRAS = (("update_progress_deadline", "ProgressDeadline"), ("volume_placement", "VolumePlacement"))
 
 
 def apply_shared(spec: Spec, given: Given) -> None:
-    """Puts the shared options that were given into ``spec``, in place. ``service_mode`` handles the number of
-    tasks."""
+    """Puts the given options that ``service create`` and ``service update`` share into ``spec``, in place.
+
+    The number of tasks is left to ``mode.py``.
+    """
     template = spec.setdefault("TaskTemplate", {})
     container = template.setdefault("ContainerSpec", {})
     container.update(_chosen(given, _CONTAINER))
@@ -87,12 +89,17 @@ def apply_shared(spec: Spec, given: Given) -> None:
 
 
 def _chosen(given: Given, options: Any) -> Spec:
-    """The options that were given, by their names in the API."""
+    """Returns the values of those ``options`` that were given, by their field names in the API.
+
+    ``options`` are pairs of an option's name and its field's name.
+    """
     return {name: given[option] for option, name in options if given[option] is not None}
 
 
 def _apply_isolation(container: Spec, given: Given) -> None:
-    """Accepts only the default, as Linux containers have no other isolation."""
+    """Puts ``--isolation`` into the container's spec. Refuses any value but the default, as Linux containers have
+    no other.
+    """
     if given["isolation"] not in (None, "", "default"):
         raise not_supported(f"--isolation {given['isolation']}")
     if given["isolation"] is not None:

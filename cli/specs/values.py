@@ -36,7 +36,7 @@ def parse_label(text: str) -> str:
 
 
 def parse_address(text: str) -> str:
-    """Parses an IP address, and returns its usual form."""
+    """Parses an IP address, and returns its normalized text. Raises ValueError."""
     try:
         return str(ipaddress.ip_address(text.strip()))
     except ValueError:
@@ -44,7 +44,9 @@ def parse_address(text: str) -> str:
 
 
 def parse_search_domain(text: str) -> str:
-    """Checks a domain; ``.`` alone means none."""
+    """Checks a DNS search domain, and returns it without a final dot. ``.`` alone means none, and is returned as
+    it is.
+    """
     text = text.strip(" ")
     if text == ".":
         return text
@@ -55,7 +57,7 @@ def parse_search_domain(text: str) -> str:
 
 
 def parse_host(text: str) -> str:
-    """``HOST:IP`` -> the line of a hosts file, ``IP HOST``."""
+    """Parses ``HOST:IP`` or ``HOST=IP``, and returns the line of a hosts file, ``IP HOST``. Raises ValueError."""
     separator = "=" if "=" in text else ":"
     name, found, ip = text.partition(separator)
     if not found or not name:
@@ -70,7 +72,7 @@ def parse_host(text: str) -> str:
 
 
 def parse_ulimit(text: str) -> Spec:
-    """Parses ``NAME=SOFT[:HARD]``; -1 means unlimited."""
+    """Parses ``NAME=SOFT[:HARD]`` into the API's ulimit. -1 means unlimited. Raises ValueError."""
     name, separator, values = text.partition("=")
     if not separator:
         raise ValueError(f"invalid ulimit argument: {text}")
@@ -87,7 +89,7 @@ def parse_ulimit(text: str) -> Spec:
 
 
 def parse_sysctl(text: str) -> tuple[str, str]:
-    """Parses ``KEY=VALUE``."""
+    """Parses a kernel parameter ``KEY=VALUE``, and returns the key and the value. Raises ValueError."""
     key, separator, value = text.partition("=")
     if not separator or not key or any(blank in key for blank in _BLANKS):
         raise ValueError("expected KEY=VALUE, such as net.core.somaxconn=1024")
@@ -95,7 +97,9 @@ def parse_sysctl(text: str) -> tuple[str, str]:
 
 
 def parse_log_option(text: str) -> tuple[str, str]:
-    """Parses ``KEY=VALUE``; as with Docker, a key alone takes its value from the environment."""
+    """Parses ``KEY=VALUE``, and returns the key and the value. As with Docker, a key alone takes its value from
+    the environment.
+    """
     key, separator, value = text.partition("=")
     if not key:
         raise ValueError(f"invalid environment variable: {text}")
@@ -103,7 +107,7 @@ def parse_log_option(text: str) -> tuple[str, str]:
 
 
 def parse_generic_resource(text: str) -> Spec:
-    """Parses ``KIND=NUMBER``."""
+    """Parses ``KIND=NUMBER`` into the API's reservation of a user-defined resource. Raises ValueError."""
     kind, separator, value = text.partition("=")
     if not separator or not kind or not value:
         raise ValueError(f"invalid generic-resource format `{text}` expected `name=value`")
@@ -118,7 +122,7 @@ def parse_generic_resource(text: str) -> Spec:
 
 
 def parse_preference(text: str) -> Spec:
-    """Parses ``spread=node.labels.NAME``."""
+    """Parses ``spread=node.labels.NAME`` into the API's placement preference. Raises ValueError."""
     strategy, separator, over = text.partition("=")
     if not separator or not strategy:
         raise ValueError('placement preference must be of the format "<strategy>=<arg>"')
@@ -128,7 +132,10 @@ def parse_preference(text: str) -> Spec:
 
 
 def parse_device(text: str) -> Spec:
-    """Parses ``HOST[:CONTAINER][:PERMISSIONS]``; permissions are letters of ``rwm``, all of them by default."""
+    """Parses ``HOST[:CONTAINER][:PERMISSIONS]`` into the API's device mapping. Raises ValueError.
+
+    The permissions are letters of ``rwm``, and all three by default.
+    """
     host, *rest = text.split(":")
     permissions = "rwm"
     if rest and _are_permissions(rest[-1]):
@@ -154,17 +161,19 @@ def _rate(text: str, parse: Any, unit: str) -> Spec:
 
 
 def parse_byte_rate(text: str) -> Spec:
-    """Parses ``PATH:BYTES`` per second, such as ``/dev/sda:1mb``."""
+    """Parses ``PATH:BYTES``, such as ``/dev/sda:1mb``, into the API's limit on a device's bytes per second."""
     return _rate(text, parse_size, "1mb")
 
 
 def parse_operation_rate(text: str) -> Spec:
-    """Parses ``PATH:NUMBER``, in operations per second."""
+    """Parses ``PATH:NUMBER`` into the API's limit on a device's operations per second."""
     return _rate(text, parse_uint, "1000")
 
 
 def parse_dependency(text: str) -> Spec:
-    """Parses ``SERVICE[:started|healthy|completed]``."""
+    """Parses ``SERVICE[:started|healthy|completed]`` into the API's dependency. The default condition is
+    ``started``.
+    """
     service, separator, condition = text.partition(":")
     if not service or (separator and condition not in CONDITIONS):
         raise ValueError(f"expected SERVICE[:{'|'.join(CONDITIONS)}]")
@@ -177,7 +186,9 @@ def parse_swap(text: str) -> int:
 
 
 def parse_positive_duration(text: str) -> int:
-    """Parses a duration into nanoseconds; zero is allowed."""
+    """Parses a duration, and returns it in nanoseconds. Zero is allowed, and a negative duration raises
+    ValueError.
+    """
     found = parse_duration(text)
     if found < 0:
         raise ValueError("duration cannot be negative")
