@@ -1,1 +1,3 @@
-"""The ``pyswarm`` command. It speaks HTTP on the daemon's socket, and loads a command's module when that runs."""
+"""The ``pyswarm`` command. It speaks HTTP on the daemon's socket, and imports a subcommand's module only when that
+subcommand runs.
+"""

@@ -1,4 +1,6 @@
-"""Entry point of the ``pyswarm`` command."""
+"""Declares the command tree of ``pyswarm``, runs the command line, and turns errors into messages and exit
+codes.
+"""
 
 import sys
 from io import RawIOBase, TextIOWrapper
@@ -249,9 +251,10 @@ for _name, _text, _example, _entries in (
 
 
 def main() -> int:
-    """Runs the command line. Errors are printed as one line on stderr."""
+    """Runs the command line, and returns the exit code. Errors are printed to stderr, without a traceback."""
     if sys.stdout is not None and isinstance(getattr(sys.stdout, "buffer", None), RawIOBase):
-        # With PYTHONUNBUFFERED, what a full disk or a signal leaves of a long text would be lost without an error.
+        # With PYTHONUNBUFFERED, a write that a full disk or a signal cuts short would lose the rest of the text
+        # without an error. So stdout is opened again with a buffer.
         sys.stdout = open(sys.stdout.fileno(), "w", closefd=False)  # noqa: SIM115 - open to the end
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, TextIOWrapper):

@@ -1,4 +1,6 @@
-"""Start and end of the ``pyswarm`` command, which take most of its time."""
+"""The entry point of the ``pyswarm`` process. It keeps Python's startup and shutdown short, as they take most of a
+command's time.
+"""
 
 import contextlib
 import gc
@@ -10,21 +12,22 @@ from typing import NoReturn
 
 from pyswarm.cli.shared.interruption import CHANGES
 
-#: How many objects are created before Python looks for garbage. Only long commands, such as following logs, have
-#: any.
+#: How many objects are created before Python collects garbage. Only long commands, such as following logs, produce
+#: much garbage.
 _GARBAGE_AFTER = 100_000
 
 
 def main() -> NoReturn:
     """Runs the command line, and ends the process."""
     code = run()
-    # Without the interpreter's cleanup of all modules, which takes a tenth of the time.
+    # This skips the interpreter's cleanup of all modules, which takes a tenth of a command's time.
     os._exit(code)
 
 
 def run() -> int:
-    """Runs the command line; returns the exit code. From the start, Ctrl-C ends the process with at most one
-    line."""
+    """Imports and runs the command line, and returns the exit code. Even during the imports, Ctrl-C ends the
+    process with at most one line instead of a traceback.
+    """
     # While modules are imported, the command has begun nothing that would have to be ended properly.
     signal.signal(signal.SIGINT, _end)
     gc.set_threshold(_GARBAGE_AFTER)
@@ -53,6 +56,9 @@ def _open_closed_streams() -> None:
 
 
 def _end(_signal: int, _frame: FrameType | None) -> None:
+    """Handles Ctrl-C during the imports: prints that nothing was changed, unless the command only reads, and exits
+    with 130.
+    """
     if said := CHANGES.left_behind(sys.argv[1:]):
         os.write(2, f"{said}\n".encode())
     os._exit(130)

@@ -1,1 +1,1 @@
-"""The client of the daemon's API, and the choice of that daemon."""
+"""The HTTP client of the daemon's API, and the code that chooses which daemon a command talks to."""

@@ -1,4 +1,13 @@
-"""Which daemon a command is for: chosen by flags, variables and contexts."""
+"""Chooses the daemon that a command talks to. The first of these that is set decides:
+
+1. The flag ``--context`` or ``--host``.
+2. The variable ``PYSWARM_HOST``, ``DOCKER_HOST`` or ``DOCKER_CONTEXT``, in this order.
+3. The context that ``pyswarm context use`` has selected.
+4. This host's socket, if pyswarmd has a directory on this host.
+5. Docker's current context.
+
+If none is set, this host's socket is used.
+"""
 
 import os
 from collections.abc import Mapping
@@ -20,8 +29,10 @@ _TLS_FILE_FLAGS = ("tlscacert", "tlscert", "tlskey")
 
 
 def chosen_endpoint(flags: Mapping[str, Any]) -> DaemonEndpoint:
-    """The first of: the flags of ``pyswarm`` itself, variables, the context of ``pyswarm context use``, this
-    host's socket, Docker's current context."""
+    """Returns the address and TLS files of the daemon that the command is to talk to. ``flags`` are the global
+    options of ``pyswarm``. Raises UsageError for conflicting flags, and CliError if the chosen context cannot be
+    loaded.
+    """
     name = chosen_context(flags)
     if name == DEFAULT_CONTEXT:
         return default_endpoint(flags)
@@ -33,7 +44,9 @@ def chosen_endpoint(flags: Mapping[str, Any]) -> DaemonEndpoint:
 
 
 def chosen_context(flags: Mapping[str, Any]) -> str:
-    """The name of the context that is in effect, which need not exist."""
+    """Returns the name of the context that is in effect, without checking that it exists. The name is ``default``
+    if a host is named, or if this host's socket is used.
+    """
     if flags.get("context"):
         if flags.get("host"):
             raise UsageError("conflicting options: cannot specify both --host and --context")
@@ -51,7 +64,9 @@ def chosen_context(flags: Mapping[str, Any]) -> str:
 
 
 def default_endpoint(flags: Mapping[str, Any]) -> DaemonEndpoint:
-    """The endpoint of the context ``default``: the host that is named, or else this host's socket."""
+    """Returns the endpoint of the context ``default``: the host that ``--host`` or a variable names, or else this
+    host's socket.
+    """
     url = _named_host(flags) or DEFAULT_HOST
     if "://" not in url and "/" not in url:
         url = f"tcp://{url}"
@@ -59,11 +74,14 @@ def default_endpoint(flags: Mapping[str, Any]) -> DaemonEndpoint:
 
 
 def _named_host(flags: Mapping[str, Any]) -> str:
+    """Returns the host that ``--host``, ``PYSWARM_HOST`` or ``DOCKER_HOST`` names; empty if none is set."""
     return str(flags.get("host") or os.environ.get("PYSWARM_HOST") or os.environ.get("DOCKER_HOST", "")).strip()
 
 
 def _tls_files(flags: Mapping[str, Any]) -> TlsFiles | None:
-    """Any setting of TLS turns it on, and only ``--tlsverify=false`` turns verification off."""
+    """Returns the TLS files that the flags and Docker's variables select, or None if TLS is not to be used. Any
+    TLS flag or variable turns TLS on, and only ``--tlsverify=false`` turns verification off.
+    """
     given = [flags.get(name) for name in _TLS_FILE_FLAGS]
     variables = map(os.environ.get, ("DOCKER_TLS_VERIFY", "DOCKER_TLS", "DOCKER_CERT_PATH"))
     verify = flags.get("tlsverify")

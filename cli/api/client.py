@@ -38,18 +38,19 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Filters = dict[str, list[str]]
 
-#: Joining waits for other hosts; everything else is answered much faster.
+#: The default timeout of a request. It is long because joining a swarm waits for other hosts.
 _TIMEOUT_S = 200.0
-#: Requests for these leave the swarm as it is, and the output of ``service exec`` is that of its process alone.
+#: Paths whose requests do not change the swarm, so the client does not announce which swarm it uses. The output of
+#: ``service exec`` must be that of its process alone.
 _NOT_THE_SWARMS = ("/containers/", "/exec/", "/pyswarm/exec/", "/pyswarm/containers/")
 _TAR = "application/x-tar"
-#: Posts to these only ask about a stack.
+#: A ``POST`` below this path only asks about a stack, and does not count as a change.
 _QUESTIONS = "/pyswarm/stacks/"
-#: A lock of one of these is no change that an interruption could leave behind.
+#: Taking or releasing a project's lock below this path does not count as a change in the message after Ctrl-C.
 _PROJECTS = "/pyswarm/projects/"
-#: These make a host the only manager of a swarm.
+#: Paths whose requests make a host the only manager of a swarm.
 _NEW_SWARM = ("/swarm/init", "/pyswarm/swarm/restore")
-#: After these errors, another manager may be able to answer.
+#: The error codes after which another manager may be able to answer.
 _NOT_SERVING = (Leaderless.code, NotAManager.code, SwarmLocked.code)
 #: After this time without an answer, the manager of a context is pinged before it is sent a change.
 _IDLE_S = 2.0
@@ -58,18 +59,18 @@ _UNAVAILABLE = 503
 
 
 class Client:
-    """A connection to the daemon, opened at the first request and used for all.
+    """Sends requests to the daemon's API, on one connection that the first request opens.
 
-    Before a change is requested, an answer on the same connection must have shown that pyswarm is there, as a
-    plain Docker Engine would make the change in its own swarm. Most commands have read something by then; the
-    others send a ping first.
+    Before a change is requested, an answer on the same connection must have shown that the server is pyswarm,
+    because a plain Docker Engine would make the change in its own swarm. Most commands have read something by
+    then; otherwise the client sends a ping first.
 
-    With a context, a read that fails is sent to another manager. A change is sent once, unless the command
-    has called ``resend_with``.
+    With a context, a read that fails is sent to another manager. A change is sent once, unless the command has
+    called ``resend_with``.
     """
 
     def __init__(self, host: DaemonHost | str, timeout_s: float = _TIMEOUT_S) -> None:
-        #: Further clients of a command are given this, and so share its SSH connection.
+        #: The daemon. A command passes it to its further clients, so that all share one SSH connection.
         self.host = DaemonHost(DaemonEndpoint(host)) if isinstance(host, str) else host
         #: Whether lists may show what the daemon's manager last knew, without asking the leader.
         self.stale = False
@@ -78,17 +79,21 @@ class Client:
         #: The socket of the last answer that came from pyswarm.
         self._known: object = None
         self._answered_at_s = 0.0
-        #: The last connection through a context, which knows its manager.
+        #: The last connection that was opened through a context. It knows which manager it leads to.
         self._link: FailoverConnection | None = None
         self._resender: Resender | None = None
 
     def resend_with(self, check_of: CheckOf) -> None:
-        """From now on, sends requests again that an election or a restart has left without an answer."""
+        """Makes this client retry the requests that an election or a restart leaves without an answer.
+        ``check_of`` supplies, for each change, the check that finds out whether an earlier attempt was stored.
+        """
         if self._resender is None:
             self._resender = Resender(check_of, has_answered=self._known is not None)
 
     def another(self, timeout_s: float = _TIMEOUT_S) -> Client:
-        """Returns a client with a connection of its own, which sends requests again if this client does."""
+        """Returns a second client of the same daemon, with its own connection. It retries requests if this client
+        does.
+        """
         other = Client(self.host, timeout_s)
         other._resender = self._resender
         return other
@@ -101,8 +106,9 @@ class Client:
 
     @property
     def server_pid(self) -> int:
-        """The process that served the last request; another one after the daemon was restarted. It is 0 for
-        a remote daemon."""
+        """The pid of the daemon that served the last request, which changes when the daemon restarts. It is 0 for
+        a remote daemon.
+        """
         return self._connection.server_pid
 
     def close(self) -> None:
@@ -110,7 +116,7 @@ class Client:
         self._connection.close()
 
     def interrupt(self) -> None:
-        """Ends a stream that another thread reads."""
+        """Shuts the connection down, which wakes another thread that is reading a stream from it."""
         if (sock := self._connection.sock) is not None:
             with suppress(OSError):
                 sock.shutdown(socket.SHUT_RDWR)
@@ -125,9 +131,12 @@ class Client:
         *,
         newest_api: bool = False,
     ) -> Any:
-        """Sends a request; returns the answer's decoded JSON, or None without a body. A ``body`` of bytes is sent
-        unchanged. With ``newest_api``, the request names no version of the API, which means the engine's newest.
-        Raises NoDaemon and DaemonError, which is Unsupported if the swarm's release is too old."""
+        """Sends a request, and returns the answer's decoded JSON, or None if the answer has no body.
+
+        A ``body`` of bytes is sent unchanged, and any other as JSON. With ``newest_api``, the request names no API
+        version, which selects the engine's newest. Raises NoDaemon, NotPyswarm and DaemonError. The DaemonError is
+        an Unsupported if the swarm's release is too old for the request.
+        """
         pairs = list(query.items() if isinstance(query, dict) else query or ())
         prefix = "" if newest_api else f"/v{API_VERSION}"
         raw = isinstance(body, bytes)
@@ -177,13 +186,17 @@ class Client:
         return value
 
     def _read(self, ask: Callable[[], T]) -> T:
-        """Returns what ``ask`` does, which only reads."""
+        """Calls ``ask``, which must only read, and returns its result. A failed call is repeated on another
+        manager if a context is used, and during an outage if ``resend_with`` was called.
+        """
         if self._resender is None:
             return self._read_from_any_manager(ask)
         return self._resender.read(lambda: self._read_from_any_manager(ask))
 
     def _read_from_any_manager(self, ask: Callable[[], T]) -> T:
-        """Returns what ``ask`` does. If the manager of a context fails, another one is asked."""
+        """Calls ``ask``, which must only read, and returns its result. If the current manager of a context is
+        unreachable or cannot serve, the client switches to another manager and calls ``ask`` again.
+        """
         if self.host.failover is None:
             return ask()
         failovers = 0
@@ -199,12 +212,18 @@ class Client:
             failovers += 1
 
     def fail_over(self) -> bool:
-        """Looks for another manager, as that of the last request has failed. Returns whether one is in use now."""
+        """Tries to switch to another manager of the context, after the last request has failed. Returns whether a
+        different manager is now in use.
+        """
         return self._link is not None and self._link.fail_over()
 
     def _make_sure(self) -> None:
-        """Raises NotPyswarm unless pyswarm answers on this connection. If the server closes the connection after
-        each answer, this asks before every change."""
+        """Pings the daemon, unless an answer on this connection has already shown that it is pyswarm. Raises
+        NotPyswarm if another server answers.
+
+        The manager of a context is also pinged after ``_IDLE_S`` without an answer. A server that closes the
+        connection after each answer is pinged before every change.
+        """
         is_idle = self.host.failover is not None and time.monotonic() - self._answered_at_s > _IDLE_S
         if self._known is None or self._connection.sock is not self._known or is_idle:
             # An answer to a ping does not end an outage of the managers, so the resender does not see it.
@@ -213,6 +232,9 @@ class Client:
     def _exchange(
         self, method: str, url: str, data: bytes | None = None, headers: dict[str, str] | None = None
     ) -> tuple[HttpReply, bytes]:
+        """Sends a request, and returns the reply and its whole body. A read is sent once more if the daemon had
+        closed the idle connection.
+        """
         reused = self._connection.sock is not None
         try:
             reply = self._connection.request(method, url, headers or {}, data)
@@ -228,6 +250,9 @@ class Client:
         return self._exchange(method, url, data, headers)
 
     def _decoded(self, reply: HttpReply, text: bytes) -> Any:
+        """Returns the decoded JSON of a reply's body, or None for an empty body. Raises NotPyswarm if another
+        server sent the reply, and DaemonError for an error status or invalid JSON.
+        """
         server = reply.headers.get("server", "")
         if not server.startswith("pyswarm/"):
             raise self._somebody_else(server)
@@ -260,6 +285,7 @@ class Client:
         return DaemonError(reply.status, message, code)
 
     def _somebody_else(self, name: str) -> NotPyswarm:
+        """Returns the error which says that the server ``name`` answers instead of pyswarm, with a remedy."""
         remedy = "set PYSWARM_HOST to the socket of pyswarmd, or unset DOCKER_HOST"
         if self.host.endpoint.context != DEFAULT_CONTEXT:
             remedy = "choose another context with --context or 'pyswarm context use'"
@@ -268,6 +294,7 @@ class Client:
         return NotPyswarm(f"{self.host} is not pyswarm but {name or 'something else'}: {remedy}")
 
     def _hung_up(self) -> NoDaemon:
+        """Returns the error which says that the daemon has closed the connection."""
         text = f"the pyswarm daemon at {self.host} closed the connection"
         url, tls, _ = self.host.endpoint
         if url.startswith("tcp://") and tls is None and self._known is None:
@@ -275,6 +302,7 @@ class Client:
         return NoDaemon(text)
 
     def _unreachable(self, exc: OSError) -> CliError:
+        """Returns the error to show to the user for a failure of the connection."""
         if isinstance(exc, NotHTTP):
             if exc.first_line and self.host.endpoint.url.startswith("ssh://"):
                 said = one_line(exc.first_line, 200)
@@ -299,7 +327,9 @@ class Client:
         )
 
     def stream(self, path: str, query: dict[str, str] | list[tuple[str, str]]) -> HttpReply:
-        """Sends a ``GET`` whose answer may go on without end. Raises the same errors as ``request``."""
+        """Sends a ``GET`` whose answer may be endless, and returns the reply with its body unread. Raises the same
+        errors as ``request``.
+        """
         return self._read(lambda: self._stream(f"/v{API_VERSION}{path}?{urlencode(query)}"))
 
     def _stream(self, url: str) -> HttpReply:
@@ -313,8 +343,9 @@ class Client:
     def upload_and_stream(
         self, path: str, query: list[tuple[str, str]], headers: dict[str, str], write_body: WriteBody
     ) -> HttpReply:
-        """Sends a ``POST`` with an archive that is made as it is sent, and whose answer may take any time. Raises
-        the same errors as ``request``."""
+        """Sends a ``POST`` with the tar archive that ``write_body`` produces, and returns the reply with its body
+        unread. Reading that body has no timeout. Raises the same errors as ``request``.
+        """
         self._make_sure()
         url, headers = f"/v{API_VERSION}{path}?{urlencode(query)}", {**headers, "Content-Type": _TAR}
         try:
@@ -323,6 +354,9 @@ class Client:
             raise self._unreachable(exc) from exc
 
     def _streaming(self, reply: HttpReply) -> HttpReply:
+        """Removes the connection's timeout, and returns the reply for its body to be streamed. Raises instead if
+        the reply is an error or is not from pyswarm.
+        """
         if reply.status >= 400 or not reply.headers.get("server", "").startswith("pyswarm/"):
             self._decoded(reply, reply.read())
         if self._connection.sock is not None:
@@ -330,7 +364,9 @@ class Client:
         return reply
 
     def upload(self, path: str, query: dict[str, str], write_body: WriteBody) -> Any:
-        """Sends a ``PUT`` whose body is made as it is sent. Raises the same errors as ``request``."""
+        """Sends a ``PUT`` with the tar archive that ``write_body`` produces, and returns the answer's decoded
+        JSON. Raises the same errors as ``request``.
+        """
         self._make_sure()
         url = f"/v{API_VERSION}{path}?{urlencode(query)}"
         try:
@@ -340,8 +376,9 @@ class Client:
             raise self._unreachable(exc) from exc
 
     def head(self, path: str, query: dict[str, str]) -> dict[str, str]:
-        """The headers of the answer to a ``HEAD``, by their names in lower case. Raises the same errors as
-        ``request``."""
+        """Sends a ``HEAD`` request, and returns the answer's headers by their lower-case names. Raises the same
+        errors as ``request``.
+        """
         url = f"/v{API_VERSION}{path}" + (f"?{urlencode(query)}" if query else "")
 
         def ask() -> dict[str, str]:
@@ -352,8 +389,9 @@ class Client:
         return self._read(ask)
 
     def hijack(self, path: str, body: Any) -> tuple[HttpReply, SocketLike]:
-        """Sends a ``POST`` after which its connection carries raw data in both directions; returns what comes, and
-        the socket to send on. Raises the same errors as ``request``."""
+        """Sends a ``POST`` that upgrades the connection to raw data in both directions. Returns the reply to read
+        from, and the socket to send on. Raises the same errors as ``request``.
+        """
         self._make_sure()
         headers = {"Content-Type": "application/json", "Connection": "Upgrade", "Upgrade": "tcp"}
         data = b"" if body is None else json.dumps(body).encode()
@@ -368,7 +406,9 @@ class Client:
         return reply, self._connection.sock
 
     def received(self, read: Callable[[], bytes]) -> bytes:
-        """Calls ``read`` on a stream; returns its data, empty at the end."""
+        """Calls ``read``, a method that reads from a streamed reply, and returns its data, which is empty at the
+        end of the stream. Turns errors of the connection into CliError.
+        """
         try:
             return read()
         except ReplyTooLarge as exc:
@@ -383,17 +423,17 @@ class Client:
     @overload
     def get(self, path: str, **query: str) -> Any: ...
     def get(self, path: str, **query: str) -> Any:
-        """Sends a ``GET`` request."""
+        """Sends a ``GET`` request, and returns the answer's decoded JSON."""
         if self.stale:
             query["stale"] = "1"
         return self.request("GET", path, query)
 
     def post(self, path: str, body: Any = None, *, registry_auth: str = "", **query: str) -> Any:
-        """Sends a ``POST`` request."""
+        """Sends a ``POST`` request, and returns the answer's decoded JSON."""
         return self.request("POST", path, query, body, registry_auth)
 
     def delete(self, path: str, **query: str) -> Any:
-        """Sends a ``DELETE`` request."""
+        """Sends a ``DELETE`` request, and returns the answer's decoded JSON."""
         return self.request("DELETE", path, query)
 
     @overload
@@ -409,8 +449,9 @@ class Client:
     @overload
     def one(self, kind: str, ref: str, **query: str) -> Any: ...
     def one(self, kind: str, ref: str, **query: str) -> Any:
-        """The object of ``kind`` (such as ``services``) that ``ref`` names: by id, name or unique prefix of an
-        id."""
+        """Fetches one object of ``kind``, such as ``services``. ``ref`` is its id, its name or a unique prefix of
+        its id.
+        """
         if not ref:
             raise CliError(f"invalid empty name of a {kind.removesuffix('s')}")
         return self.get(f"/{kind}/{quote(ref, safe='')}", **query)
@@ -430,7 +471,7 @@ class Client:
     @overload
     def listed(self, kind: str, filters: Filters | None = None, **query: str) -> list[Any]: ...
     def listed(self, kind: str, filters: Filters | None = None, **query: str) -> list[Any]:
-        """All objects of ``kind`` that match ``filters``."""
+        """Fetches all objects of ``kind``, such as ``services``, that match ``filters``."""
         if filters:
             query["filters"] = json.dumps({name: dict.fromkeys(values, True) for name, values in filters.items()})
         if kind == "networks" and self._resender is not None:

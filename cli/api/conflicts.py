@@ -11,7 +11,11 @@ _ATTEMPTS = 5
 
 
 def retry_on_conflict(read_and_update: Callable[[], T]) -> T:
-    """For changes that mean the same whatever else has changed."""
+    """Calls ``read_and_update`` and returns its result. Calls it again, a few times at most, if the daemon refuses
+    the update because the object was changed after it was read.
+
+    Use it only for a change that is still right whatever else has changed in the object.
+    """
     for _ in range(_ATTEMPTS - 1):
         try:
             return read_and_update()

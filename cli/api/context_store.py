@@ -1,6 +1,7 @@
-"""Docker's contexts, in the files in which the Docker client keeps them, so that both clients have the same.
+"""Reads and writes contexts in the Docker client's own files, so that ``pyswarm`` and ``docker`` share them.
 
-A context's managers are in its ``Metadata``, where Docker keeps fields that it does not know.
+The list of a context's managers is stored in its ``Metadata``, where Docker preserves fields that it does not
+know.
 """
 
 import fcntl
@@ -31,9 +32,11 @@ _SWARM_KEY = "pyswarm"
 
 
 class StoredContext(NamedTuple):
-    """A stored context. Its endpoint has its name, and its own host: the one with which it was created.
+    """A context as it is stored on disk: its endpoint, its description, and what it has learned about its swarm.
 
-    That stays the host of ``docker``, whose commands for an engine must not go to another.
+    The endpoint has the context's name and its *own host*, the host with which the context was created. That host
+    stays in the file when pyswarm switches to another manager, because ``docker`` uses it too, and commands for
+    one engine must not go to another.
     """
 
     endpoint: DaemonEndpoint
@@ -41,7 +44,7 @@ class StoredContext(NamedTuple):
     swarm: KnownSwarm = KnownSwarm()
 
     def metadata(self) -> dict[str, Any]:
-        """The context's ``Metadata``."""
+        """Returns the ``Metadata`` field of the context's file: the description and the known managers."""
         found: dict[str, Any] = {"Description": self.description} if self.description else {}
         if self.swarm.id:
             found[_SWARM_KEY] = {
@@ -58,18 +61,20 @@ class StoredContext(NamedTuple):
 
 
 def dockers_current_context() -> str:
-    """The context that ``docker context use`` chose, or an empty name."""
+    """Returns the name of the context that ``docker context use`` has selected; empty if there is none."""
     path = Path(docker_directory(), "config.json")
     return str(_read(path).get("currentContext") or "") if os.path.exists(path) else ""
 
 
 def load_context(name: str) -> StoredContext:
-    """Raises CliError if there is no such context, or its file is damaged."""
+    """Reads the context of this name from disk. Raises CliError if there is no such context, or if its file is
+    damaged.
+    """
     return _parse(_existing(name))
 
 
 def all_contexts() -> tuple[list[StoredContext], list[str]]:
-    """The stored contexts by name, and an error for each that cannot be read."""
+    """Returns the stored contexts sorted by name, and an error message for each context that cannot be read."""
     found, errors = [], []
     for path in Path(docker_directory(), "contexts", "meta").glob("*/meta.json"):
         try:
@@ -80,7 +85,7 @@ def all_contexts() -> tuple[list[StoredContext], list[str]]:
 
 
 def check_context_name(name: str) -> None:
-    """Raises CliError unless a context can have this name."""
+    """Raises CliError if the name is reserved or is not valid for a context."""
     if name == DEFAULT_CONTEXT:
         raise CliError(f'"{name}" is a reserved context name')
     if not _NAME.fullmatch(name):
@@ -89,7 +94,7 @@ def check_context_name(name: str) -> None:
 
 def create_context(context: StoredContext) -> None:
     """Stores a new context, with copies of its TLS files."""
-    # Imported here, as it takes longer than all else that a command with a context needs.
+    # Imported here, because this import takes longer than everything else that a command with a context needs.
     from pyswarm.common.system.durable import write_durably
 
     _, tls, name = context.endpoint
@@ -105,7 +110,7 @@ def create_context(context: StoredContext) -> None:
     }
     copies = _directory("tls", name) / "docker"
     try:
-        _delete(name)  # what an interrupted attempt has left
+        _delete(name)  # An interrupted attempt may have left files.
         for source, target in zip(tls[:3], _TLS_NAMES, strict=True):
             if source:
                 copies.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -119,14 +124,16 @@ def create_context(context: StoredContext) -> None:
 
 
 def store_swarm(endpoint: DaemonEndpoint, swarm: KnownSwarm) -> None:
-    """Replaces what the context of ``endpoint`` knows, unless it was given another host meanwhile."""
+    """Stores ``swarm`` as what the context of ``endpoint`` knows about its swarm. Does nothing if the context was
+    given another host in the meantime. Raises CliError if the file cannot be read or written.
+    """
     from pyswarm.common.system.durable import write_durably
 
     path = _existing(endpoint.context)
     try:
         directory = os.open(path.parent, os.O_RDONLY)
         try:
-            # Commands run side by side, and all write to the same temporary file.
+            # Several commands may run at once, and all write through the same temporary file.
             fcntl.flock(directory, fcntl.LOCK_EX)
             context, meta = _parse(path)._replace(swarm=swarm), _read(path)
             if context.endpoint.url == endpoint.url:
@@ -159,6 +166,7 @@ def _directory(kind: str, name: str) -> Path:
 
 
 def _existing(name: str) -> Path:
+    """Returns the path of a context's ``meta.json``. Raises CliError if the context does not exist."""
     path = _directory("meta", name) / "meta.json"
     if not os.path.exists(path):
         raise CliError(f"context \"{name}\" does not exist: 'pyswarm context ls' lists the contexts")
@@ -185,7 +193,10 @@ def _metadata(meta: dict[str, Any]) -> dict[str, Any]:
 
 
 def _known_swarm(stored: Any, own_url: str) -> KnownSwarm:
-    """Leaves out what cannot be read, as the next command learns it again."""
+    """Parses what a context has stored about its swarm. Returns an empty KnownSwarm if the data is unreadable, or
+    was stored for another host than ``own_url``. Unreadable managers are skipped, as the next command learns them
+    again.
+    """
     match stored:
         case {"SwarmID": str(swarm_id), "OwnHost": str(own), "OwnNodeID": str(own_id), "CurrentHost": str(now)}:
             managers = []
@@ -193,13 +204,14 @@ def _known_swarm(stored: Any, own_url: str) -> KnownSwarm:
                 match entry:
                     case {"Host": str(url), "NodeID": str(node_id), "Hostname": str(hostname)}:
                         managers.append(KnownManager(url, node_id, hostname))
-            # They differ after 'docker context update', which may have named another swarm.
+            # The two URLs differ after 'docker context update', which may have named another swarm.
             if own == own_url:
                 return KnownSwarm(swarm_id, own_id, now, tuple(managers))
     return KnownSwarm()
 
 
 def _read(path: Path) -> dict[str, Any]:
+    """Reads a file that holds a JSON object. An empty file counts as an empty object. Raises CliError."""
     try:
         found = json.loads(text_of(read_file(path, MAX_SETTINGS_BYTES)).strip() or "{}")
     except OSError as exc:

@@ -1,4 +1,6 @@
-"""The address of a daemon, and where the contexts that name one are stored."""
+"""Types for the address of a daemon and for a swarm's known managers, and the paths of the files that store
+contexts.
+"""
 
 import os
 from typing import NamedTuple
@@ -8,12 +10,12 @@ from pyswarm.cli.shared.errors import CliError
 DEFAULT_SOCKET = "/run/pyswarm/docker.sock"
 DEFAULT_HOST = f"unix://{DEFAULT_SOCKET}"
 DAEMON_DATA_DIRECTORY = "/var/lib/pyswarm"
-#: Stands for no stored context, as in Docker.
+#: The name that is used when no stored context is in effect, as in Docker.
 DEFAULT_CONTEXT = "default"
 
 
 class TlsFiles(NamedTuple):
-    """Paths of PEM files. Without ``ca``, the system's CAs are trusted."""
+    """The paths of the PEM files for a TLS connection. Without ``ca``, the system's CAs are trusted."""
 
     ca: str = ""
     cert: str = ""
@@ -22,7 +24,7 @@ class TlsFiles(NamedTuple):
 
 
 class DaemonEndpoint(NamedTuple):
-    """The address of a daemon, and the context that has it, if any."""
+    """The URL of a daemon, its TLS files, and the name of the context from which they come."""
 
     url: str
     tls: TlsFiles | None = None
@@ -38,7 +40,7 @@ class DaemonEndpoint(NamedTuple):
 
 
 class KnownManager(NamedTuple):
-    """One address of a manager."""
+    """One URL at which a manager can be reached, with the manager's node id and hostname."""
 
     url: str
     node_id: str = ""
@@ -46,10 +48,12 @@ class KnownManager(NamedTuple):
 
 
 class KnownSwarm(NamedTuple):
-    """What a context has learned about its swarm. All is empty before its first command."""
+    """What a context has learned about its swarm: the swarm's id and its managers. All fields are empty until the
+    context is first used.
+    """
 
     id: str = ""
-    #: The node of the host with which the context was created.
+    #: The node id of the host with which the context was created.
     own_node_id: str = ""
     #: The URL of the manager that was last used.
     current: str = ""
@@ -57,20 +61,21 @@ class KnownSwarm(NamedTuple):
 
 
 def docker_directory() -> str:
-    """The directory of the Docker client's configuration."""
+    """Returns the directory of the Docker client's configuration."""
     return os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker")
 
 
 def used_context_path() -> str:
-    """The file with the name that ``pyswarm context use`` was given. It is beside the contexts, and Docker does
-    not read it."""
+    """Returns the path of the file in which ``pyswarm context use`` stores the selected name. The file is in
+    Docker's configuration directory, but Docker does not read it.
+    """
     return os.path.join(docker_directory(), "pyswarm-context")
 
 
 def used_context() -> str:
-    """The context that ``pyswarm context use`` chose, or an empty name."""
+    """Returns the name of the context that ``pyswarm context use`` has selected; empty if there is none."""
     path = used_context_path()
-    # Also false in a home directory that is somebody else's, as under sudo or in a system service.
+    # ``exists`` is also false in another user's home directory, as under sudo or in a system service.
     if not os.path.exists(path):
         return ""
     try:

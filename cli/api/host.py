@@ -1,4 +1,4 @@
-"""The daemon of a command, to which all its clients connect."""
+"""Represents the daemon that a command talks to, and chooses the transport to it: a Unix socket, TCP or SSH."""
 
 import os
 import socket
@@ -15,10 +15,11 @@ from pyswarm.common.text import escaped
 if TYPE_CHECKING:
     from pyswarm.cli.api.remote.failover import Failover
 
-#: An older daemon is not starting any more: if it does not listen here, it has another socket.
+#: How long after its start a daemon counts as starting. If an older process does not listen on the socket, it uses
+#: another socket.
 STARTING_S = 10.0
 _POLL_S = 0.05
-#: The kernel's name for the process of a script.
+#: The daemon's process name in ``/proc``. The kernel names the process of a script after the script.
 _PROGRAM = b"pyswarmd"
 
 
@@ -33,12 +34,12 @@ class DaemonTransport(Protocol):
         ...
 
     def close(self) -> None:
-        """Ends what the connections share."""
+        """Releases what the connections share, such as an SSH login."""
         ...
 
 
 class UnixTransport:
-    """Connects to a socket of this host."""
+    """Opens connections to a daemon's Unix socket on this host."""
 
     max_parallel = 32
 
@@ -46,7 +47,7 @@ class UnixTransport:
         self._path = path
 
     def open(self, timeout_s: float) -> SocketLike:
-        """Waits for a daemon that is starting."""
+        """Connects to the socket, and waits for that if the daemon is just starting. Raises OSError."""
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         sock.settimeout(timeout_s)
         try:
@@ -57,14 +58,15 @@ class UnixTransport:
         return sock
 
     def close(self) -> None:
-        """The connections share nothing."""
+        """Does nothing, as connections to a Unix socket share nothing."""
 
 
 class DaemonHost:
-    """An endpoint and its transport. Raises CliError for an invalid address or unusable TLS files.
+    """The daemon that a command talks to: its endpoint, and the transport that all the command's clients share.
 
-    A command passes its own ``transport`` for a host that it names in its output. With ``any_manager``, a
-    context stands for all managers of its swarm.
+    With ``any_manager``, a context stands for all managers of its swarm, and the transport switches between them.
+    A command passes its own ``transport`` if it names the host in its output itself; ``announce`` then prints
+    nothing. The constructor raises CliError for an invalid address or unusable TLS files.
     """
 
     def __init__(
@@ -77,25 +79,31 @@ class DaemonHost:
 
     @property
     def endpoint(self) -> DaemonEndpoint:
-        """The endpoint, with the manager that is in use."""
+        """The endpoint, with the URL of the manager that is currently in use."""
         return self._endpoint._replace(url=self.failover.url) if self.failover else self._endpoint
 
     @property
     def own_node_id(self) -> str:
-        """The node of the context's own host, while another manager is in use."""
+        """The node id of the host with which the context was created, if another manager is in use; otherwise
+        empty.
+        """
         return self.failover.own_node_id if self.failover else ""
 
     def __str__(self) -> str:
         return str(self.endpoint)
 
     def announce(self) -> None:
-        """Names a remote swarm once, as a forgotten context or variable may have chosen it."""
+        """Prints to stderr which remote swarm is used, at most once, because a forgotten context or variable may
+        have selected it. Prints nothing for a local daemon.
+        """
         if self.endpoint.is_remote and not self._is_named:
             self._is_named = True
             print(escaped(f"Using the swarm at {self}"), file=sys.stderr)
 
     def forget_swarm(self) -> None:
-        """Makes a context forget its managers, as its own host has begun a new swarm."""
+        """Erases the managers that the context has stored. Call it after the context's own host has started a new
+        swarm.
+        """
         if self._endpoint.context != DEFAULT_CONTEXT:
             from pyswarm.cli.api.context_store import store_swarm
 
@@ -103,11 +111,14 @@ class DaemonHost:
                 store_swarm(self._endpoint, KnownSwarm())
 
     def close(self) -> None:
-        """Ends the transport."""
+        """Closes the transport."""
         self.transport.close()
 
 
 def _failover(endpoint: DaemonEndpoint) -> "Failover | None":
+    """Returns the transport that switches between a context's managers, or None unless the endpoint is a stored
+    context that uses TLS or SSH.
+    """
     is_tls = endpoint.url.startswith("tcp://") and endpoint.tls is not None
     if endpoint.context == DEFAULT_CONTEXT or not (is_tls or endpoint.url.startswith("ssh://")):
         return None
@@ -133,8 +144,9 @@ def _transport(endpoint: DaemonEndpoint) -> DaemonTransport:
 
 
 def connect_when_started(sock: socket.socket, path: str) -> None:
-    """Connects; if nothing listens, waits for a daemon that is starting, as after ``systemctl restart pyswarmd``.
-    Raises OSError."""
+    """Connects the socket to ``path``. If nothing listens there yet, retries for as long as a daemon is starting
+    on this host, as after ``systemctl restart pyswarmd``. Raises OSError.
+    """
     while True:
         try:
             sock.connect(path)
@@ -146,12 +158,16 @@ def connect_when_started(sock: socket.socket, path: str) -> None:
 
 
 def a_daemon_starts() -> bool:
-    """Whether a ``pyswarmd`` of this host has just started. One in another network namespace belongs to another
-    host."""
+    """Returns whether a ``pyswarmd`` process has started on this host within the last ``STARTING_S``. A process in
+    another network namespace counts as belonging to another host.
+    """
     return sys.platform == "linux" and any(_starts(name) for name in os.listdir("/proc") if name.isdecimal())
 
 
 def _starts(pid: str) -> bool:
+    """Returns whether the process is a ``pyswarmd`` of this host that has started within the last
+    ``STARTING_S``.
+    """
     try:
         with open(f"/proc/{pid}/stat", "rb") as file:
             name, _, rest = file.read().partition(b"(")[2].rpartition(b") ")

@@ -1,6 +1,6 @@
-"""HTTP/1.1 for short-lived commands.
+"""A small HTTP/1.1 client that is quick to import.
 
-``http.client`` parses headers like those of an e-mail; importing the parser took a fifth of a command's time.
+``http.client`` parses headers with the e-mail parser, whose import would take a fifth of a command's time.
 """
 
 import socket
@@ -14,15 +14,15 @@ from typing import Literal, Protocol
 API_VERSION = "1.41"
 _LONGEST_LINE_BYTES = 1 << 16
 _MAX_HEADER_LINES = 200
-#: For a body that is read whole. A task takes about 2 kB in a list.
+#: The limit for a body that is read whole. A task takes about 2 kB in a list.
 MAX_BODY_BYTES = 256 << 20
 _MAX_BODY_LINE_BYTES = 16 << 20
-#: After this answer the connection carries other data than HTTP, in both directions.
+#: The status after which the connection carries raw data instead of HTTP, in both directions.
 SWITCHED = 101
-#: Process, user and group, as the kernel reports them.
+#: The layout of ``SO_PEERCRED``: the peer's pid, uid and gid.
 _PEER = struct.Struct("3i")
 
-#: Makes the body of a request: calls the function that it is given with each part.
+#: A function that produces a request's body, by passing each piece to the function that it is given.
 WriteBody = Callable[[Callable[[bytes], None]], None]
 
 
@@ -43,18 +43,18 @@ class ConnectionFailed(OSError):
 
 
 class NoManager(ConnectionFailed):
-    """No manager of a context can be used. The text is the whole message."""
+    """No manager of a context can be used. The exception's text is the complete message for the user."""
 
 
 class ReplyTooLarge(OSError):
-    """An answer is larger than this client holds in memory."""
+    """An answer exceeds the size that this client is willing to hold in memory."""
 
     def __init__(self, limit_bytes: int) -> None:
         super().__init__(f"its answer is larger than {limit_bytes >> 20} MiB")
 
 
 class SocketLike(Protocol):
-    """What HTTP needs of a socket. The connections of TLS and SSH have it too."""
+    """The socket methods that the HTTP client needs. TLS and SSH connections provide them too."""
 
     def sendall(self, data: bytes, /) -> None: ...
     def shutdown(self, how: int, /) -> None: ...
@@ -64,13 +64,18 @@ class SocketLike(Protocol):
 
 
 def _peer_pid(sock: SocketLike) -> int:
+    """Returns the pid of the process that listens on a Unix socket; 0 for other connections, and on other systems
+    than Linux.
+    """
     if sys.platform != "linux" or not isinstance(sock, socket.socket) or sock.family != socket.AF_UNIX:
         return 0
     return int(_PEER.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))[0])
 
 
 def request_head(method: str, target: str, headers: Mapping[str, str]) -> bytes:
-    """A request up to its body. Raises ValueError."""
+    """Returns the request line and headers of an HTTP request as bytes. Raises ValueError for unprintable
+    characters.
+    """
     lines = [f"{method} {target} HTTP/1.1", "Host: localhost"]
     lines += [f"{name}: {value}" for name, value in headers.items()]
     if any(not line.isprintable() for line in lines):
@@ -79,7 +84,9 @@ def request_head(method: str, target: str, headers: Mapping[str, str]) -> bytes:
 
 
 class HttpConnection:
-    """Opened by the first request, and by the next one after the server has closed it. One request at a time."""
+    """An HTTP connection that carries one request at a time. The first request opens it, and the next request
+    opens it again after it was closed.
+    """
 
     def __init__(self, open_stream: Callable[[float], SocketLike], timeout_s: float) -> None:
         self._open_stream = open_stream
@@ -98,8 +105,9 @@ class HttpConnection:
         return self._reply(method)
 
     def upload(self, method: str, target: str, headers: Mapping[str, str], write_body: WriteBody) -> "HttpReply":
-        """Sends a request whose body is made as it is sent. If the server answers before its end, the rest is left
-        out."""
+        """Sends a request whose body ``write_body`` produces in chunks, and returns the reply. If the server
+        closes the connection before the body's end, the rest of the body is not sent.
+        """
         self._send_head(method, target, {**headers, "Transfer-Encoding": "chunked"}, None)
         with suppress(BrokenPipeError, ConnectionResetError):
             write_body(self._send_chunk)
@@ -139,9 +147,10 @@ class HttpConnection:
 
 
 class HttpReply:
-    """An answer, whose body is read as it comes. Names of headers are in lower case.
+    """An HTTP response. The constructor reads the status and the headers, and the body is read on demand. Header
+    names are in lower case.
 
-    ``close`` is called at the end of an answer after which the server closes the connection.
+    ``close`` is called at the end of a response after which the server closes the connection.
     """
 
     def __init__(self, answers: BufferedReader, method: str, close: Callable[[], None]) -> None:
@@ -152,8 +161,8 @@ class HttpReply:
             version, self.status = self._status()
             self.headers = self._header()
         self._chunked = self.headers.get("transfer-encoding", "").lower() == "chunked"
-        #: Bytes left of the body or, if it is chunked, of the chunk; None: all until the server closes the
-        #: connection.
+        #: The bytes that are left of the body or, if the body is chunked, of the current chunk. None means that
+        #: the body lasts until the server closes the connection.
         self._left: int | None = None
         length = self.headers.get("content-length", "")
         self._ended = method == "HEAD" or self.status in (204, 304)
@@ -194,7 +203,7 @@ class HttpReply:
         return line.decode("latin-1").rstrip("\r\n")
 
     def read(self, limit_bytes: int = MAX_BODY_BYTES) -> bytes:
-        """Reads the rest of the body. Raises TooLarge."""
+        """Reads the rest of the body. Raises ReplyTooLarge if it exceeds ``limit_bytes``."""
         body = BytesIO()
         while body.tell() + (self._left or 0) <= limit_bytes:
             if not body.write(self.read_some()):
@@ -202,7 +211,9 @@ class HttpReply:
         raise ReplyTooLarge(limit_bytes)
 
     def read_raw(self) -> bytes:
-        """As ``read_some``, after the answer ``SWITCHED``. At its end, the other direction stays open."""
+        """Reads the raw data that has arrived on an upgraded connection (status ``SWITCHED``), and waits if there
+        is none yet. Returns empty bytes at the end, and leaves the sending direction open.
+        """
         return self._answers.read1(1 << 16)
 
     def read_some(self, most_bytes: int = 1 << 16) -> bytes:
@@ -237,7 +248,7 @@ class HttpReply:
         return line + end
 
     def _next_chunk(self) -> int:
-        """The length of the next chunk; 0 after the last one."""
+        """Reads the header of the next chunk and returns the chunk's length; 0 at the end of the body."""
         try:
             length = int(self._line().partition(";")[0], 16)
         except ValueError as exc:
@@ -249,6 +260,7 @@ class HttpReply:
         return length
 
     def _after_piece(self) -> None:
+        """Reads the line end that follows a chunk, or ends the reply if the body is not chunked."""
         if self._chunked:
             self._line()
         else:

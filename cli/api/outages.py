@@ -1,4 +1,4 @@
-"""Lets commands go on while the managers elect a leader or the daemon restarts."""
+"""Retries reads, so that a command survives while the managers elect a leader or the daemon restarts."""
 
 import time
 from collections.abc import Callable
@@ -9,17 +9,20 @@ from typing import TypeVar
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
 
 T = TypeVar("T")
-#: An election takes seconds, and a restart of the daemon hardly more.
+#: How long a request is retried. An election takes seconds, and a restart of the daemon hardly more.
 RETRY_TIMEOUT_S = 30.0
 POLL_S = 0.5
 NO_ANSWER, ANSWERS_AGAIN = "no answer, trying again", "answers again"
-#: Whether ``asked_again`` is running. The client then leaves the waiting to that function, whose caller shows it.
+#: Whether ``asked_again`` is running. The client then does not retry reads itself, because the caller of that
+#: function shows the outage in its own way.
 IS_ASKING_AGAIN: ContextVar[bool] = ContextVar("is_asking_again", default=False)
 
 
 def asked_again(ask: Callable[[], T], tell: Callable[[str], None]) -> T:
-    """Returns what ``ask`` does, which must only read. While nobody answers it is called again, for some time;
-    ``tell`` gets a text when that begins and when it ends."""
+    """Calls ``ask``, which must only read, and returns its result. While the daemon or the leader does not answer,
+    retries the call for up to ``RETRY_TIMEOUT_S``. ``tell`` receives a message when the outage begins and when it
+    ends.
+    """
     token = IS_ASKING_AGAIN.set(True)
     try:
         return _ask_until_answered(ask, tell)
@@ -48,7 +51,9 @@ def _ask_until_answered(ask: Callable[[], T], tell: Callable[[str], None]) -> T:
 
 
 def is_unanswered(error: CliError) -> bool:
-    """Returns whether the daemon could not be reached, or could not reach whoever has to answer."""
+    """Returns whether the error says that the daemon could not be reached, or that the daemon could not reach the
+    leader or node that has to answer.
+    """
     if isinstance(error, DaemonError):
         return error.status == HTTPStatus.SERVICE_UNAVAILABLE
     return isinstance(error, NoDaemon)

@@ -1,7 +1,7 @@
 """Sends the requests of a deployment again when an election or a restart has left them without an answer.
 
 - A read is sent again until it is answered, for ``RETRY_TIMEOUT_S``.
-- A change whose outcome is unknown is sent again only if its kind has a ``Check``. The check reads the state
+- A change whose outcome is unknown is sent again only if its kind has a ``ResendCheck``. The check reads the state
   before each further attempt, and again if that attempt is refused, because the first attempt may have been stored
   in between.
 - A change without a check is sent again only after an error which says that nothing was changed.
@@ -19,7 +19,8 @@ from pyswarm.common.errors import Leaderless, NotLeader, OutcomeUnknown, Unavail
 
 T = TypeVar("T")
 
-#: ``Unavailable`` also stands for a host that is down, so it is waited for only briefly unless a leader was lost.
+#: How long a request is retried after ``Unavailable``, unless a leader was lost. It is short because that error
+#: also stands for a host that is down.
 _UNAVAILABLE_TIMEOUT_S = 5.0
 _ELECTION_CODES = (Leaderless.code, NotLeader.code, OutcomeUnknown.code)
 #: How often a check may amend a refused request.
@@ -27,7 +28,9 @@ _MAX_AMENDMENTS = 5
 
 
 class ChangeRequest(NamedTuple):
-    """A request other than a ``GET``. ``path`` has no version of the API."""
+    """An API request that may change something, which is any request but a ``GET``. ``path`` lacks the prefix with
+    the API version.
+    """
 
     method: str
     path: str
@@ -36,15 +39,19 @@ class ChangeRequest(NamedTuple):
 
 
 class Stored(NamedTuple):
-    """Says that a change was stored. ``answer`` takes the place of the answer that was lost."""
+    """A check's verdict that an earlier attempt of a change was stored. ``answer`` takes the place of the answer
+    that was lost.
+    """
 
     answer: Any = None
 
 
 class ResendCheck:
-    """Finds out whether a change was stored. It is made right before the first attempt.
+    """Finds out whether a change whose answer was lost has been stored. An instance is created right before the
+    change's first attempt.
 
-    This base class is for changes that have the same result when they are made twice.
+    This base class never reports a change as stored, so it suits changes that have the same result when they are
+    made twice.
     """
 
     def before_resend(self) -> Stored | None:
@@ -52,12 +59,13 @@ class ResendCheck:
         return None
 
     def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Stored | ChangeRequest | None:
-        """Returns Stored if an earlier attempt has caused the refusal, a change to send instead, or None if the
-        refusal stands."""
+        """Decides what to do after the daemon has refused the change. Returns Stored if an earlier attempt has
+        caused the refusal, a change to send instead, or None if the refusal stands.
+        """
         return self.before_resend() if was_resent else None
 
     def after_resend(self, answer: Any) -> Any:
-        """Returns the answer to go on with, given the answer to a further attempt."""
+        """Takes the answer to a repeated attempt, and returns the answer that the caller is to get."""
         return answer
 
 
@@ -66,7 +74,9 @@ CheckOf = Callable[[Any, ChangeRequest], ResendCheck | None]
 
 
 class _Outage:
-    """The failed attempts of one request."""
+    """Records the failed attempts of one request: when they began, and whether an election or a restart is the
+    cause.
+    """
 
     def __init__(self) -> None:
         self.began_s: float | None = None
@@ -76,7 +86,9 @@ class _Outage:
 
 
 class Resender:
-    """Sends the requests of one command. ``has_answered`` says whether the daemon has ever answered it."""
+    """Retries the requests of one command during an election or a restart of the daemon. ``has_answered`` says
+    whether the daemon has ever answered this command.
+    """
 
     def __init__(self, check_of: CheckOf, *, has_answered: bool) -> None:
         self.check_of = check_of
@@ -85,7 +97,9 @@ class Resender:
         self._is_outage_shown = False
 
     def read(self, ask: Callable[[], T]) -> T:
-        """Returns what ``ask`` does, which only reads."""
+        """Calls ``ask``, which must only read, and returns its result. Retries the call during an election or a
+        restart.
+        """
         if outages.IS_ASKING_AGAIN.get():
             return ask()
         outage = _Outage()
@@ -102,7 +116,9 @@ class Resender:
     def change(
         self, change: ChangeRequest, send: Callable[[ChangeRequest], Any], check: ResendCheck | None
     ) -> Any:
-        """Makes the change once, and returns its answer."""
+        """Sends a change with ``send``, and returns its answer. During an election or a restart the change is
+        retried, as far as ``check`` can ensure that it is not made twice.
+        """
         outage = _Outage()
         try:
             return self._send_until_stored(change, send, check, outage)
@@ -149,7 +165,9 @@ class Resender:
                 change, amendments = verdict, amendments + 1
 
     def _wait_after(self, error: CliError, outage: _Outage) -> bool:
-        """Waits a moment and returns True if the request is to be sent again after this error."""
+        """Returns whether the request is to be retried after this error, and if so first sleeps for a moment. Also
+        tells the user once that the manager does not answer.
+        """
         code = error.code if isinstance(error, DaemonError) else ""
         # A daemon that has never answered is more likely to be stopped than to be restarting.
         is_restart = self.has_answered and isinstance(error, NoDaemon) and not isinstance(error, NoAnswer)
@@ -170,6 +188,7 @@ class Resender:
         return True
 
     def _note_answer(self) -> None:
+        """Records that the daemon answers again, and tells the user if the outage was shown."""
         self._has_given_up = False
         if self._is_outage_shown:
             self._is_outage_shown = False

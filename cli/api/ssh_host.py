@@ -1,4 +1,4 @@
-"""Runs scripts as root on a host, and reaches its daemon.
+"""Runs shell scripts as root on a remote host over SSH, and connects to that host's daemon.
 
 Scripts, their files and sudo's password go through standard input, so that no process list shows them.
 """
@@ -28,7 +28,8 @@ from pyswarm.common.text import escaped, one_line
 _SILENCE_TIMEOUT_S = 1800.0
 _BEGIN, _END = "pyswarm-begin", "pyswarm-exit="
 _ENVIRONMENT = f"export PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin LC_ALL=C.UTF-8 PYSWARM_HOST={DEFAULT_HOST}"
-#: -k ignores a password that sudo has cached, which may expire before the next script.
+#: Prints the user's name, and how the user can become root. ``-k`` ignores a password that sudo has cached, which
+#: may expire before the next script.
 _ACCESS = """
 id -un
 if [ "$(id -u)" = 0 ]; then echo root
@@ -38,7 +39,8 @@ else echo password
 fi
 """
 _SUDO_WITH_PASSWORD = "sudo -k -S --prompt= "  # noqa: S105 - a command
-#: What cloud-init makes a host print in place of a shell. It names the user NONE if the image has no default one.
+#: Matches the message that cloud-init makes a host print in place of a shell. The message names the user NONE if
+#: the image has no default user.
 _OTHER_USER = re.compile(r'Please login as the user "(?!NONE")(\w[\w.-]*)" rather than the user "\S+"\.')
 
 
@@ -50,7 +52,9 @@ class Output(NamedTuple):
 
 
 def destination_of(text: str) -> str:
-    """``[USER@]HOST[:PORT]`` of such a text, or of an ``ssh://`` URL. Raises CliError."""
+    """Validates a destination that is given as ``[USER@]HOST[:PORT]`` or as an ``ssh://`` URL, and returns it in
+    the first form. Raises CliError.
+    """
     url = text if "://" in text else f"ssh://{text}"
     if not url.startswith("ssh://") or parse_address(url).path not in ("", DEFAULT_SOCKET):
         raise CliError(f"invalid host {text}: it must be [USER@]HOST[:PORT]")
@@ -58,7 +62,9 @@ def destination_of(text: str) -> str:
 
 
 class SshHost:
-    """A host to log in to, and the transport to its daemon. Methods raise CliError."""
+    """A remote host on which scripts are run as root over SSH. It also serves as the transport of ``client``, the
+    API client of the host's daemon. The methods raise CliError.
+    """
 
     max_parallel = SshTransport.max_parallel
 
@@ -87,11 +93,14 @@ class SshHost:
         self.sudo_user = "" if access == "root" else user
 
     def _ask_password(self, user: str) -> None:
+        """Prompts for the user's sudo password, and tries it on the host. Raises CliError without a terminal, or
+        if sudo refuses.
+        """
         if not sys.stdin.isatty():
             raise CliError(f"sudo needs the password of {user}: run this in a terminal, or log in as root")
         password = click.prompt(escaped(f"[sudo] password on {self.name}"), hide_input=True, err=True)
         self._sudo, self._password = _SUDO_WITH_PASSWORD, f"{password}\n".encode()
-        # Without a script, whose lines sudo would take for further attempts.
+        # No script is sent, because sudo would take its lines for further attempts at the password.
         try:
             self._exchange("true", b"", lambda _line: None)
         except OSError as exc:
@@ -107,18 +116,23 @@ class SshHost:
         self._transport.close()
 
     def stop_sharing(self) -> None:
-        """Makes later commands log in again, which gives them the user's new groups."""
+        """Makes later commands log in again instead of reusing a shared SSH connection, so that they get the
+        user's new groups.
+        """
         self._transport.stop_sharing()
 
     def run(
         self, script: str, files: Mapping[str, bytes] | None = None, on_line: Callable[[str], None] | None = None
     ) -> Output:
-        """Runs a script for ``sh -e``. With ``files``, it runs in a private temporary directory that has them."""
+        """Runs a shell script as root with ``set -e``, and returns its exit code and output. With ``files``, the
+        script runs in a private temporary directory that has these files. ``on_line`` gets each line of output as
+        it arrives.
+        """
         lines: list[str] = []
 
         def receive(line: str) -> None:
             lines.append(line)
-            # At once, as such a host waits ten seconds before it ends the session.
+            # This is raised at once, as such a host waits ten seconds before it ends the session.
             if lines[0] != _BEGIN and (other := _OTHER_USER.fullmatch(line)):
                 raise CliError(f"the host says '{line}' Use {other[1]}@{self.name.rpartition('@')[2]} instead")
             if on_line is not None:
@@ -139,13 +153,18 @@ class SshHost:
         return Output(int(lines[-1].removeprefix(_END)), lines[1:-1])
 
     def check(self, script: str, files: Mapping[str, bytes] | None = None) -> list[str]:
-        """The output of a script that has to succeed."""
+        """Runs a script as root, and returns its lines of output. Raises CliError with the last lines if the
+        script fails.
+        """
         code, lines = self.run(script, files)
         if code:
             raise CliError(" ".join(lines[-2:]) or f"a command failed with exit code {code}")
         return lines
 
     def _exchange(self, command: str, data: bytes, receive: Callable[[str], None]) -> None:
+        """Runs ``command`` with ``data`` as its standard input, and passes each non-empty line of its output to
+        ``receive``.
+        """
         with closing(self._start(command, _SILENCE_TIMEOUT_S)) as session:
             session.sendall(data)
             session.shutdown(socket.SHUT_WR)
@@ -163,7 +182,9 @@ class SshHost:
 
 
 def _unpacking(files: Mapping[str, bytes]) -> str:
-    """The commands that write the files into a new directory, and change to it."""
+    """Returns the shell commands that write the files into a new temporary directory and change to it; empty if
+    there are no files.
+    """
     if not files:
         return ""
     script = 'files=$(mktemp -d)\ntrap \'rm -rf "$files"\' EXIT\ncd "$files"\n'

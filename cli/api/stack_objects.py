@@ -1,4 +1,4 @@
-"""The objects of a stack, which all have its label."""
+"""Lists and removes the objects of a stack, which are recognized by the stack's label."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ class StepFailed(CliError):
 
 
 def failed(step: str, exc: CliError) -> StepFailed:
-    """The error for a failed ``step``, in docker's form."""
+    """Returns the error which says, in Docker's form, that ``step`` has failed with ``exc``."""
     return StepFailed(f"{step}: {exc.prefix}{exc}")
 
 
 def check_filled(stack: str) -> None:
-    """Raises CliError for an empty name of a stack."""
+    """Raises CliError if a stack's name is empty, or has only whitespace and quotes."""
     if not stack.strip(" \t\r\n\"'"):
         raise CliError(f'invalid stack name: "{stack}"')
 
 
 def filters_of(stack: str, filters: dict[str, list[str]] | None = None) -> dict[str, list[str]]:
-    """``filters``, and one for the stack's label."""
+    """Returns ``filters`` with a further filter that selects the objects with the stack's label."""
     given = filters or {}
     return {**given, "label": [*given.get("label", []), f"{STACK_LABEL}={stack}"]}
 
@@ -50,25 +50,30 @@ def listed(client: Client, kind: Literal["secrets", "configs"], stack: str) -> l
 @overload
 def listed(client: Client, kind: str, stack: str) -> list[Any]: ...
 def listed(client: Client, kind: str, stack: str) -> list[Any]:
-    """The stack's objects of ``kind`` (``services``, ``networks``, ``secrets``, ``configs``, ``tasks``)."""
+    """Fetches the stack's objects of ``kind``: ``services``, ``networks``, ``secrets``, ``configs`` or
+    ``tasks``.
+    """
     return client.listed(kind, filters_of(stack))
 
 
 def remove_services(client: Client, services: list[Service]) -> list[str]:
     """Removes services, with one line of output each; returns the errors."""
-    # A protected path goes last, as the service of a shorter one would serve it meanwhile.
+    # A service with a protected URL path is removed last. Otherwise the service of a shorter path would serve that
+    # path in the meantime.
     services = sorted(services, key=lambda service: (_is_protected(service), service["Spec"]["Name"]))
     return remove(client, "service", [(service["ID"], service["Spec"]["Name"]) for service in services])
 
 
 def _is_protected(service: Service) -> bool:
+    """Returns whether the service's domains require a login, or admit only certain addresses."""
     extras = service.get("Endpoint", {}).get("Pyswarm", {})
     return "DomainAuthSecretID" in extras or bool(extras.get("DomainAllow"))
 
 
 def remove(client: Client, kind: str, objects: list[tuple[str, str]], *, keep_used: bool = False) -> list[str]:
-    """Removes objects, given as id and name, with one line of output each; returns the errors. With
-    ``keep_used``, one that is in use is only a warning."""
+    """Removes objects, given as pairs of id and name, and prints a line for each. Returns the error messages. With
+    ``keep_used``, an object that is in use causes only a warning.
+    """
     errors = []
     for object_id, name in objects:
         emit(f"Removing {kind} {name}")
@@ -83,7 +88,7 @@ def remove(client: Client, kind: str, objects: list[tuple[str, str]], *, keep_us
 
 
 def swarm_if_admin(client: Client) -> Swarm | None:
-    """The swarm's object; None for users other than admins, who may not read it."""
+    """Fetches the swarm object. Returns None if the user is not an admin, and so may not read it."""
     try:
         return client.get("/swarm")
     except DaemonError as exc:

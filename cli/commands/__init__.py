@@ -1,1 +1,1 @@
-"""The commands, with a module or a package for each group."""
+"""The subcommands of ``pyswarm``, with a module or a package for each group."""

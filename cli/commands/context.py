@@ -1,4 +1,4 @@
-"""``pyswarm context``: names for swarms, shared with the Docker client."""
+"""``pyswarm context``: manages named connections to swarms, which the Docker client shares."""
 
 import csv
 from pathlib import Path
@@ -44,7 +44,7 @@ _KEYS = ("host", "ca", "cert", "key", "skip-tls-verify")
 
 
 def _parse_endpoint(text: str) -> DaemonEndpoint:
-    """Parses ``host=URL,ca=FILE,...``. Raises ValueError."""
+    """Parses the value of ``--docker``, such as ``host=URL,ca=FILE``, into an endpoint. Raises ValueError."""
     given = {}
     for field in next(csv.reader(text.splitlines()[:1]), []):
         key, separator, value = field.partition("=")
@@ -116,6 +116,7 @@ def inspect_contexts(names: tuple[str, ...], form: str | None) -> None:
 
 
 def _details(name: str) -> dict[str, Any]:
+    """Returns the object that ``context inspect`` prints for a context."""
     context = _default() if name == DEFAULT_CONTEXT else load_context(name)
     tls = context.endpoint.tls or TlsFiles()
     files = [Path(path).name for path in (tls.ca, tls.cert, tls.key) if path]
@@ -147,7 +148,9 @@ def use(name: str) -> None:
 
 
 def known_swarm(client: Client) -> KnownSwarm:
-    """What a context for the client's manager has to know of its swarm."""
+    """Asks the client's manager for the swarm's id and managers, and returns them in the form that a context for
+    this manager stores.
+    """
     swarm_id, url = client.get("/swarm")["ID"], client.host.endpoint.url
     own = KnownManager(url, client.get("/info")["Swarm"]["NodeID"])
     managers = managers_of(client.listed("nodes", {"role": ["manager"]}), own, parse_address(url), own)
@@ -155,7 +158,9 @@ def known_swarm(client: Client) -> KnownSwarm:
 
 
 def switch_to(name: str) -> None:
-    """Makes a context the current one, and says whether commands use it."""
+    """Selects a context for later commands, and prints a confirmation. Warns instead if a variable or Docker's
+    current context overrides the selection.
+    """
     _choose(name)
     current = chosen_context({})
     if current == name:
@@ -190,6 +195,7 @@ def rm(names: tuple[str, ...], force: bool) -> None:
 
 
 def _choose(name: str) -> None:
+    """Stores the name of the selected context, or removes the stored name for ``default``."""
     path = Path(used_context_path())
     try:
         if name == DEFAULT_CONTEXT:
@@ -205,4 +211,5 @@ def _default() -> StoredContext:
 
 
 def _flags() -> dict[str, Any]:
+    """Returns the global options of the running ``pyswarm`` command."""
     return click.get_current_context().find_root().params

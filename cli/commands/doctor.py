@@ -24,7 +24,8 @@ def doctor(managers: tuple[str, ...], config: str) -> None:
     remedy. The exit code is 1 if something is broken.
     """
     given = ["--config", config] if config else []
-    # In a process of its own, as it imports all that the daemon needs, and this command starts faster without.
+    # The checks run in their own process, as they import all that the daemon needs, and this command starts faster
+    # without those imports.
     done = subprocess.run(
         [sys.executable, "-P", "-m", "pyswarm.daemon.doctor", "--run-dir", _run_dir(), *given, "--", *managers],
         check=False,
@@ -34,8 +35,9 @@ def doctor(managers: tuple[str, ...], config: str) -> None:
 
 
 def _run_dir() -> str:
-    """The run folder of the daemon that commands go to. A stopped daemon has left its pid file there, or
-    nothing."""
+    """Returns the run directory of the daemon to examine: that of the chosen socket if it has a pid file, or else
+    the default. Raises CliError if the flags name a remote daemon.
+    """
     flags = click.get_current_context().find_root().params
     is_named = flags.get("host") or flags.get("context")
     endpoint = chosen_endpoint(flags) if is_named else default_endpoint(flags)

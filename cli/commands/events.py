@@ -64,7 +64,9 @@ def events(
 
 
 def follow_events(client: Client, query: dict[str, str]) -> Iterator[str]:
-    """When the manager of a context fails, another one continues after the last event."""
+    """Yields the daemon's events as lines of JSON. If the manager of a context fails, the stream continues on
+    another manager after the last event.
+    """
     while True:
         reply, last = client.stream("/events", query), ""
         try:
@@ -84,7 +86,9 @@ def follow_events(client: Client, query: dict[str, str]) -> Iterator[str]:
 
 
 def _server_time(reply: HttpReply) -> str:
-    """When the stream began, by the clock that events have."""
+    """Returns the time in the reply's Date header, in seconds since 1970. It tells when the stream began by the
+    daemon's clock, which also dates the events.
+    """
     from email.utils import parsedate_to_datetime
 
     return f"{parsedate_to_datetime(reply.headers['date']).timestamp():.0f}"
@@ -96,7 +100,7 @@ def _lines(client: Client, reply: HttpReply) -> Iterator[str]:
 
 
 def _fields(event: dict[str, Any]) -> dict[str, Any]:
-    """The event with the field names that templates use."""
+    """Returns the event with its keys renamed to the field names that ``--format`` templates use."""
     return {_FIELDS.get(name, name): value for name, value in event.items()}
 
 
@@ -110,7 +114,7 @@ def _pretty(event: dict[str, Any]) -> str:
 
 
 def local_time(time_ns: int) -> str:
-    """``2026-01-02T15:04:05.000000006+01:00``, as Docker writes it."""
+    """Formats nanoseconds since 1970 as a local time, as Docker does: ``2026-01-02T15:04:05.000000006+01:00``."""
     moment = datetime.fromtimestamp(time_ns // 10**9).astimezone()
     zone = moment.strftime("%z")
     shown = "Z" if zone == "+0000" else f"{zone[:3]}:{zone[3:5]}"

@@ -1,4 +1,6 @@
-"""``pyswarm image``: the images of all nodes. ``docker image`` is for those of this host."""
+"""``pyswarm image``: lists, distributes and prunes the images of all nodes. ``docker image`` manages those of one
+host.
+"""
 
 import json
 import time
@@ -72,7 +74,9 @@ def ls(
 
 
 def rows_of(images: list[Any], now: datetime, *, no_trunc: bool = False) -> list[Row]:
-    """A row for each name that stands for the same content on some nodes."""
+    """Returns the table rows for the images of all nodes. Images with the same repository, tag and content share
+    one row, which names their nodes.
+    """
     rows: dict[tuple[str, ...], Row] = {}
     for image in images:
         extras = image["Pyswarm"]
@@ -101,7 +105,9 @@ def rows_of(images: list[Any], now: datetime, *, no_trunc: bool = False) -> list
 
 
 def _names(image: Any) -> Iterator[tuple[str, str, str]]:
-    """The names of an image as repository, tag and digest, as docker lists them."""
+    """Yields the repository, tag and digest of each name of an image, as Docker lists them. A missing part is
+    ``<none>``.
+    """
     digests = dict(name.split("@", 1) for name in image["RepoDigests"])
     tags = [name.rpartition(":")[::2] for name in image["RepoTags"]]
     for repository, tag in tags:

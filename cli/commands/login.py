@@ -78,7 +78,9 @@ def _list(client: Client, form: str | None) -> None:
 def _credentials(
     registry: str, username: str | None, password: str | None, *, from_stdin: bool
 ) -> tuple[str, str]:
-    """The name and password from the options, or else from the terminal, as docker asks for them."""
+    """Returns the user name and password for a registry, from the options, from standard input or by prompting, as
+    ``docker login`` does.
+    """
     if from_stdin:
         if password is not None:
             raise UsageError("--password and --password-stdin are mutually exclusive")
@@ -89,7 +91,7 @@ def _credentials(
         except (OSError, UnicodeDecodeError) as exc:
             cause = getattr(exc, "strerror", "it is not UTF-8")
             raise CliError(f"cannot read the password from STDIN: {cause}") from None
-        # Blanks may be a part of it, as with docker.
+        # Spaces may be part of the password, as with docker.
         return username, password.rstrip("\r\n")
     if password is not None:
         click.echo("WARNING! Using --password via the CLI is insecure. Use --password-stdin.", err=True)

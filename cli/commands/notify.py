@@ -45,7 +45,9 @@ def add(client: Client, name: str, url: str) -> None:
 
 
 def given_url(name: str, argument: str) -> str:
-    """The URL for a target, from an argument or for ``-`` from STDIN. Raises if it cannot be one."""
+    """Returns the URL for the notification target ``name``: the argument itself, or standard input for ``-``.
+    Raises CliError if the name or the URL is invalid.
+    """
     _checked(check_name, name)
     try:
         url = text_of(read_input("-", MAX_CREDENTIAL_BYTES)).strip() if argument == "-" else argument
@@ -56,6 +58,7 @@ def given_url(name: str, argument: str) -> str:
 
 
 def _checked(check: Callable[..., T], *given: str) -> T:
+    """Calls a validation function and returns its result, and turns its InvalidArgument into CliError."""
     try:
         return check(*given)
     except InvalidArgument as exc:
@@ -63,17 +66,19 @@ def _checked(check: Callable[..., T], *given: str) -> T:
 
 
 def add_target(client: Client, name: str, url: str) -> None:
-    """Adds a target, or gives one another URL."""
+    """Adds a notification target, or replaces the URL of the target with this name."""
     client.post(f"{_PATH}/add", {"Name": name, "URL": url})
 
 
 def heartbeat_url(argument: str) -> str:
-    """As ``given_url``, for the heartbeat."""
+    """Returns the validated heartbeat URL: the argument itself, or standard input for ``-``. Raises CliError."""
     return given_url(HEARTBEAT, argument)
 
 
 def set_heartbeat(client: Client, url: str) -> None:
-    """Sets the heartbeat URL; an empty one removes it."""
+    """Sets the URL that the leader calls regularly to show that it is alive. An empty URL removes the
+    heartbeat.
+    """
     if url:
         add_target(client, HEARTBEAT, url)
     elif HEARTBEAT in _names(client):
@@ -81,7 +86,9 @@ def set_heartbeat(client: Client, url: str) -> None:
 
 
 def print_receivers(client: Client) -> None:
-    """Says who is told of problems, or that nobody is. Says nothing of a swarm that has no notifications yet."""
+    """Prints which targets are notified of problems, or that there are none. Prints nothing if the swarm's release
+    has no notifications.
+    """
     if is_before(client, _FIRST_RELEASE):
         return
     if names := [name for name in _names(client) if name != HEARTBEAT]:
@@ -152,5 +159,7 @@ def silence(client: Client, duration_ns: int) -> None:
 
 
 def silence_reboot(client: Client, node_id: str, duration_s: int) -> None:
-    """Holds back the problems that a node's reboot causes. Managers of release 0.5 hold back all problems."""
+    """Suppresses for ``duration_s`` the notifications of problems that a node's reboot causes. Managers of release
+    0.5 suppress those of all problems.
+    """
     client.post(f"{_PATH}/silence", {"Seconds": duration_s}, reboot=node_id)

@@ -41,7 +41,9 @@ def inspect(client: Client, tasks: tuple[str, ...], form: str | None, pretty: bo
 
 
 def pretty_task(task: Task, services: dict[str, str], nodes: dict[str, str], now: datetime) -> list[str]:
-    """The lines for a task; ``services`` and ``nodes``: names by id."""
+    """Returns the lines that ``task inspect --pretty`` prints for a task. ``services`` and ``nodes`` map ids to
+    names.
+    """
     status, extras = task["Status"], extras_of(task)
     node, slot = task.get("NodeID", ""), slot_of(task)
     service = services.get(task["ServiceID"], task["ServiceID"])

@@ -1,4 +1,4 @@
-"""``pyswarm user``: who may use the API over TCP, and what for."""
+"""``pyswarm user``: manages the users who may call the API over TCP, with their roles and certificates."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -163,7 +163,9 @@ def ca(client: Client, rotate: bool) -> None:
 
 
 def _prepared(path: str) -> Path:
-    """The folder for the files. It is made before the certificate, which cannot be asked for again."""
+    """Creates the directory for a user's certificate files, and returns it. Call it before the certificate is
+    issued, because the files cannot be fetched again.
+    """
     folder = Path(path)
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -173,6 +175,7 @@ def _prepared(path: str) -> Path:
 
 
 def _save(client: Client, made: dict[str, Any], folder: Path) -> None:
+    """Writes a user's new certificate files into ``folder``, and prints how to use them."""
     try:
         for name, content in made["Files"].items():
             write_durably(folder / name, content.encode())

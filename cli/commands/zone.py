@@ -17,7 +17,7 @@ from pyswarm.common.text import abridged
 _PATH = "/pyswarm/zones"
 _COLUMNS = {"Name": "NAME", "Provider": "PROVIDER", "Domains": "DOMAINS", "Hosts": "HOSTS", "Status": "STATUS"}
 _FIRST_RELEASE = (0, 5)
-#: Longer than the leader waits for a provider.
+#: How long ``zone add`` waits for the first check. It is longer than the leader waits for a provider.
 _WAIT_S = 180.0
 _POLL_S = 0.25
 
@@ -65,6 +65,9 @@ def add(client: Client, name: str, provider: str, secret: str, server: str) -> N
 
 
 def _when_checked(client: Client, name: str) -> Any:
+    """Waits until the leader has checked a zone's records, and returns the zone. Raises CliError after a timeout,
+    or if the zone was removed.
+    """
     deadline_s = time.monotonic() + _WAIT_S
     while time.monotonic() < deadline_s:
         found = next((listed for listed in client.get(_PATH) if listed["Name"] == name), None)

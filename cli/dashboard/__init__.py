@@ -1,1 +1,3 @@
-"""``pyswarm dashboard``: a web page on loopback, which reaches the swarm through this client's connection."""
+"""``pyswarm dashboard``: serves a web page on loopback, and passes the page's requests to the swarm through this
+client's connection.
+"""

@@ -1,6 +1,6 @@
-"""The changes that the page can make to services, nodes and volumes.
+"""Handlers for the changes that the dashboard's page can make to services, nodes and volumes.
 
-The page never sends a spec: it could then change anything, and JavaScript would round large numbers in it.
+The page never sends a spec: it could then change anything, and JavaScript would round large numbers in the spec.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def scale(request: PageRequest) -> Any:
-    """As ``service scale``."""
+    """Sets a service's replicas to the body's ``Replicas``, as ``service scale`` does."""
     replicas = request.json().get("Replicas")
     if type(replicas) is not int or replicas < 0:
         raise UsageError("replicas must be a whole number, 0 or more")
@@ -29,7 +29,7 @@ def scale(request: PageRequest) -> Any:
 
 
 def restart(request: PageRequest) -> Any:
-    """As ``service update --force``."""
+    """Replaces a service's tasks in a rolling update, as ``service update --force`` does."""
 
     def force(client: Client, service: Service) -> Any:
         service["Spec"]["TaskTemplate"]["ForceUpdate"] += 1
@@ -40,13 +40,19 @@ def restart(request: PageRequest) -> Any:
 
 
 def _update_service(request: PageRequest, update: Callable[[Client, Service], Any]) -> Any:
+    """Reads the service that the path names and calls ``update`` with it. Repeats both if the service was changed
+    in between.
+    """
     with request.swarm.client() as client:
         return retry_on_conflict(lambda: update(client, client.one("services", request.params["ref"])))
 
 
 def roll_back(request: PageRequest) -> Any:
-    """As ``service rollback``. ``Version`` is that of the service which the user saw: after another update, the
-    previous spec is another one."""
+    """Rolls a service back to its previous spec, as ``service rollback`` does.
+
+    The body's ``Version`` is the version of the service that the user saw. The request fails if the service was
+    updated since, because its previous spec is then a different one.
+    """
     version = str(request.json().get("Version"))
     with request.swarm.client() as client:
         service = client.one("services", request.params["ref"])
@@ -55,7 +61,7 @@ def roll_back(request: PageRequest) -> Any:
 
 
 def set_availability(request: PageRequest) -> None:
-    """As ``node update --availability``."""
+    """Drains or activates a node, as ``node update --availability`` does."""
     availability = request.json().get("Availability")
     if availability not in ("active", "drain"):
         raise UsageError("availability must be active or drain")
@@ -69,7 +75,9 @@ def set_availability(request: PageRequest) -> None:
 
 
 def back_up(request: PageRequest) -> Any:
-    """Starts a backup as ``volume backup`` does. The name is in the query, because that of a path has slashes."""
+    """Starts a backup of a volume, as ``volume backup`` does, and returns the operation. The volume's name is in
+    the query, because the name of a host path has slashes.
+    """
     query = request.query
     name = query.pop("name", "")
     if name in ("", ".", ".."):

@@ -1,6 +1,6 @@
-"""Follows the swarm's events on one connection, for all pages.
+"""Follows the swarm's events on one connection, for all open pages of the dashboard.
 
-Pages poll for them, with requests that wait for the next event. So a page that is slow or hidden holds nothing up.
+Pages fetch the events by long polling, so a slow or hidden page blocks nothing.
 """
 
 import json
@@ -21,7 +21,9 @@ _CONNECT_TIMEOUT_S = 30.0
 
 
 class RecentEvents:
-    """The latest events, numbered in their order."""
+    """Follows the swarm's events in a thread, and keeps the latest ones with consecutive numbers for pages to
+    poll.
+    """
 
     def __init__(self, host: DaemonHost) -> None:
         self._client = Client(host, _CONNECT_TIMEOUT_S)
@@ -33,12 +35,16 @@ class RecentEvents:
         self._thread = threading.Thread(target=self._run, name="events", daemon=True)
 
     def start(self) -> None:
-        """Starts following, in a thread."""
+        """Starts the thread that follows the swarm's events."""
         self._thread.start()
 
     def since(self, number: int, timeout_s: float) -> dict[str, Any]:
-        """Waits for the events from ``number`` on. If some are no longer known, ``Missed`` tells the page to read
-        everything again."""
+        """Returns the events from ``number`` on, and the ``Next`` number to ask for. Waits up to ``timeout_s`` if
+        there are none yet.
+
+        If some of the events are no longer known, ``Missed`` tells the page to read everything again. A negative
+        ``number`` only asks for the next number.
+        """
         with self._changed:
             self._changed.wait_for(lambda: self._next != number, timeout_s)
             first = self._next - len(self._events)
@@ -46,7 +52,7 @@ class RecentEvents:
             return {"Next": self._next, "Events": events, "Missed": number >= 0 and number < first}
 
     def close(self) -> None:
-        """Stops following."""
+        """Stops following the swarm's events."""
         self._stopped.set()
         self._client.interrupt()
 

@@ -29,14 +29,14 @@ def dashboard(client: Client, no_open: bool, port: int) -> None:
 
     The page is served on 127.0.0.1 until you press Ctrl-C. Whoever has its address acts with your role.
     """
-    # Also makes ssh ask for its password now, and not at the page's first request.
+    # This checks the connection, and makes ssh ask for its password now instead of at the page's first request.
     with closing(client):
         client.get("/pyswarm/whoami")
     try:
         server = DashboardServer(client.host, port)
     except OSError as exc:
         raise CliError(f"cannot listen on 127.0.0.1:{port}: {exc.strerror}. Choose another --port") from exc
-    # A signal ends the open shells too.
+    # SIGTERM and SIGHUP must close the server properly too, as that ends the open shells.
     with signals_as_ctrl_c(), server, ExitStack() as cleanup, suppress(KeyboardInterrupt):
         click.echo(escaped(f"Dashboard of {client.host}. Press Ctrl-C to stop."), err=True)
         emit(server.url)
@@ -47,13 +47,17 @@ def dashboard(client: Client, no_open: bool, port: int) -> None:
 
 
 def _has_screen() -> bool:
-    """Without one, ``webbrowser`` would start a text browser in this terminal."""
+    """Returns whether a graphical browser can presumably be opened, or ``BROWSER`` names one. Otherwise
+    ``webbrowser`` would start a text browser in this terminal.
+    """
     return sys.platform != "linux" or any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
 
 
 def _open_browser(url: str, private_directory: Path) -> None:
-    """Opens a file that redirects, as other users can read a browser's command line, and the URL has the token."""
+    """Opens ``url`` in a browser, through a private file that redirects to it. The URL has the token, and other
+    users can read a browser's command line.
+    """
     page = private_directory / "dashboard.html"
     page.write_text(f'<!doctype html><meta http-equiv="refresh" content="0;url={html.escape(url)}">')
-    # With some browsers, the call returns only when they end.
+    # A thread is used because with some browsers the call returns only when the browser exits.
     threading.Thread(target=webbrowser.open, args=(page.as_uri(),), daemon=True).start()

@@ -11,12 +11,17 @@ from pyswarm.cli.shared.errors import DaemonError
 
 _POOL_SIZE = 4
 _TIMEOUT_S = 30.0
-#: A page that changes its view opens the next stream before the end of the last one is noticed.
+#: How long a new stream waits for a free connection. A page that changes its view opens the next stream before the
+#: end of the last one is noticed.
 _STREAM_WAIT_S = 3.0
 
 
 class ClientPool:
-    """Stays within what the transport allows, as each connection is an SSH session. Events take one more."""
+    """Lends API clients to the dashboard's handlers, for short requests and for streams.
+
+    The number of clients stays within the transport's limit, because over SSH each connection is a session.
+    Following the events takes one more connection.
+    """
 
     def __init__(self, host: DaemonHost) -> None:
         self.host = host
@@ -40,7 +45,9 @@ class ClientPool:
 
     @contextmanager
     def stream_client(self) -> Iterator[Client]:
-        """A new client for a stream, closed afterwards. Raises DaemonError if too many are open."""
+        """Yields a new client for a log or a shell, and closes it afterwards. Raises DaemonError if too many
+        streams are open.
+        """
         if not self._streams.acquire(timeout=_STREAM_WAIT_S):
             text = f"this connection allows {self._max_streams} logs and shells at a time: close one"
             raise DaemonError(HTTPStatus.TOO_MANY_REQUESTS, text)

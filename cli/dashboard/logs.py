@@ -1,7 +1,9 @@
-"""Follows logs for the page, as one JSON value per line.
+"""Streams logs to the dashboard's page, as one JSON value per line.
 
-``[time, task id, is stderr, text]`` is a line of a log. An object says ``Connected``, with the nodes that have
-tasks; names a task before its first line; or has a ``Warning`` or the ``Error`` that ends the stream.
+- An array ``[time, task id, is stderr, text]`` is a log line.
+- An object with ``Connected`` comes first, and lists the nodes that have tasks.
+- An object with ``Task`` names a task before its first line.
+- An object with ``Warning`` has a warning, and an object with ``Error`` ends the stream.
 """
 
 from __future__ import annotations
@@ -25,13 +27,15 @@ from pyswarm.common.docker.log_frames import STDERR, SYSTEM
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
 
-#: As many as the page keeps, shared out among the tasks.
+#: How many earlier lines are fetched, divided among the tasks. The page keeps this many lines.
 EARLIER_LINES = 5000
 MAX_LINE_BYTES = 4096
 
 
 class _Source(NamedTuple):
-    """``services`` has names by id. With ``task_id``, the lines of other tasks are left out."""
+    """Describes which logs to follow: the API's ``path``, the services' names by id, and their present tasks. If
+    ``task_id`` is set, the lines of other tasks are left out.
+    """
 
     path: str
     services: dict[str, str]
@@ -40,7 +44,7 @@ class _Source(NamedTuple):
 
 
 def follow(request: PageRequest) -> None:
-    """The logs of a ``task``, a ``service`` or a ``stack``."""
+    """Streams to the page the logs of the ``task``, ``service`` or ``stack`` that the query names."""
     with request.swarm.client() as client:
         source, nodes = _source(client, request.query), node_names(client)
     query = [
@@ -54,6 +58,7 @@ def follow(request: PageRequest) -> None:
 
 
 def _source(client: Client, query: dict[str, str]) -> _Source:
+    """Looks up the task, service or stack that the query names, and returns which logs to follow for it."""
     if "task" in query:
         task = client.one("tasks", query["task"])
         service = client.one("services", task["ServiceID"])
@@ -73,7 +78,7 @@ def _source(client: Client, query: dict[str, str]) -> _Source:
 
 
 class _Names:
-    """Names the tasks of a source, also those that start later."""
+    """Looks up the display names of the tasks and nodes in a log stream, including tasks that start later."""
 
     def __init__(self, swarm: ClientPool, source: _Source, nodes: dict[str, str]) -> None:
         self._swarm = swarm
@@ -82,7 +87,9 @@ class _Names:
         self._nodes = nodes
 
     def of(self, task_id: str, service_id: str, node_id: str) -> dict[str, str]:
-        """Ids stand in for what the swarm no longer knows."""
+        """Returns the object that tells the page a task's name and node. Ids stand in for names that the swarm no
+        longer knows.
+        """
         slot = self._slots.get(task_id)
         if slot is None or node_id not in self._nodes:
             with self._swarm.client() as client, suppress(CliError):
@@ -97,6 +104,7 @@ class _Names:
 
 
 def _encoded(data: Iterator[bytes], source: _Source, names: _Names) -> Iterator[bytes]:
+    """Converts the daemon's log stream into the JSON lines that the page reads."""
     splitter = LogLines(None, timestamps=True)
     task_ids: dict[bytes, str] = {}
 
@@ -127,6 +135,9 @@ def _encoded(data: Iterator[bytes], source: _Source, names: _Names) -> Iterator[
 
 
 def _shortened(text: bytes) -> str:
+    """Decodes a log line without its line end. A line beyond ``MAX_LINE_BYTES`` is cut, and says how much is
+    missing.
+    """
     text = text.rstrip(b"\r\n")
     more_bytes = len(text) - MAX_LINE_BYTES
     rest = f" … and {more_bytes:,} more bytes" if more_bytes > 0 else ""

@@ -1,4 +1,4 @@
-"""What the dashboard's server gives to the handler of a route."""
+"""The types for the dashboard's routes, and for the requests that their handlers get."""
 
 import json
 import re
@@ -13,15 +13,18 @@ from pyswarm.cli.shared.errors import UsageError
 
 
 class SendStream(Protocol):
-    """Answers with the chunks as they come. ``on_hangup`` is called, in another thread, if the browser leaves."""
+    """A function that answers a request by sending the chunks as they are produced. It calls ``on_hangup`` in
+    another thread if the browser disconnects.
+    """
 
     def __call__(self, chunks: Iterable[bytes], on_hangup: Callable[[], None]) -> None: ...
 
 
 @dataclass(frozen=True)
 class PageRequest:
-    """A request of the page that has passed the guards. ``params`` are the parts of the path, decoded, and
-    ``pairs`` is the query."""
+    """A request of the dashboard's page that has passed the server's checks, with what a handler needs to answer
+    it. ``params`` has the decoded values of the route's placeholders, and ``pairs`` is the query.
+    """
 
     params: dict[str, str]
     pairs: list[tuple[str, str]]
@@ -32,11 +35,11 @@ class PageRequest:
 
     @property
     def query(self) -> dict[str, str]:
-        """The last value of each parameter."""
+        """The query as a dictionary, with the last value of each parameter."""
         return dict(self.pairs)
 
     def json(self) -> dict[str, Any]:
-        """The body. Raises UsageError unless it is a JSON object."""
+        """Returns the parsed body. Raises UsageError unless the body is a JSON object."""
         try:
             value = json.loads(self.body)
         except (ValueError, RecursionError):
@@ -47,15 +50,20 @@ class PageRequest:
 
 
 class PageRoute(NamedTuple):
-    """A path below ``/api``, in which ``{name}`` stands for one segment. The handler returns what is sent as
-    JSON, unless it has called ``request.stream``. It may raise CliError."""
+    """A route of the dashboard's server: a method, a path below ``/api``, and the handler.
+
+    ``{name}`` in the path stands for one segment. The handler's result is sent as JSON, unless the handler has
+    called ``request.stream``. It may raise CliError.
+    """
 
     method: str
     path: str
     handler: Callable[[PageRequest], Any]
 
     def match(self, method: str, path: str) -> dict[str, str] | None:
-        """The parameters in ``path``, or None if the request is not for this route."""
+        """Returns the values of the route's placeholders in ``path``, or None if the request is not for this
+        route.
+        """
         found = method == self.method and re.fullmatch(re.sub(r"{(\w+)}", r"(?P<\1>[^/]+)", self.path), path)
         if not found:
             return None

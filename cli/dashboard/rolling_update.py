@@ -1,4 +1,4 @@
-"""A service's latest update or rollback, slot by slot."""
+"""Reports the progress of a service's latest update or rollback to the dashboard's page, slot by slot."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ if TYPE_CHECKING:
 
 
 def rolling_update(request: PageRequest) -> Any:
-    """The service's ``UpdateStatus`` as ``Status``, with what ``progress`` returns; None if it has none."""
+    """Returns a service's ``UpdateStatus`` as ``Status``, together with the old and new task of each slot. Returns
+    None if the service does not exist or has no update status.
+    """
     service_id = request.params["id"]
     query = {"stale": "1"} if request.query.get("stale") else {}
     with request.swarm.client() as client:
@@ -38,7 +40,9 @@ def rolling_update(request: PageRequest) -> Any:
 
 
 def progress(tasks: list[Task], up_to_date: Set[str], started_at: str | None) -> dict[str, Any]:
-    """``Slots`` with the ``Old`` and the ``New`` task of each, and the ``Change`` between their specs in words.
+    """Returns the progress of an update: ``Slots`` has the ``Old`` and the ``New`` task of each slot, and
+    ``Change`` describes in words how their specs differ. ``up_to_date`` has the ids of the tasks with the current
+    spec.
 
     A global service has a slot on each node. In a rollback, the new tasks are those of the restored spec.
     """
@@ -53,7 +57,9 @@ def progress(tasks: list[Task], up_to_date: Set[str], started_at: str | None) ->
 
 
 def _slot(tasks: list[Task], up_to_date: Set[str], started_at: str | None) -> dict[str, Any] | None:
-    """None for a slot that the service no longer has, as on a drained node. ``tasks`` are sorted by age."""
+    """Returns the ``Old`` and the ``New`` task of one slot, given the slot's tasks from the oldest to the newest.
+    Returns None for a slot that the service no longer has, as on a drained node.
+    """
     outdated = [task for task in tasks if task["ID"] not in up_to_date]
     old = _current(outdated)
     # An earlier update may have had the same spec, and left its tasks in the history.
@@ -73,11 +79,14 @@ def _slot(tasks: list[Task], up_to_date: Set[str], started_at: str | None) -> di
 
 
 def _current(tasks: list[Task]) -> Task | None:
+    """Returns the last of the tasks that is meant to run, or else the last task; None if there are no tasks."""
     return next(reversed([task for task in tasks if is_wanted_running(task)] or tasks), None)
 
 
 def _shown(task: Task, attempts: list[Task]) -> dict[str, Any]:
-    """A task that was restarted has the error of the attempt before it, until it runs."""
+    """Returns the fields of a task that the page shows. Until the task runs, its ``Error`` is its own or else the
+    last error of ``attempts``, so that a restarted task shows why its predecessor has failed.
+    """
     errors = [each["Status"]["Err"] for each in (*attempts, task) if each["Status"].get("Err")]
     return {
         "ID": task["ID"],

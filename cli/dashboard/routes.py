@@ -1,4 +1,6 @@
-"""All that the page may ask for. The swarm checks the user's role as for any other client."""
+"""Lists all the routes that the dashboard's page may call. The swarm checks the user's role as for any other
+client.
+"""
 
 import json
 import time
@@ -14,7 +16,8 @@ from pyswarm.cli.dashboard.request import PageRequest, PageRoute
 from pyswarm.cli.shared.errors import DaemonError, UsageError
 from pyswarm.common.values.moments import parse_moment
 
-#: Passed to the swarm's API with their query, and without a body. None returns tokens, keys or secrets.
+#: The requests that are forwarded to the swarm's API with their query, and without a body. None of them returns
+#: tokens, keys or secrets.
 PASSED_ON = (
     "GET /nodes",
     "GET /services",
@@ -35,11 +38,13 @@ PASSED_ON = (
     "GET /pyswarm/projects/{name}/deployments",
     "POST /pyswarm/domains/renew",
 )
-#: Short, as the request of a page that was closed waits as long.
+#: How long a poll for events waits. It is short, as the request of a page that was closed waits just as long.
 _POLL_TIMEOUT_S = 20.0
 
 
 def _passed_on(method: str, template: str) -> PageRoute:
+    """Returns a route that forwards its requests to the same path of the swarm's API."""
+
     def handler(request: PageRequest) -> Any:
         path = template.format_map({name: quote(value, safe="") for name, value in request.params.items()})
         with request.swarm.client() as client:
@@ -49,13 +54,13 @@ def _passed_on(method: str, template: str) -> PageRoute:
 
 
 def session(request: PageRequest) -> Any:
-    """Which swarm this is, and who the user is there."""
+    """Returns who the user is in the swarm, with the swarm's endpoint and its name for display."""
     with request.swarm.client() as client:
         return {**client.get("/pyswarm/whoami"), "Endpoint": str(client.host), "Swarm": _swarm_name(client)}
 
 
 def _swarm_name(client: Client) -> str:
-    """The name that the user knows it by: that of the context, or else of the host."""
+    """Returns a name for the swarm that the user recognizes: the context's name, or else the host's."""
     endpoint = client.host.endpoint
     if endpoint.context != DEFAULT_CONTEXT:
         return f"context {endpoint.context}"
@@ -68,7 +73,9 @@ def _swarm_name(client: Client) -> str:
 
 
 def changes(request: PageRequest) -> Any:
-    """Waits for the events from the number ``next`` on; without it, returns the present number."""
+    """Waits for the swarm's events from the number ``next`` in the query on, and returns them. Without ``next``,
+    returns only the number of the next event.
+    """
     try:
         number = int(request.query.get("next", "-1"))
     except ValueError:
@@ -89,15 +96,18 @@ def tasks(request: PageRequest) -> Any:
 
 
 def events(request: PageRequest) -> Any:
-    """The events that the manager remembers, the oldest first."""
+    """Returns the past events that the manager remembers, the oldest first."""
     with request.swarm.client() as client:
-        # By the manager's clock: with a time in its future, the answer would wait until then.
+        # The end is taken from the manager's clock. With a time in the manager's future, the answer would wait
+        # until then.
         now = parse_moment(client.get("/info", stale="1").get("SystemTime") or "0s", time.time())
         return _read_lines(client, "/events", {"filters": EVENT_FILTERS, "until": now})
 
 
 def audit(request: PageRequest) -> Any:
-    """The audit trail ``since`` a time such as ``24h``, the oldest first."""
+    """Returns the entries of the audit trail, the oldest first. ``since`` in the query, such as ``24h``, limits
+    their age.
+    """
     try:
         query = {"since": parse_moment(since, time.time())} if (since := request.query.get("since")) else {}
     except ValueError as exc:
@@ -107,7 +117,7 @@ def audit(request: PageRequest) -> Any:
 
 
 def _read_lines(client: Client, path: str, query: dict[str, str]) -> list[Any]:
-    """The API sends these as lines, and the page reads arrays."""
+    """Fetches a stream of JSON lines to its end, and returns the values as a list."""
     try:
         return [json.loads(line) for line in client.received(client.stream(path, query).read).splitlines()]
     finally:

@@ -35,7 +35,8 @@ _CONTENT_TYPES = {
     ".svg": "image/svg+xml",
     ".txt": "text/plain; charset=utf-8",
 }
-#: With any port, as `ssh -L` may forward another one. Another name is a site that has pointed its DNS here.
+#: The accepted values of the Host header. Any port is allowed, as `ssh -L` may forward another one. Any other name
+#: is a site that has pointed its DNS at 127.0.0.1.
 _LOOPBACK_HOST = re.compile(r"(127\.0\.0\.1|localhost)(:[0-9]+)?")
 _POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self' 'nonce-{nonce}'; connect-src 'self'; img-src 'self'; "
@@ -50,12 +51,15 @@ _HEADERS = {
 }
 _MAX_BODY_BYTES = 1 << 20
 _IDLE_TIMEOUT_S = 60.0
-#: Each has a thread. A browser opens six, and macOS allows a process 256 open files.
+#: The limit of open connections, each of which has a thread. A browser opens six, and macOS allows a process 256
+#: open files.
 MAX_CONNECTIONS = 64
 
 
 class DashboardServer(ThreadingTCPServer):
-    """Serves the page for the swarm at ``host``. Raises OSError if the port is taken."""
+    """The HTTP server on 127.0.0.1 that serves the dashboard for the swarm at ``host``. The constructor raises
+    OSError if the port is taken.
+    """
 
     allow_reuse_address = True
     daemon_threads = True
@@ -72,7 +76,8 @@ class DashboardServer(ThreadingTCPServer):
         } | {"/": STATIC / "index.html"}
         self._open, self._open_lock = ConnectionLimit(MAX_CONNECTIONS), threading.Lock()
         super().__init__(("127.0.0.1", port), _Handler)
-        # Before a page asks: ssh ends a connection that has no session, and the user would have to log in again.
+        # This starts before any page asks, because ssh ends a connection that has no session, and the user would
+        # have to log in again.
         self.changes.start()
 
     @property
@@ -91,7 +96,7 @@ class DashboardServer(ThreadingTCPServer):
 
     @contextmanager
     def busy(self, connection: socket.socket) -> Iterator[None]:
-        """During the block, the connection is not closed to make room for another."""
+        """Marks a connection as busy during the block, so that it is not closed to make room for another."""
         with self._open_lock:
             self._open.set_busy(connection)
         try:
@@ -107,7 +112,7 @@ class DashboardServer(ThreadingTCPServer):
 
 
 def _hang_up(connection: socket.socket) -> None:
-    """Also wakes the thread that reads from it."""
+    """Shuts a connection down, which also wakes the thread that reads from it."""
     with suppress(OSError):
         connection.shutdown(socket.SHUT_RDWR)
 
@@ -143,7 +148,7 @@ class _Handler(BaseHTTPRequestHandler):
             else:
                 self._send_file(path)
         except _Refused as exc:
-            # Its body has not been read.
+            # The request's body has not been read, so the connection cannot be reused.
             self.close_connection = True
             self._send_json(exc.status, {"message": str(exc)})
 
@@ -151,6 +156,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.do_GET()
 
     def _check_site(self) -> None:
+        """Refuses a request whose Host is not loopback, or whose Origin is another site."""
         host, origin = self.headers.get("Host", ""), self.headers.get("Origin")
         if not _LOOPBACK_HOST.fullmatch(host):
             raise _Refused(HTTPStatus.FORBIDDEN, "the dashboard answers only as 127.0.0.1 or localhost")
@@ -174,6 +180,7 @@ class _Handler(BaseHTTPRequestHandler):
         self._send(HTTPStatus.OK, _CONTENT_TYPES[file.suffix], body, nonce)
 
     def _call(self, path: str, query: str) -> None:
+        """Runs the handler of the API route that matches ``path``, and sends its result or its error as JSON."""
         for route in ROUTES:
             if (params := route.match(self.command, path)) is not None:
                 break

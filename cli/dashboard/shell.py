@@ -1,4 +1,6 @@
-"""A shell in a task, as ``service exec -it`` gives one. Its output is one long response, and keys are posted."""
+"""Runs an interactive shell in a task for the dashboard's page, as ``service exec -it`` does. The shell's output
+is one long response, and the page posts the keystrokes.
+"""
 
 import json
 import shlex
@@ -30,7 +32,9 @@ _inputs: dict[str, SocketLike] = {}
 
 
 def start(request: PageRequest) -> None:
-    """Runs ``Command`` in the task or service ``Target``. Sends the ``ID`` as a line of JSON, then the output."""
+    """Runs the body's ``Command`` with a terminal in the task or service ``Target``. Streams a line of JSON with
+    the process's ``ID``, and then the process's output.
+    """
     body = request.json()
     words = _words(body.get("Command"))
     with request.swarm.stream_client() as client:
@@ -58,7 +62,9 @@ def _words(command: object) -> list[str]:
 
 
 def _hang_up(request: PageRequest, exec_id: str) -> None:
-    """The engine would keep the process of a closed page running for as long as its container."""
+    """Sends SIGHUP to a shell's process, unless it has exited. The engine would otherwise keep the process of a
+    closed page running for as long as its container runs.
+    """
     with request.swarm.client() as client, suppress(CliError):
         if client.get(f"/exec/{exec_id}/json")["ExitCode"] is not None:
             return
@@ -66,7 +72,9 @@ def _hang_up(request: PageRequest, exec_id: str) -> None:
 
 
 def hang_up_all(host: DaemonHost) -> None:
-    """Ends the open shells, as the threads that serve them end with the dashboard without cleaning up."""
+    """Sends SIGHUP to all open shells when the dashboard stops, as the threads that serve them end without
+    cleaning up. Raises CliError if the daemon does not answer in time.
+    """
 
     def hang_up() -> None:
         for exec_id in list(_inputs):
@@ -80,7 +88,7 @@ def hang_up_all(host: DaemonHost) -> None:
 
 
 def send_input(request: PageRequest) -> None:
-    """Passes the body on to the process."""
+    """Writes the request's body to the shell's standard input. Raises DaemonError if the shell has ended."""
     if (connection := _inputs.get(request.params["id"])) is not None:
         with suppress(OSError):
             connection.sendall(request.body)
@@ -89,13 +97,13 @@ def send_input(request: PageRequest) -> None:
 
 
 def resize(request: PageRequest) -> None:
-    """Gives the terminal ``h`` rows and ``w`` columns."""
+    """Resizes the shell's terminal to the query's ``h`` rows and ``w`` columns."""
     with request.swarm.client() as client:
         client.request("POST", f"/exec/{quote(request.params['id'], safe='')}/resize", request.pairs)
 
 
 def result(request: PageRequest) -> Any:
-    """Whether the process still runs, and its exit code."""
+    """Returns whether the shell's process still runs, and its exit code."""
     with request.swarm.client() as client:
         found = client.get(f"/exec/{quote(request.params['id'], safe='')}/json")
     return {"Running": found["Running"], "ExitCode": found["ExitCode"]}

@@ -1,5 +1,6 @@
-"""How commands are declared: lazily loaded groups, option values parsed as Docker's, and options that are
-refused."""
+"""Extends click for declaring commands: groups that import their commands lazily, option values that are parsed as
+Docker parses them, and Docker's options that pyswarm refuses.
+"""
 
 import importlib
 from collections.abc import Callable, Iterable, Mapping
@@ -21,7 +22,9 @@ Function = Callable[..., Any]
 
 
 class LazyCommand(NamedTuple):
-    """A command that is loaded when it runs: its place, its one-line help, and its other names in one text."""
+    """Describes a command without importing it: its module below ``pyswarm.cli``, its name in that module, its
+    one-line help, and its aliases separated by spaces.
+    """
 
     module: str
     name: str
@@ -30,7 +33,7 @@ class LazyCommand(NamedTuple):
 
 
 class _WithSwitchValues(click.Command):
-    """Switches also accept ``=true`` and ``=false``, as Docker's do."""
+    """A click command whose boolean flags also accept ``=true`` and ``=false``, as Docker's do."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         given, switches = self._without_switch_values(ctx, args)
@@ -39,7 +42,11 @@ class _WithSwitchValues(click.Command):
         return rest
 
     def _without_switch_values(self, ctx: click.Context, args: list[str]) -> tuple[list[str], dict[str, bool]]:
-        """Takes ``--switch=VALUE`` out of the arguments, except from those of the service's own command."""
+        """Parses the arguments of the form ``--flag=BOOLEAN``, which click would reject. Returns the arguments for
+        click, and the values of those flags by parameter name.
+
+        Arguments after ``--`` are left alone, as are those that belong to a container's own command line.
+        """
         options = {opt: p for p in self.get_params(ctx) if isinstance(p, click.Option) for opt in p.opts}
         kept: list[str] = []
         switches: dict[str, bool] = {}
@@ -71,14 +78,16 @@ class _WithSwitchValues(click.Command):
 
     @staticmethod
     def _takes_rest(options: dict[str, click.Option], arg: str) -> bool:
-        """Whether a short option within ``-eX`` uses the rest of the word as its value."""
+        """Returns whether a word of short options has an option's value attached, as in ``-eX``."""
         return any(
             (option := options.get(f"-{letter}")) is not None and not option.is_flag for letter in arg[1:-1]
         )
 
 
 class LazyGroup(_WithSwitchValues, click.Group):
-    """A group that knows its commands' names and help without importing them."""
+    """A command group that lists its commands and their help from ``entries``, and imports a command only when it
+    is used.
+    """
 
     def __init__(self, *args: Any, entries: dict[str, LazyCommand] | None = None, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -103,7 +112,10 @@ class LazyGroup(_WithSwitchValues, click.Group):
 
 
 class Command(_WithSwitchValues):
-    """A command with an example."""
+    """A click command whose help ends with an example, and may group its options under headings. It also enables
+    shell completion of its arguments. ``option_groups`` maps each heading to space-separated patterns of option
+    names.
+    """
 
     def __init__(
         self, *args: Any, example: str = "", option_groups: Mapping[str, str] | None = None, **kwargs: Any
@@ -126,6 +138,7 @@ class Command(_WithSwitchValues):
                 formatter.write_dl(rows)
 
     def _heading(self, name: str) -> str:
+        """Returns the heading under which the help lists the option with this long name."""
         name = name.removesuffix("-add").removesuffix("-rm")
         for heading, patterns in self._option_groups.items():
             if any(fnmatchcase(name, pattern) for pattern in patterns.split()):
@@ -144,12 +157,13 @@ def _long_name(param: click.Parameter) -> str:
 
 
 def command(name: str, example: str, **kwargs: Any) -> Callable[[Callable[..., Any]], click.Command]:
-    """Declares a command; every one has an example."""
+    """Returns the decorator that declares a command, whose help shows ``example``."""
     settings = {"help_option_names": ["--help"], **kwargs.pop("context_settings", {})}
     return click.command(name, cls=Command, example=example, context_settings=settings, **kwargs)
 
 
-#: With a context, these go to its own host and never to another manager.
+#: The commands that act on one host. With a context, they go to the context's own host and never to another
+#: manager.
 _FOR_ONE_HOST = frozenset(
     {
         "network capture", "network connect", "network disconnect",
@@ -159,10 +173,12 @@ _FOR_ONE_HOST = frozenset(
 
 
 def pass_client(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Passes a client of the chosen daemon as the first argument. It connects only at its first request."""
+    """Decorates a command's function so that it gets a client of the chosen daemon as its first argument. The
+    client connects only at its first request.
+    """
 
     def run(*args: Any, **kwargs: Any) -> Any:
-        # Not imported at the top, as help and commands that are refused early need no HTTP.
+        # These are imported here, as the help and commands that are refused early need no HTTP.
         from pyswarm.cli.api.choice import chosen_endpoint
         from pyswarm.cli.api.client import Client
         from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT
@@ -184,8 +200,10 @@ def pass_client(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def may_be_stale(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the option ``--stale`` to a list: shows what this manager knows instead of asking the leader. To be
-    used below ``pass_client``."""
+    """Decorates a listing command with the option ``--stale``, which shows the manager's own state instead of
+    asking the leader. If the command fails for lack of a leader, the error suggests that option. Place this
+    decorator below ``pass_client``.
+    """
 
     def run(client: Any, *args: Any, stale: bool, **kwargs: Any) -> Any:
         client.stale = stale
@@ -204,12 +222,14 @@ def may_be_stale(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def flag_names(param: click.Parameter) -> str:
-    """``-e, --env``, as error messages name an option."""
+    """Returns an option's names as error messages show them, such as ``-e, --env``."""
     return ", ".join(sorted(param.opts, key=len))
 
 
 class ParsedType(click.ParamType[Any]):
-    """An option's value that ``parse`` converts; its ValueError becomes an error message like Docker's."""
+    """A click parameter type that converts values with ``parse``. A ValueError becomes a usage error worded like
+    Docker's.
+    """
 
     def __init__(self, name: str, parse: Callable[[str], Any]) -> None:
         self.name = name
@@ -226,7 +246,7 @@ class ParsedType(click.ParamType[Any]):
 
 
 class UnsupportedOption(click.Option):
-    """An option that Docker has and this version does not have yet."""
+    """A hidden option that Docker has and pyswarm lacks. Using it fails with an error that names the option."""
 
     def __init__(self, names: Iterable[str], switch: bool = False) -> None:
         kind: dict[str, Any] = {"is_flag": True} if switch else {"multiple": True, "type": str}
@@ -239,7 +259,7 @@ class UnsupportedOption(click.Option):
 
 
 def together(*options: Callable[[Function], Function]) -> Callable[[Function], Function]:
-    """Declares several options, which the help lists in this order."""
+    """Combines several option decorators into one. The help lists the options in the given order."""
 
     def declare(function: Function) -> Function:
         for option in reversed(options):
@@ -250,7 +270,10 @@ def together(*options: Callable[[Function], Function]) -> Callable[[Function], F
 
 
 def refused(*options: str) -> Callable[[click.Command], click.Command]:
-    """Declares options that are refused by name: ``p/publish`` takes a value, ``autolock!`` does not."""
+    """Returns a decorator that adds Docker's options which pyswarm does not support to a command, so that using
+    one fails with a clear error. ``p/publish`` has a short name and takes a value; ``autolock!`` is a flag without
+    a value.
+    """
 
     def add(target: click.Command) -> click.Command:
         for text in options:
@@ -263,6 +286,6 @@ def refused(*options: str) -> Callable[[click.Command], click.Command]:
 
 
 def is_confirmed(client: "Client") -> bool:
-    """Asks the user whether to continue, after naming the swarm if it is a remote one."""
+    """Asks the user whether to continue, and returns the answer. A remote swarm is named first."""
     client.host.announce()
     return click.confirm("Are you sure you want to continue?")

@@ -11,16 +11,18 @@ from pyswarm.cli.shared.errors import CliError
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-#: The objects' kinds as they appear in the help.
+#: Matches the kinds of objects as they appear in an argument's metavar.
 _KIND = re.compile(r"\b(SERVICE|NODE|NETWORK|SECRET|CONFIG|STACK|USER)\b")
-#: Where the names are, if not at ``/services`` and so on.
+#: The API path that lists a kind, where it is not the kind's plural, such as ``/services``.
 _API_PATHS = {"stack": "/services", "user": "/pyswarm/users"}
-#: Short, as somebody waits for the completion.
+#: The timeout of the request. It is short, as the user is waiting at the prompt.
 _LIMIT_S = 2.0
 
 
 class Name(click.types.StringParamType):
-    """The name of an object of ``kind``, such as ``service``; any text is accepted."""
+    """A click parameter type that accepts any text, and completes the names of existing objects of ``kind``, such
+    as ``service``.
+    """
 
     def __init__(self, kind: str) -> None:
         self._kind = kind
@@ -28,7 +30,9 @@ class Name(click.types.StringParamType):
     def shell_complete(
         self, ctx: click.Context, _param: click.Parameter, incomplete: str
     ) -> "list[CompletionItem]":
-        """The matching names; none if the daemon does not answer, or cannot, as on a worker."""
+        """Returns the names that begin with ``incomplete``. Returns none if the daemon does not answer or cannot
+        list them, as on a worker.
+        """
         # Imported here, as only shells need it.
         from click.shell_completion import CompletionItem
 
@@ -45,6 +49,9 @@ class Name(click.types.StringParamType):
         return [CompletionItem(name) for name in sorted(names) if name.startswith(incomplete)]
 
     def _of(self, listed: dict[str, Any]) -> str:
+        """Returns the name to offer for an object that the API has listed. For stacks, that is a service's stack
+        label.
+        """
         if self._kind == "stack":
             from pyswarm.common.docker.labels import STACK_LABEL
 

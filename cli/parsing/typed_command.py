@@ -1,4 +1,6 @@
-"""Spells the running command as the user has typed it, so that a suggestion acts on the same swarm and project."""
+"""Reconstructs the running command line, so that a command which a message suggests acts on the same swarm and
+project.
+"""
 
 import os
 from typing import Any
@@ -8,17 +10,22 @@ from click.core import ParameterSource
 
 from pyswarm.common.command_lines import Option, command_line, option
 
-#: The answers to a question of ``up``. A suggestion adds one of them itself.
+#: The options that answer a question of ``compose up``. They are left out because a suggestion adds one of them
+#: itself.
 _LEFT_OUT = ("keep_data", "start_empty")
 
 
 def typed_command() -> str:
-    """Returns the running command with all its options."""
+    """Returns the running command line as text, with the options and arguments that the user has typed, except
+    those of ``_LEFT_OUT``.
+    """
     return command_line("pyswarm", *_arguments_of(click.get_current_context()))
 
 
 def typed_compose() -> str:
-    """Returns ``pyswarm compose`` with the options that the running command has given to these two words."""
+    """Returns the text ``pyswarm compose`` with the options that the user has typed for ``pyswarm`` and for
+    ``compose``. It has no options if the running command is not a Compose command.
+    """
     context = click.get_current_context(silent=True)
     if context is None or context.parent is None or context.parent.command.name != "compose":
         return "pyswarm compose"
@@ -26,13 +33,17 @@ def typed_compose() -> str:
 
 
 def typed_up() -> str:
-    """Returns ``up`` without options of its own, after the typed options of ``pyswarm`` and ``compose``."""
+    """Returns the command line ``pyswarm compose up``, with the options that the user has typed for ``pyswarm``
+    and ``compose``, and none for ``up``.
+    """
     return command_line(typed_compose(), "up")
 
 
 def typed_path(path: str) -> str:
-    """Returns an absolute path of this machine as a user would type it in the working directory. A path in the
-    files, such as ``./conf``, is relative to the project's directory, which may be another one."""
+    """Returns an absolute path as ``./...`` if it is below the working directory, and otherwise unchanged. A path
+    as written in the Compose files would not do, as it is relative to the project's directory, which may be
+    another one.
+    """
     try:
         directory = os.path.join(os.getcwd(), "")
     except FileNotFoundError:
@@ -41,7 +52,9 @@ def typed_path(path: str) -> str:
 
 
 def _arguments_of(context: click.Context) -> list[str | Option]:
-    """Returns the arguments of a command, from the first one after ``pyswarm`` to its last option."""
+    """Returns the typed words and options of a command and its parent groups, from the first word after
+    ``pyswarm``.
+    """
     arguments: list[str | Option] = []
     if context.parent is not None:
         arguments = [*_arguments_of(context.parent), context.info_name or ""]
@@ -55,6 +68,7 @@ def _arguments_of(context: click.Context) -> list[str | Option]:
 
 
 def _options_of(param: click.Option, value: Any) -> list[Option]:
+    """Returns the command-line options that would give ``param`` this parsed value."""
     if param.is_flag:
         names = param.opts if value else param.secondary_opts
         return [option(names[0])] if names else []

@@ -1,1 +1,1 @@
-"""What all commands use: their declaration, input, output and errors."""
+"""Helpers that all commands use for their input, output and errors."""

@@ -1,4 +1,4 @@
-"""Decompresses the archives that commands are given, a piece at a time, however much they expand."""
+"""Decompresses input archives as a stream, so that memory use does not depend on how much they expand."""
 
 import bz2
 import gzip
@@ -8,7 +8,7 @@ from collections.abc import Callable
 from io import BufferedIOBase, BufferedReader
 from typing import Any, BinaryIO
 
-#: By the first bytes of a compressed file.
+#: The decompressor for each format, by the format's magic bytes.
 _DECOMPRESSORS: dict[bytes, Callable[[BinaryIO], BufferedIOBase]] = {
     b"\x1f\x8b": lambda file: gzip.GzipFile(fileobj=file),
     b"BZh": bz2.BZ2File,
@@ -17,18 +17,20 @@ _DECOMPRESSORS: dict[bytes, Callable[[BinaryIO], BufferedIOBase]] = {
 
 
 class CannotDecompress(Exception):
-    """The message says why."""
+    """A compressed file is damaged, or needs too much memory. The message gives the cause."""
 
 
 class Decompressed:
-    """The content of a file that may be compressed with gzip, bzip2 or xz."""
+    """Reads a file, and decompresses it on the way if it is compressed with gzip, bzip2 or xz."""
 
     def __init__(self, file: "BufferedReader[Any]") -> None:
         start = file.peek(max(map(len, _DECOMPRESSORS)))
         self._file = next((wrap(file) for magic, wrap in _DECOMPRESSORS.items() if start.startswith(magic)), file)
 
     def read(self, size: int) -> bytes:
-        """Fewer bytes only at the end. Raises CannotDecompress, and the errors of the file."""
+        """Returns the next ``size`` bytes of the decompressed content, or fewer at its end. Raises
+        CannotDecompress, and OSError if the file cannot be read.
+        """
         try:
             return self._file.read(size)
         except MemoryError as exc:

@@ -6,7 +6,9 @@ from pyswarm.common.text import escaped
 
 
 class CliError(Exception):
-    """An error that the command itself found. Usage errors exit with 2, others with 1."""
+    """The base of all errors that end a command. The message is printed after ``prefix``, and the process exits
+    with ``exit_code``.
+    """
 
     prefix = "Error: "
     exit_code = 1
@@ -23,8 +25,9 @@ class UsageError(CliError):
 
 
 class DaemonError(CliError):
-    """The daemon answered with an error, whose text is shown unchanged. ``code`` is its kind (``common.errors``),
-    or empty if the daemon sent none."""
+    """The daemon has answered with an error, whose text is shown unchanged. ``status`` is the HTTP status.
+    ``code`` is the error's kind from ``common.errors``, or empty if the daemon has sent none.
+    """
 
     prefix = "Error response from daemon: "
 
@@ -45,7 +48,7 @@ class Unsupported(DaemonError):
 
 
 class NoDaemon(CliError):
-    """Nothing answers on the socket."""
+    """The daemon cannot be reached, or the connection to it has broken."""
 
     prefix = ""
 
@@ -59,13 +62,13 @@ class NotPyswarm(CliError):
 
 
 class ReportedError(CliError):
-    """Every error was printed already; only the exit code is left."""
+    """Ends a command with a failing exit code and no message, because its errors were printed already."""
 
     prefix = ""
 
 
 class RemoteExit(ReportedError):
-    """A command that ran elsewhere has ended with this exit code, which becomes our own."""
+    """Ends the command, without a message, with the exit code of a process that it has run in a container."""
 
     def __init__(self, exit_code: int) -> None:
         super().__init__()
@@ -73,10 +76,13 @@ class RemoteExit(ReportedError):
 
 
 def not_supported(what: str) -> CliError:
-    """The error for an option that Docker has and this version does not: refused by name, never ignored."""
+    """Returns the error which says that pyswarm does not support ``what``, such as one of Docker's options. Such
+    an option is refused by name, and never ignored.
+    """
     return CliError(f"{what} is not supported by this version of pyswarm")
 
 
 class Detached(Exception):
-    """Ctrl-C has ended the wait for an operation, which goes on. The command exits with 130, as its result is not
-    known."""
+    """The user has pressed Ctrl-C while waiting for an operation, which continues in the swarm. The command exits
+    with 130, as the operation's result is not known.
+    """

@@ -1,6 +1,7 @@
-"""Reads the files and the standard input that commands are given, never more of them than a limit.
+"""Reads input files and standard input, up to a size limit.
 
-A wrong path may name a disk image or ``/dev/zero``. All errors are an OSError whose ``strerror`` is the cause.
+The limit is needed because a wrong path may name a disk image or ``/dev/zero``. Every error is an OSError whose
+``strerror`` gives the cause.
 """
 
 import errno
@@ -27,7 +28,9 @@ class InputTooLarge(OSError):
 
 
 def read_file(path: str | os.PathLike[str], max_bytes: int) -> bytes:
-    """The content of a file, which may be a pipe or a device."""
+    """Returns the content of a file, which may be a pipe or a device. Raises InputTooLarge beyond
+    ``max_bytes``.
+    """
     if "\0" in os.fspath(path):
         raise OSError(errno.EINVAL, "a path cannot have a NUL character")
     with open(path, "rb") as file:
@@ -38,12 +41,14 @@ def read_file(path: str | os.PathLike[str], max_bytes: int) -> bytes:
 
 
 def read_input(path: str, max_bytes: int) -> bytes:
-    """The content of a file, or of standard input for ``-``."""
+    """Returns the content of a file, or of standard input if ``path`` is ``-``. Raises InputTooLarge beyond
+    ``max_bytes``.
+    """
     return _read(sys.stdin.buffer, max_bytes) if path == "-" else read_file(path, max_bytes)
 
 
 def read_input_line(max_bytes: int) -> bytes:
-    """The first line of standard input, without waiting for its writer to close it."""
+    """Returns the first line of standard input, without waiting for the end of the input."""
     line = sys.stdin.buffer.readline(max_bytes + 1)
     if len(line) > max_bytes:
         raise InputTooLarge(max_bytes)
@@ -51,18 +56,19 @@ def read_input_line(max_bytes: int) -> bytes:
 
 
 def with_line_feeds(text: str) -> str:
-    """The text with the line ends of any system as line feeds."""
+    """Returns the text with each CRLF and CR replaced by a line feed."""
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
 def _read(file: BinaryIO, max_bytes: int) -> bytes:
-    # In chunks, as ``read(max_bytes)`` would allocate all of the limit for a small file.
+    # The file is read in chunks, as ``read(max_bytes)`` would allocate the whole limit even for a small file.
     content = io.BytesIO()
     while chunk := file.read(_CHUNK_BYTES):
         if content.tell() + len(chunk) > max_bytes:
             raise InputTooLarge(max_bytes)
         content.write(chunk)
-        if len(chunk) < _CHUNK_BYTES:  # the end; a terminal would ask for a second Ctrl-D
+        # This is the end. Another read would make a terminal wait for a second Ctrl-D.
+        if len(chunk) < _CHUNK_BYTES:
             break
     return content.getvalue()
 

@@ -1,6 +1,9 @@
-"""Tells users who pressed Ctrl-C what was changed. Imports nothing, as it must be ready before other modules."""
+"""Builds the message that tells a user who has pressed Ctrl-C whether anything was changed. This module imports
+nothing, as it must be ready before all others.
+"""
 
-#: Commands that change nothing, and can be stopped without a message. ``config`` is that of ``stack``.
+#: The subcommands that change nothing, and so can be stopped without a message. ``config`` stands for ``stack
+#: config`` and ``compose config``.
 _READING = frozenset(
     {
         "capture",
@@ -23,7 +26,9 @@ _FLAGS_WITH_VALUE = frozenset({"-H", "--host", "-c", "--context", "--tlscacert",
 
 
 class ChangeCounter:
-    """Counts the changes that this command, and thus this process, requested."""
+    """Counts the changes that this process has requested from the daemon, and knows whether one is still
+    unanswered.
+    """
 
     def __init__(self) -> None:
         self._made = 0
@@ -38,7 +43,9 @@ class ChangeCounter:
         self._made, self._is_in_flight = self._made + 1, False
 
     def left_behind(self, argv: list[str]) -> str:
-        """The message about changes after an interruption; empty for commands that only read."""
+        """Returns the message to print after Ctrl-C, which says whether changes were made. It is empty if no
+        change was sent and the command line ``argv`` only reads.
+        """
         if self._is_in_flight:
             return (
                 "Interrupted: a change was under way, and may or may not have been made; check before repeating it"
@@ -50,7 +57,7 @@ class ChangeCounter:
 
 
 def _reads(argv: list[str]) -> bool:
-    """Whether the command only reads."""
+    """Returns whether the command line is that of a command which only reads, or asks for help."""
     while argv and argv[0].startswith("-"):  # the flags of pyswarm itself
         argv = argv[2:] if argv[0] in _FLAGS_WITH_VALUE else argv[1:]
     group, verb = (*argv, "", "")[:2]

@@ -1,4 +1,4 @@
-"""``KEY=VALUE`` options: labels and environment variables."""
+"""Parses and applies options of the form ``KEY=VALUE``: labels and environment variables."""
 
 import os
 from collections.abc import Iterator, Mapping
@@ -17,8 +17,9 @@ def pairs(given: tuple[str, ...]) -> dict[str, str]:
 
 
 def environment(given: tuple[str, ...], present: Mapping[str, str] = os.environ) -> list[str]:
-    """Parses ``-e`` options; a name alone takes its value from ``present``, or is left out if it has none
-    there."""
+    """Parses ``-e`` options into ``NAME=VALUE`` strings. A name without ``=`` takes its value from ``present``,
+    and is left out if ``present`` lacks it.
+    """
     variables = []
     for text in given:
         name, separator, _ = text.partition("=")
@@ -32,12 +33,14 @@ def environment(given: tuple[str, ...], present: Mapping[str, str] = os.environ)
 
 
 def environment_files(paths: tuple[str, ...], present: Mapping[str, str] = os.environ) -> list[str]:
-    """The variables of ``--env-file`` files."""
+    """Reads ``--env-file`` files, and returns their variables as ``NAME=VALUE`` strings. A name without ``=``
+    takes its value from ``present``. Raises CliError if the variables exceed the size limit.
+    """
     variables: list[str] = []
     size = 0
     for path in paths:
         for variable in variables_in(read_environment_file(path), path, present):
-            # A name alone stands for a value of any length.
+            # The files' sizes are no bound, as a bare name takes a value of any length from the environment.
             size += len(variable)
             if size > MAX_ENVIRONMENT_BYTES:
                 limit = f"{MAX_ENVIRONMENT_BYTES // MIB} MiB"
@@ -47,7 +50,7 @@ def environment_files(paths: tuple[str, ...], present: Mapping[str, str] = os.en
 
 
 def read_environment_file(path: str) -> str:
-    """The text of an environment file."""
+    """Returns the text of an environment file. Raises CliError if it is unreadable or too large."""
     try:
         return text_of(read_file(path, MAX_ENVIRONMENT_BYTES))
     except (OSError, UnicodeDecodeError) as exc:
@@ -55,7 +58,10 @@ def read_environment_file(path: str) -> str:
 
 
 def variables_in(content: str, path: str, present: Mapping[str, str]) -> Iterator[str]:
-    """The variables in the text of the file ``path``: one per line, ``#`` starts a comment line."""
+    """Yields the variables of an environment file's ``content`` as ``NAME=VALUE`` strings, one for each line that
+    is not empty or a comment. A name without ``=`` takes its value from ``present``. ``path`` is only used in
+    errors.
+    """
     for line in content.split("\n"):
         text = line.removesuffix("\r").lstrip()
         if not text or text.startswith("#"):
@@ -71,7 +77,9 @@ def variables_in(content: str, path: str, present: Mapping[str, str]) -> Iterato
 
 
 def without_doubles(variables: list[str]) -> list[str]:
-    """Each variable once, with its last value and at its last position."""
+    """Returns the ``NAME=VALUE`` strings with each name only once. A name has its last value, at the position
+    where its value last changed.
+    """
     kept: dict[str, str] = {}
     for text in variables:
         name = text.partition("=")[0]
@@ -85,13 +93,15 @@ def without_doubles(variables: list[str]) -> list[str]:
 def changed_labels(
     present: Mapping[str, str] | None, add: tuple[str, ...], remove: tuple[str, ...]
 ) -> dict[str, str]:
-    """Applies ``--label-add`` and ``--label-rm``."""
+    """Returns the labels ``present`` after applying ``--label-rm`` and then ``--label-add``."""
     kept = {key: value for key, value in (present or {}).items() if key not in remove}
     return {**kept, **pairs(add)}
 
 
 def changed_environment(present: list[str], add: tuple[str, ...], remove: tuple[str, ...]) -> list[str]:
-    """Applies ``--env-add`` and ``--env-rm``: each variable once, at its old position; new ones at the end."""
+    """Returns the variables ``present`` after applying ``--env-rm`` and then ``--env-add``. A changed variable
+    keeps its position, and new variables come last.
+    """
     values = {text.partition("=")[0]: text for text in present}
     for name in remove:
         values.pop(name, None)

@@ -1,4 +1,6 @@
-"""Warns of mistakes in the labels of objects other than services, about which the managers warn."""
+"""Warns of mistaken pyswarm labels on networks, nodes, secrets and configs. For services, the managers give these
+warnings.
+"""
 
 from collections.abc import Collection
 
@@ -9,7 +11,7 @@ from pyswarm.common.text import escaped
 def warn_of_labels(keys: Collection[str], kind: str) -> None:
     """Prints a warning for each label that seems to be meant for pyswarm, but has no effect."""
     if any(key.lower().startswith("p") for key in keys):
-        # Only now, as the stored types make a command start slower.
+        # Imported here, as loading the stored types makes a command start slower.
         from pyswarm.common.services.known_labels import label_warnings
 
         warn(None, [escaped(warning) for warning in label_warnings(keys, kind)])

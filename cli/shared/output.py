@@ -1,4 +1,4 @@
-"""Tables, ``--format`` and ``--quiet`` for the commands that list and inspect.
+"""Prints the output of commands: lines, tables, ``--format`` templates, warnings and errors.
 
 Names and messages may come from anybody, so control characters in them are escaped for the terminal.
 """
@@ -21,7 +21,7 @@ Row = dict[str, Any]
 
 
 def table(rows: Sequence[Sequence[str]]) -> str:
-    """Aligns columns as Go's tabwriter does for Docker; the last one is not padded."""
+    """Returns the rows as text whose columns are aligned as in Docker's tables. The last column is not padded."""
     if not rows:
         return ""
     rows = [[escaped(cell) for cell in row] for row in rows]
@@ -33,22 +33,28 @@ def table(rows: Sequence[Sequence[str]]) -> str:
 
 
 def truncated_id(text: str, no_trunc: bool = False) -> str:
-    """The first twelve characters of an id, or all with ``no_trunc``."""
+    """Returns the first twelve characters of an id, or the whole id with ``no_trunc``."""
     return text if no_trunc else text[:12]
 
 
 def natural(text: str) -> list[tuple[int, int, str]]:
-    """The sort key that puts ``web.10`` after ``web.9``."""
+    """Returns a sort key that compares the numbers in a text by value, so that ``web.10`` comes after
+    ``web.9``.
+    """
     return [(0, int(p), "") if p.isdecimal() else (1, 0, p) for p in re.split(r"(\d+)", text) if p]
 
 
 def emit(text: str) -> None:
-    """Prints text, whose line ends stay, and a newline. Text with users' values goes through ``emit_lines``."""
+    """Prints text and a newline to stdout. Control characters are escaped, except for line feeds and tabs. Use
+    ``emit_lines`` for text with users' values, which could otherwise forge lines.
+    """
     sys.stdout.write(escaped(text, keep="\n\t") + "\n")
 
 
 def emit_lines(lines: Iterable[str]) -> None:
-    """Prints each as exactly one line, whatever the values in it are."""
+    """Prints each string as exactly one line, by escaping its line ends and other control characters except
+    tabs.
+    """
     if shown := [escaped(line, keep="\t") for line in lines]:
         emit("\n".join(shown))
 
@@ -59,21 +65,25 @@ def note(line: str) -> None:
 
 
 def write_bytes(stream: Any, data: bytes | memoryview) -> None:
-    """Passes a container's output on unchanged."""
+    """Writes a container's output to a text stream's binary buffer without escaping it, and flushes the stream."""
     if data:
         stream.buffer.write(data)
         stream.flush()
 
 
 def template_of(form: str) -> "Template":
-    """The template for a ``--format`` option. Imported here, as most commands run without one."""
+    """Returns the parsed template of a ``--format`` option, where ``json`` stands for ``{{json .}}``. The template
+    engine is imported only here, as most commands run without it.
+    """
     from pyswarm.cli.shared.template import Template
 
     return Template("{{json .}}" if form == "json" else form)
 
 
 def list_rows(rows: list[Row], columns: dict[str, str], form: str | None, default: Sequence[str]) -> None:
-    """Prints ``rows`` as a table or by the ``--format`` option; ``columns`` are field -> heading."""
+    """Prints ``rows`` as a table of the fields ``default``, or as the ``--format`` option ``form`` says.
+    ``columns`` maps each available field to its heading.
+    """
     if not form or form == "table":
         emit(table([[columns[c] for c in default], *([str(row[c]) for c in default] for row in rows)]))
         return
@@ -91,8 +101,12 @@ def list_rows(rows: list[Row], columns: dict[str, str], form: str | None, defaul
 
 
 def inspect(refs: Sequence[str], get: Callable[[str], Any], form: str | None, missing: str | None) -> None:
-    """Prints the result of ``get`` for each of ``refs``. Those that do not exist are reported at the end, as "No
-    such ``missing``" or in the daemon's words, and make the command fail."""
+    """Fetches each of ``refs`` with ``get``, and prints the objects as a JSON array or through the template
+    ``form``.
+
+    Objects that do not exist are reported at the end, and make the command fail. The message is "No such
+    ``missing``", or the daemon's own if ``missing`` is None.
+    """
     found: list[Any] = []
     errors: list[str] = []
     template = template_of(form) if form else None
@@ -113,14 +127,16 @@ def inspect(refs: Sequence[str], get: Callable[[str], Any], form: str | None, mi
 
 
 def warn(answer: Any, before: Sequence[str] = ()) -> None:
-    """Prints the warnings ``before``, and then those in an answer."""
+    """Prints warnings to stderr: first ``before``, and then the ``Warnings`` of an API answer, which may be
+    None.
+    """
     given = (escaped(text) for text in (answer or {}).get("Warnings") or ())
     for warning in (*before, *given):
         print(escaped(f"WARNING: {warning}", keep="\n\t"), file=sys.stderr)
 
 
 def fail_with(errors: Sequence[str]) -> None:
-    """Prints ``errors``, and ends the command if there are any."""
+    """Prints ``errors`` to stderr, and raises ReportedError if there are any."""
     for error in errors:
         print(escaped(error, keep="\t"), file=sys.stderr)
     if errors:
@@ -128,7 +144,7 @@ def fail_with(errors: Sequence[str]) -> None:
 
 
 def parse_filters(given: Sequence[str]) -> dict[str, list[str]]:
-    """Parses ``--filter name=web`` options."""
+    """Parses ``--filter`` options such as ``name=web`` into the values for each filter name. Raises UsageError."""
     filters: dict[str, list[str]] = {}
     for text in given:
         name, separator, value = text.partition("=")
@@ -139,8 +155,9 @@ def parse_filters(given: Sequence[str]) -> dict[str, list[str]]:
 
 
 def each(refs: Sequence[str], act: Callable[[str], Any]) -> None:
-    """Calls ``act`` for each of ``refs``, and prints the text it returns, or else the ref; goes on after an
-    error."""
+    """Calls ``act`` for each of ``refs``, and prints the string that it returns, or else the ref. An error does
+    not stop the other calls: all errors are printed at the end, and make the command fail.
+    """
     errors = []
     for ref in refs:
         try:

@@ -6,7 +6,9 @@ from pyswarm.common.system.durable import write_durably
 
 
 def write_file(target: Path, content: bytes) -> None:
-    """Writes all of ``content`` or nothing, for the owner only. Raises OSError."""
+    """Replaces a file with ``content`` atomically, and makes it readable only by its owner. A pipe or a device is
+    written to directly. Raises OSError.
+    """
     if target.exists() and not target.is_file():
         target.write_bytes(content)  # a pipe or a device, which a new file would replace
     else:

@@ -1,4 +1,4 @@
-"""Lets a command clean up when its terminal is closed, or it is told to end."""
+"""Lets a command clean up when its terminal is closed (SIGHUP) or it is told to end (SIGTERM)."""
 
 import signal
 from collections.abc import Iterator
@@ -10,7 +10,9 @@ _END_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 
 @contextmanager
 def signals_as_ctrl_c() -> Iterator[None]:
-    """Has SIGTERM and SIGHUP raise KeyboardInterrupt, unless they are ignored, as under nohup."""
+    """Makes SIGTERM and SIGHUP raise KeyboardInterrupt during the block. A signal that is ignored, as under nohup,
+    stays ignored.
+    """
     earlier = {each: signal.getsignal(each) for each in _END_SIGNALS}
     for number, handler in earlier.items():
         if handler is not signal.SIG_IGN:
@@ -23,7 +25,9 @@ def signals_as_ctrl_c() -> Iterator[None]:
 
 
 def _interrupt(_number: int, _frame: FrameType | None) -> None:
-    """Only once, as a closed terminal sends SIGHUP twice, and the second would cut the clean-up short."""
+    """Raises KeyboardInterrupt, and ignores SIGTERM and SIGHUP from then on. A closed terminal sends SIGHUP twice,
+    and the second signal would cut the cleanup short.
+    """
     for number in _END_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
     raise KeyboardInterrupt

@@ -1,4 +1,4 @@
-"""Go's templates for ``--format``, with the functions that Docker adds to them."""
+"""Renders the Go templates of ``--format``, with the functions that Docker adds to them."""
 
 import json
 import sys
@@ -19,7 +19,9 @@ class FormatError(CliError):
 
 
 class _Escaped(str):
-    """Text with its control characters written out. ``json`` has its own escapes, and takes the original."""
+    """A string whose control characters are escaped, and which remembers the original. The template function
+    ``json`` uses the original, as JSON has its own escapes.
+    """
 
     original: str
 
@@ -35,7 +37,7 @@ def _original(text: str) -> str:
 
 
 def _with_texts(value: Any, convert: Callable[[str], str]) -> Any:
-    """The value with each text in it converted, keys included."""
+    """Returns a copy of a JSON value in which ``convert`` was applied to every string, including the keys."""
     if isinstance(value, dict):
         return {convert(key): _with_texts(item, convert) for key, item in value.items()}
     if isinstance(value, list):
@@ -44,11 +46,13 @@ def _with_texts(value: Any, convert: Callable[[str], str]) -> Any:
 
 
 def to_json(value: Any) -> str:
-    """JSON as Go writes it, without spaces."""
+    """Returns the value as JSON without spaces, as Go writes it."""
     return json.dumps(_with_texts(value, _original), separators=(",", ":"), ensure_ascii=False)
 
 
 def _checked(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wraps a template function so that wrong arguments raise TemplateError."""
+
     def call(*values: Any) -> Any:
         try:
             return function(*values)
@@ -71,7 +75,9 @@ _FUNCTIONS = {
 
 
 class Template:
-    """A parsed ``--format`` option. Raises FormatError for an invalid one."""
+    """The parsed Go template of a ``--format`` option. The constructor raises FormatError for an invalid
+    template.
+    """
 
     def __init__(self, text: str) -> None:
         for written, meant in _ESCAPES:
@@ -82,7 +88,7 @@ class Template:
             raise FormatError(f"template parsing error: {exc}") from exc
 
     def render(self, data: Any) -> str:
-        """The text for ``data``, a mapping of fields. Raises FormatError."""
+        """Returns the template's output for ``data``, a mapping of fields. Raises FormatError."""
         try:
             return execute(
                 self._blocks, data, _FUNCTIONS, sys.maxsize, budget=StepBudget(sys.maxsize), missing_allowed=True
@@ -91,11 +97,13 @@ class Template:
             raise FormatError(f"template: {exc}") from exc
 
     def render_row(self, data: Any) -> str:
-        """As ``render``, for one of many rows: only the template itself makes lines and columns."""
+        """Returns the template's output for one row of a list. Control characters in the data are escaped first,
+        so that only the template itself can start a line or a column.
+        """
         return self.render(_with_texts(data, _escape))
 
     def fields(self) -> list[str]:
-        """The fields that it prints, in order: for the header of a table."""
+        """Returns the names of the fields that the template's top-level actions print, in order."""
         return [name for block in self._blocks if block.kind == "print" for name in _fields(block.pipeline)]
 
 

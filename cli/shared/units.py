@@ -1,4 +1,4 @@
-"""Sizes, durations and numbers of CPUs: parsed and shown as Docker does."""
+"""Parses and formats bit rates, CPU counts, numbers, durations and times, as Docker does."""
 
 import re
 from datetime import UTC, datetime
@@ -18,7 +18,9 @@ _ZERO_TIME = datetime(1, 1, 1, tzinfo=UTC)
 
 
 def parse_bit_rate(text: str) -> int:
-    """``10mbit`` -> bits per second, in powers of 1000; ``0`` means no limit. Raises ValueError."""
+    """Parses a rate such as ``10mbit`` into bits per second, with prefixes in powers of 1000. ``0`` means no
+    limit. Raises ValueError.
+    """
     match = _BIT_RATE.fullmatch(text)
     if match is None and text != "0":
         allowed = "bits per second, such as 10mbit, 500kbit or 1gbit, or 0 for no limit"
@@ -30,7 +32,9 @@ def parse_bit_rate(text: str) -> int:
 
 
 def format_bit_rate(bps: int) -> str:
-    """The reverse of ``parse_bit_rate``, in the largest unit that is exact."""
+    """Returns bits per second as a text such as ``10mbit``, in the largest unit up to ``gbit`` that divides the
+    rate exactly.
+    """
     for unit in "gmk":
         if bps % 1000 ** _POWERS[unit] == 0:
             return f"{bps // 1000 ** _POWERS[unit]}{unit}bit"
@@ -38,7 +42,7 @@ def format_bit_rate(bps: int) -> str:
 
 
 def parse_cpus(text: str) -> int:
-    """``0.5`` -> billionths of a core; raises ValueError."""
+    """Parses a number of CPUs such as ``0.5`` into billionths of a core. Raises ValueError."""
     if not re.fullmatch(r"[0-9]+(\.[0-9]+)?|\.[0-9]+", text):
         raise ValueError(f"failed to parse {text} as a rational number")
     whole, _, fraction = text.partition(".")
@@ -74,7 +78,7 @@ def parse_ratio(text: str) -> float:
 
 
 def human_duration(seconds: float) -> str:
-    """A rough duration: ``5 seconds``, ``About a minute``, ``3 hours``."""
+    """Returns a duration in rough words, such as ``5 seconds``, ``About a minute`` or ``3 hours``."""
     whole = int(seconds)
     minutes, hours = whole // 60, int(seconds / 3600 + 0.5)
     if whole < 1:
@@ -96,7 +100,9 @@ def human_duration(seconds: float) -> str:
 
 
 def parse_time(text: str) -> datetime:
-    """Parses an RFC 3339 time of the API; Go's zero time for one that is missing or invalid."""
+    """Parses an RFC 3339 time of the API. Returns Go's zero time, in the year 1, if the text is missing or
+    invalid.
+    """
     try:
         # Python accepts six decimals of a second, Docker writes up to nine.
         found = datetime.fromisoformat(re.sub(r"(\.[0-9]{6})[0-9]+", r"\1", text.replace("Z", "+00:00")))
@@ -106,10 +112,10 @@ def parse_time(text: str) -> datetime:
 
 
 def shown_time(text: str) -> str:
-    """A time of the API as Docker shows it: ``2026-05-01 12:00:00.123456 +0000 utc``."""
+    """Returns a time of the API as Docker shows it: ``2026-05-01 12:00:00.123456 +0000 utc``."""
     return f"{parse_time(text).astimezone(UTC).replace(tzinfo=None)} +0000 utc"
 
 
 def ago(text: str, now: datetime) -> str:
-    """How long before ``now`` a time of the API was."""
+    """Returns how long before ``now`` a time of the API was, as a text such as ``3 hours ago``."""
     return f"{human_duration((now - parse_time(text)).total_seconds())} ago"

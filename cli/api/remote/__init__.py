@@ -1,1 +1,3 @@
-"""Connections to daemons on other hosts. Commands for the local socket import nothing of this."""
+"""Connections to daemons on other hosts, over TCP or SSH. A command that uses the local socket does not need
+them.
+"""

@@ -1,4 +1,4 @@
-"""The parts of a ``tcp://`` or ``ssh://`` URL."""
+"""Parses and validates ``tcp://`` and ``ssh://`` URLs."""
 
 import re
 from typing import NamedTuple
@@ -7,12 +7,15 @@ from urllib.parse import unquote, urlsplit
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.text import has_control_characters
 
-#: ssh puts these names into the shell commands of its configuration, such as ProxyCommand.
+#: A valid host or user name. The pattern is strict because ssh puts these names into the shell commands of its
+#: configuration, such as ProxyCommand.
 _NAME = re.compile(r"(?!-)[\w.:@%+-]+")
 
 
 class Address(NamedTuple):
-    """Parts that the URL leaves out are empty, or 0."""
+    """The user, host, port and socket path of a URL. A part that the URL leaves out is empty, or 0 for the
+    port.
+    """
 
     user: str
     host: str
@@ -21,7 +24,9 @@ class Address(NamedTuple):
 
 
 def parse_address(url: str) -> Address:
-    """Raises CliError."""
+    """Splits a ``tcp://`` or ``ssh://`` URL into its parts. Raises CliError if the URL is malformed or has a
+    password.
+    """
     if re.match(r"\w+://[^/@]*:[^/]*@", url):
         raise CliError("invalid host: a password in the URL is not supported; use a key or a certificate")
     try:
@@ -37,6 +42,6 @@ def parse_address(url: str) -> Address:
         raise CliError(f"invalid host {url}: set such a user name with User in ssh's configuration")
     if parts.query or parts.fragment or has_control_characters(address.path):
         raise CliError(f"invalid host {url}: only the path of a socket may follow the port")
-    # The patterns in ssh's configuration tell capitals from small letters, and urlsplit does not keep them.
+    # The patterns in ssh's configuration are case-sensitive, but urlsplit returns the host in lower case.
     start = parts.netloc.lower().rfind(address.host.lower())
     return address._replace(host=parts.netloc[start : start + len(address.host)], path=address.path.rstrip("/"))

@@ -1,4 +1,11 @@
-"""Connections to the swarm of a context, through whichever of its managers answers."""
+"""Connects to the swarm of a context through whichever of its managers answers.
+
+- A command starts with the manager that the previous command has used.
+- The first request also fetches the swarm's managers, which are stored in the context.
+- If that manager is unreachable, has no leader or is in another swarm, the other known managers are tried.
+- A manager with a leader is preferred to a manager without one.
+- When a read stays silent, the manager is checked, and replaced if it fails the check and another one answers.
+"""
 
 from __future__ import annotations
 
@@ -23,19 +30,22 @@ from pyswarm.common.text import escaped
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node
 
-#: For a connection, where other managers could be tried instead.
+#: The timeout for connecting if other managers could be tried instead.
 _CONNECT_TIMEOUT_S = 5
-#: For the answer to a probe, from a manager that is only an alternative.
+#: The timeout for the answer to a probe of a manager that is only an alternative.
 _PROBE_TIMEOUT_S = 10.0
-#: After this silence, a read checks its manager, which has as long again to answer.
+#: After this time without data, a read checks its manager. The manager has the same time again to answer the
+#: check.
 _SILENCE_S = 2.0
 _LEADER_POLL_S = 0.25
 
 
 class Failover:
-    """The transport of a context. Raises CliError for an invalid address or unusable TLS files.
+    """The transport of a context: it connects to one manager of the swarm, and switches to another when that one
+    fails.
 
-    A command uses the manager that the last one has used. Each learns the swarm's managers with its first request.
+    It starts with the manager that the previous command has used, and learns the swarm's managers with its first
+    request. The constructor raises CliError for an invalid address or unusable TLS files.
     """
 
     def __init__(self, context: StoredContext) -> None:
@@ -44,7 +54,8 @@ class Failover:
         self.url = self._known.current or self._endpoint.url
         self._transport = self._new_transport(self.url)
         self.max_parallel = self._transport.max_parallel
-        #: Those of all managers that were chosen. An earlier one may still carry a shell or an upload.
+        #: The transports of all managers that were ever chosen. An earlier transport may still carry a shell or an
+        #: upload.
         self._used: set[Remote] = set()
         #: One thread at a time checks or chooses the manager.
         self._lock = threading.RLock()
@@ -57,7 +68,9 @@ class Failover:
 
     @property
     def own_node_id(self) -> str:
-        """The node of the context's own host, while another manager is in use."""
+        """The node id of the host with which the context was created, if another manager is in use; otherwise
+        empty.
+        """
         return self._known.own_node_id if self.url != self._endpoint.url else ""
 
     @property
@@ -66,9 +79,11 @@ class Failover:
         return len(self._candidates()) > 1
 
     def open(self, timeout_s: float, is_reading: Callable[[], bool] = lambda: False) -> FailoverConnection:
-        """A connection, whose first request must only read: it may go to several managers.
+        """Returns a connection that connects when its first request is sent. That request must only read, because
+        it may be sent to several managers.
 
-        While ``is_reading``, the connection fails if its manager is silent and another one answers.
+        While ``is_reading`` returns True, the connection fails if its manager is silent and another manager
+        answers.
         """
         return FailoverConnection(self, timeout_s, is_reading)
 
@@ -78,7 +93,9 @@ class Failover:
             transport.close()
 
     def connect(self, request: bytes, timeout_s: float) -> tuple[str, ManagerProbe]:
-        """Sends a request on a new connection; returns that, and its address. Raises OSError."""
+        """Opens a connection to the current manager and sends ``request`` on it, after choosing a manager if none
+        is chosen yet. Returns the manager's URL and the connection. Raises OSError.
+        """
         began_at_s = time.monotonic()
         with self._lock:
             if not self._is_chosen and self._failed_at_s > began_at_s:  # another thread has just searched
@@ -95,7 +112,9 @@ class Failover:
         return url, probe
 
     def replace(self, url: str, timeout_s: float) -> bool:
-        """Looks for another manager, as the one at ``url`` has failed. Returns whether another is in use now."""
+        """Searches for another manager after the manager at ``url`` has failed. Returns whether a different
+        manager is now in use.
+        """
         with self._lock:
             if self.url == url and self.has_alternatives and time.monotonic() - self._failed_at_s > _SILENCE_S:
                 self._is_chosen = False
@@ -104,7 +123,9 @@ class Failover:
             return self.url != url
 
     def is_replaced(self, url: str) -> bool:
-        """Checks the manager at ``url``, which is silent. Returns whether another is in use now."""
+        """Checks the manager at ``url``, on which a read has been silent, and searches for another manager if it
+        does not answer or has no leader. Returns whether a different manager is now in use.
+        """
         with self._lock:
             if self.url == url and time.monotonic() - self._checked_at_s >= _SILENCE_S:
                 if not self._has_leader() and self.has_alternatives:
@@ -114,7 +135,9 @@ class Failover:
             return self.url != url
 
     def learn(self, nodes: list[Node], node_id: str = "", swarm_id: str = "") -> None:
-        """Stores the managers that the one in use has listed, and the IDs if it has reported them."""
+        """Stores in the context the URLs of the managers ``nodes``, which the current manager has listed.
+        ``node_id`` and ``swarm_id`` are those of the current manager and its swarm, if it has reported them.
+        """
         with self._lock:
             known = self._known
             reached = KnownManager(self.url, node_id or self._manager_at(self.url).node_id)
@@ -127,12 +150,14 @@ class Failover:
     def _store(self, known: KnownSwarm) -> None:
         if known != self._known:
             self._known = known
-            # The command works without, as with a home directory that cannot be written.
+            # The command still works if the file cannot be written, as with a read-only home directory.
             with suppress(CliError):
                 store_swarm(self._endpoint, known)
 
     def _has_leader(self) -> bool:
-        """Asks the manager in use, and gives an election some time."""
+        """Returns whether the current manager answers and knows a leader. Waits up to ``_SILENCE_S`` for an
+        election to end, and stores the managers that the answer lists.
+        """
         until_s = time.monotonic() + _SILENCE_S
         try:
             self._checker = self._checker or ManagerProbe(self._transport.open(_SILENCE_S))
@@ -156,6 +181,9 @@ class Failover:
         return next((each for each in self._known.managers if each.url == url), KnownManager(url))
 
     def _candidates(self) -> list[KnownManager]:
+        """Returns the managers to try, each URL once: the current manager, the known managers, and the context's
+        own host.
+        """
         urls = (self.url, *(each.url for each in self._known.managers), self._endpoint.url)
         return [self._manager_at(url) for url in dict.fromkeys(urls)]
 
@@ -175,7 +203,9 @@ class Failover:
             probe.close()
 
     def _choose(self, request: bytes, timeout_s: float, prompts: Prompts) -> ManagerProbe | None:
-        """Chooses the manager. Returns the connection on which ``request`` was sent, if any. Raises OSError."""
+        """Tries the known managers, and makes the best one the current manager. Returns the connection to it on
+        which ``request`` was sent, or None if no such connection is open. Raises OSError if no host can be used.
+        """
         tried = {self._transport}
 
         def attempt_at(manager: KnownManager, may_prompt: bool) -> Attempt:
@@ -207,7 +237,12 @@ class Failover:
         return probe
 
     def _own_host(self, attempts: list[Attempt]) -> Attempt:
-        """Without a manager of the swarm, the context's own host answers as it can. Raises OSError."""
+        """Returns the attempt on the context's own host, as the fallback when no attempt has found a manager of
+        the swarm. Raises OSError if that host cannot stand in, for example because it is unreachable too.
+
+        If the own host is now in another swarm and none of the old managers is left, the context forgets its old
+        swarm.
+        """
         latest = {attempt.manager.url: attempt for attempt in attempts}
         own = latest[self._endpoint.url]
         if len(latest) == 1 and isinstance(own.error, OSError):
@@ -227,6 +262,9 @@ class Failover:
         raise NoManager(f"Cannot connect to any manager of context {self._endpoint.context}: {reasons}{remedy}")
 
     def _use(self, chosen: Attempt, first: Attempt) -> None:
+        """Makes the host of the attempt ``chosen`` the current manager, and stores what the attempt has learned.
+        If the manager changes, warns with the reason why the ``first`` attempt has failed.
+        """
         if chosen.manager.url != self.url:
             old, new = _named(self.url), _named(chosen.manager.url)
             text = f"WARNING: cannot use {old}: {_reason(first)}. Switching to {new}"
@@ -240,11 +278,12 @@ class Failover:
 
 
 def _named(url: str) -> str:
-    """Without the path of the socket, which is the same for all."""
+    """Returns a manager's URL for messages, without the socket's path, which is the same for all managers."""
     return "/".join(url.split("/")[:3])
 
 
 def _reason(attempt: Attempt) -> str:
+    """Returns why an attempt has found no usable manager, as a phrase for messages."""
     if attempt.outcome is AttemptOutcome.LEADERLESS:
         return "it has no leader"
     if attempt.error is None or isinstance(attempt.error, TimeoutError):
@@ -255,18 +294,20 @@ def _reason(attempt: Attempt) -> str:
 
 
 class FailoverConnection(RawIOBase):
-    """A connection that is made when its first request is sent."""
+    """A socket-like connection to a context's current manager. It connects only when its first request is sent."""
 
     def __init__(self, failover: Failover, timeout_s: float, is_reading: Callable[[], bool]) -> None:
         self._failover, self._is_reading = failover, is_reading
         self._first_timeout_s = timeout_s
         self._timeout_s: float | None = timeout_s
-        #: The address of its manager.
+        #: The URL of the manager to which this connection leads.
         self.url = failover.url
         self._probe: ManagerProbe | None = None
 
     def fail_over(self) -> bool:
-        """Looks for another manager, as this one has failed. Returns whether another is in use now."""
+        """Searches for another manager after this connection's manager has failed. Returns whether a different
+        manager is now in use.
+        """
         return self._failover.replace(self.url, self._first_timeout_s)
 
     def sendall(self, data: bytes, /) -> None:
@@ -287,7 +328,12 @@ class FailoverConnection(RawIOBase):
         return len(data)
 
     def _watched(self, probe: ManagerProbe, size: int) -> bytes:
-        """A host that is off does not close its connections, and a stream may be silent for good reasons."""
+        """Reads up to ``size`` bytes, and checks the manager whenever no data comes for a while. Raises
+        ConnectionFailed if the check has replaced the manager.
+
+        A timeout alone would not do: a host that is switched off does not close its connections, but a stream may
+        also be silent for good reasons.
+        """
         until_s = time.monotonic() + (self._timeout_s or float("inf"))
         wait_s, is_replaced = _SILENCE_S, False
         try:
@@ -301,7 +347,7 @@ class FailoverConnection(RawIOBase):
                     if time.monotonic() >= until_s:
                         raise
                 if is_replaced := self._failover.is_replaced(self.url):
-                    wait_s = _LEADER_POLL_S  # for what has arrived during the check
+                    wait_s = _LEADER_POLL_S  # One more short read gets what has arrived during the check.
         finally:
             with suppress(OSError):
                 probe.stream.settimeout(self._timeout_s)

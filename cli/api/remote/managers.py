@@ -1,4 +1,9 @@
-"""The addresses at which a client can reach the managers of a swarm. Pure."""
+"""Derives the URLs at which a client can reach the managers of a swarm. Pure.
+
+- The context's own host and the manager that has answered keep the URLs that they have.
+- Over SSH, another manager is tried at the destination with which it was added, which is stored in a node label.
+- Its other URLs are modelled on the URL that works: by hostname, public address or advertised address.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +27,11 @@ def managers_of(
     own: KnownManager,
     known: Sequence[KnownManager] = (),
 ) -> tuple[KnownManager, ...]:
-    """An entry for each address of the managers ``nodes``, which the manager ``reached`` has listed.
+    """Returns an entry for each URL at which one of the managers ``nodes`` may be reachable.
 
-    ``resolved`` is what ssh's configuration makes of that one's URL. ``own`` is the context's own host, and
-    ``known`` are its entries so far.
+    ``reached`` is the manager that has listed the nodes, and ``resolved`` is its URL after ssh's configuration has
+    resolved any alias. ``own`` is the host with which the context was created, and ``known`` are the context's
+    entries so far.
     """
     model = next((node for node in nodes if node["ID"] == reached.node_id), None)
     found: dict[str, KnownManager] = {}
@@ -40,12 +46,15 @@ def managers_of(
 
 
 def _urls(node: Node, model_url: str, resolved: Address, model: Node | None) -> Iterator[str]:
-    """The destination with which the node was added, and addresses of the kind at which ``model`` answers."""
+    """Yields the URLs at which a manager may be reachable: the SSH destination with which it was added, and URLs
+    of the same kind as ``model_url``, at which the manager ``model`` is known to answer.
+    """
     scheme, _, rest = model_url.partition("://")
     destination, slash, path = rest.partition("/")
     if scheme == "ssh" and _label(node):
         yield f"ssh://{_label(node)}{slash}{path}"
-        # Otherwise the labels are from somebody else, with other aliases or another user.
+        # The label suffices if the model's label is the destination that works. Otherwise somebody else wrote the
+        # labels, with other aliases or another user.
         if model is not None and _label(model) == destination:
             return
 
@@ -69,6 +78,7 @@ def _hostname(node: Node) -> str:
 
 
 def _label(node: Node) -> str:
+    """Returns the SSH destination with which the node was added; empty if it has no such label."""
     return str((node["Spec"].get("Labels") or {}).get(SSH_LABEL, ""))
 
 

@@ -29,11 +29,15 @@ class Refused(CliError):
 
 
 class NoLongerManager(Refused):
-    """The host is a worker, or in no swarm. Unlike a manager that is locked or starting, it will stay so."""
+    """The host is a worker, or is in no swarm. Unlike a locked or starting manager, it will not become usable by
+    itself.
+    """
 
 
 class ManagerList(NamedTuple):
-    """The swarm's managers as one of them knows them. The IDs are empty unless they were asked for."""
+    """A probed manager's answer: the swarm's managers as it knows them, and whether one of them is the leader. The
+    ids of the probed node and its swarm are empty unless they were asked for.
+    """
 
     nodes: list[Node]
     has_leader: bool
@@ -42,16 +46,20 @@ class ManagerList(NamedTuple):
 
 
 class ManagerProbe:
-    """A connection to a host. Methods raise OSError and Refused."""
+    """Wraps a connection to a host, and asks the host for its swarm's managers. The connection can carry other
+    requests afterwards. The methods raise OSError and Refused.
+    """
 
     def __init__(self, stream: SocketLike) -> None:
         self.stream = stream
         self.answers: BufferedReader = stream.makefile("rb")
 
     def ask(self, *, with_ids: bool = False, then: bytes = b"") -> ManagerList:
-        """The request ``then`` is sent along, which saves a round trip. Its answer is the next in ``answers``.
+        """Asks the host for the swarm's managers, and returns its answer.
 
-        The IDs take longer, as the host asks its engine too.
+        ``with_ids`` also asks for the ids of the node and the swarm, which takes longer because the host asks its
+        engine. The raw request ``then`` is sent along to save a round trip, and its answer is the next to be read
+        from ``answers``.
         """
         paths = (_MANAGERS, _INFO) if with_ids else (_MANAGERS,)
         self.stream.sendall(b"".join(request_head("GET", f"/v{API_VERSION}{path}", {}) for path in paths) + then)
@@ -68,6 +76,9 @@ class ManagerProbe:
             raise Refused("it does not report its swarm") from exc
 
     def _answer(self) -> Any:
+        """Reads the next response and returns its JSON. Raises Refused if it is an error or is not from
+        pyswarm.
+        """
         reply = HttpReply(self.answers, "GET", self._closed)
         if not reply.headers.get("server", "").startswith("pyswarm/"):
             raise Refused("it is not pyswarm")
@@ -84,7 +95,7 @@ class ManagerProbe:
         raise Refused("it closes the connection after each answer")
 
     def close(self) -> None:
-        """Closes the connection. Not while another thread reads it."""
+        """Closes the connection. Do not call this while another thread reads from it."""
         with suppress(OSError):
             self.stream.close()
             self.answers.close()

@@ -16,15 +16,17 @@ if TYPE_CHECKING:
 
 #: The first manager has this long before the others are tried too. A login over SSH mostly takes less.
 _HEAD_START_S = 1.0
-#: How long a manager without a leader is kept waiting for one with a leader. That takes a login, and mostly the
-#: start of an idle gateway.
+#: How long the search goes on for a manager with a leader, once it has found a manager without one. That has to
+#: cover a login, and usually the start of an idle gateway.
 _LEADERLESS_WAIT_S = 5.0
 
 Remote: TypeAlias = "SshTransport | TcpTransport"
 
 
 class AttemptOutcome(Enum):
-    """What an attempt has found."""
+    """The result of trying one address: whether a manager of the swarm answers there, and whether it has a
+    leader.
+    """
 
     PENDING = auto()
     READY = auto()
@@ -35,7 +37,9 @@ class AttemptOutcome(Enum):
 
 
 class Attempt:
-    """Connects to one address, in a thread. Without a ``swarm_id``, any swarm is the right one."""
+    """Checks in a thread whether a manager of the swarm answers at one address, and sends ``request`` along with
+    the check. With an empty ``swarm_id``, any swarm is accepted.
+    """
 
     def __init__(self, manager: KnownManager, transport: Remote, swarm_id: str, request: bytes, timeout_s: float):
         self.manager, self.transport = manager, transport
@@ -48,13 +52,14 @@ class Attempt:
         self._is_abandoned = False
 
     def start(self, on_end: Callable[["Attempt"], None]) -> None:
-        """Starts the thread, which does not keep the command from ending."""
+        """Starts the attempt in a daemon thread, which calls ``on_end`` when the attempt has ended."""
         threading.Thread(target=self._run, args=(on_end,), name=self.manager.url, daemon=True).start()
 
     def take(self) -> ManagerProbe | None:
-        """The connection, if a manager of the swarm has answered. The request was sent on it.
+        """Hands over the connection on which the request was sent. Returns None if no manager of the swarm has
+        answered on it, or if it was taken before.
 
-        An attempt that is still under way closes its connection when it ends.
+        An attempt that is still running closes its connection when it ends.
         """
         with self._lock:
             self._is_abandoned = True
@@ -81,7 +86,9 @@ class Attempt:
         return AttemptOutcome.READY if self.report.has_leader else AttemptOutcome.LEADERLESS
 
     def _connect(self, *, with_ids: bool) -> bool:
-        """Whether the host shows that it is in the swarm. Then its connection is kept."""
+        """Connects, and returns whether the host's answer shows that it is in the expected swarm. If so, the
+        connection is kept for ``take``.
+        """
         probe = ManagerProbe(self.transport.open(self._timeout_s))
         try:
             self.report = probe.ask(with_ids=with_ids, then=self._request)
@@ -101,28 +108,34 @@ class Attempt:
 
 
 class Prompts(Enum):
-    """When ssh may ask for a password, or whether to trust a host key. It asks for one manager at a time."""
+    """Says when ssh may prompt for a password or for trust in a host key during a search for a manager. It prompts
+    for one manager at a time.
+    """
 
-    #: For the first manager, and for others if none can be used without.
+    #: ssh may prompt for the first manager, and for the others if no manager can be used without a prompt.
     FIRST = auto()
-    #: Only if no manager can be used without.
+    #: ssh may prompt only if no manager can be used without a prompt.
     LAST = auto()
     NEVER = auto()
 
 
 class Race:
-    """One search for a manager. ``attempt_at`` is told whether ssh may prompt."""
+    """One search for a usable manager: the first candidate gets a head start, and then all others are tried in
+    parallel. ``attempt_at`` creates the attempt for a manager, and is told whether ssh may prompt.
+    """
 
     def __init__(self, attempt_at: Callable[[KnownManager, bool], Attempt]) -> None:
         self._attempt_at = attempt_at
-        #: In the order in which they began.
+        #: All attempts, in the order in which they began.
         self.attempts: list[Attempt] = []
         self._ended: queue.SimpleQueue[Attempt] = queue.SimpleQueue()
         self._pending: set[Attempt] = set()
         self._leaderless: Attempt | None = None
 
     def run(self, managers: Sequence[KnownManager], prompts: Prompts) -> Attempt | None:
-        """Returns the attempt that has found a manager with a leader, or else one without."""
+        """Tries the managers, and returns the first attempt that has found a manager with a leader. Failing that,
+        returns an attempt that has found a manager without a leader, or None.
+        """
         first = self._start(managers[0], may_prompt=prompts is Prompts.FIRST)
         if ready := self._wait(_HEAD_START_S):
             return ready
@@ -148,7 +161,10 @@ class Race:
         return attempt
 
     def _wait(self, timeout_s: float | None) -> Attempt | None:
-        """The next attempt that is ready; None once all have ended, or the time is over."""
+        """Waits for an attempt to find a manager with a leader, and returns that attempt. Returns None once all
+        attempts have ended, or after the timeout. Without a timeout, the wait is limited from the moment that a
+        first manager without a leader is found.
+        """
         until_s = None if timeout_s is None else time.monotonic() + timeout_s
         while self._pending:
             try:

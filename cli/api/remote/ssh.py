@@ -1,8 +1,8 @@
 """Connections to ``ssh://`` hosts, through the system's ``ssh``.
 
-Each is a session that runs ``docker system dial-stdio`` on the host, as with ``docker -H ssh://``, so it works on
-servers that forbid forwarding. All sessions of a command share one SSH connection (``ControlMaster``), so the user
-logs in once.
+Each connection is an SSH session that runs ``docker system dial-stdio`` on the host, as with ``docker -H ssh://``,
+so it works on servers that forbid forwarding. All sessions of a command share one SSH connection
+(``ControlMaster``), so the user logs in once.
 """
 
 import os
@@ -30,49 +30,56 @@ from pyswarm.cli.api.remote.ssh_config import (
     without_alias,
 )
 
-#: Turns off what a user's configuration has for interactive logins, as scp does.
+#: These options turn off the settings that a user's configuration has for interactive logins, as scp does.
 _OPTIONS = ("-T", "-oClearAllForwardings=yes", "-oRemoteCommand=none", "-oPermitLocalCommand=no")
 _CONNECT_TIMEOUT_S = 30
-#: Keeps a silent connection open in NAT routers. ssh gives up after three intervals without a response.
+#: The interval of ssh's keepalives, which keep a silent connection open in NAT routers. ssh gives up after three
+#: intervals without a response.
 _KEEPALIVE_INTERVAL_S = 30
 #: How long the connection outlasts its last session if the command is killed.
 _PERSIST_S = 30
 _EXIT_TIMEOUT_S = 2.0
-#: The path of a socket has at most 103 bytes on macOS, and ssh appends 17 to it.
+#: The longest temporary directory that can hold the control socket. A socket's path has at most 103 bytes on
+#: macOS, and ssh appends 17 to it.
 _MAX_TMPDIR_BYTES = 60
 _TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
-#: These end the command without unwinding its stack.
+#: The signals that end the command without unwinding its stack.
 _FATAL_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 #: How much of the end of ssh's messages is read.
 _ERRORS_BYTES = 4096
-#: ssh's own exit code, unlike that of the remote command.
+#: The exit code with which ssh reports its own failure, as opposed to a failure of the remote command.
 _SSH_FAILED = 255
-#: Failures that a password, or the confirmation of a host key, may avoid.
+#: Phrases in ssh's errors which show that a password, or the confirmation of a host key, may help.
 _LOGIN_FAILURES = ("Permission denied", "Host key verification failed", "jump host")
 
 
 class LoginFailed(ConnectionFailed):
-    """The server answers, but ssh has not logged in."""
+    """The SSH server answers, but ssh could not log in."""
 
 
 def dial_command(path: str = "") -> str:
-    """The command that connects a session to the daemon's socket."""
+    """Returns the remote shell command that connects an SSH session to the daemon's socket at ``path``."""
     return shlex.join(["docker", f"--host=unix://{path or DEFAULT_SOCKET}", "system", "dial-stdio"])
 
 
 class SshTransport:
-    """Raises CliError for an invalid address. An IP address gets the jump host and the keys of the URL ``like``,
-    as ssh's configuration may have those only for an alias."""
+    """Opens connections to a daemon as SSH sessions that share one login.
+
+    If the URL's host is an IP address, the jump host and the key are inherited from the URL ``like``, because
+    ssh's configuration may have them only for an alias. The constructor raises CliError for an invalid address.
+    """
 
     #: By default, sshd allows ten sessions on a connection.
     max_parallel = 8
-    #: All that are not closed, as a process has only one handler for a signal.
+    #: All transports that are not closed. They share one signal handler, as a process has only one for each
+    #: signal.
     _open: ClassVar[set["SshTransport"]] = set()
 
     def __init__(self, url: str, connect_timeout_s: int = _CONNECT_TIMEOUT_S, like: str = "") -> None:
         self._address = parse_address(url)
         self._like = like if like != url and is_ip_address(self._address.host) else ""
-        #: The URL's parts. From the first session on, with the user, host and port of ssh's configuration.
+        #: The URL's parts. From the first session on, an alias is replaced by the user, host and port from ssh's
+        #: configuration.
         self.resolved = self._address
         #: Whether ssh may ask for a password, or whether to trust a host key. If not, it fails instead.
         self.may_prompt = True
@@ -82,7 +89,8 @@ class SshTransport:
         self._command = dial_command(self._address.path)
         self._lock = threading.Lock()
         self._options: list[str] = []
-        #: Holds the socket of the shared connection, unless the user's configuration has one.
+        #: The temporary directory with the shared connection's control socket; empty if the user's configuration
+        #: has its own.
         self._directory = ""
         self._sessions: list[_Session] = []
         self._open.add(self)
@@ -90,6 +98,9 @@ class SshTransport:
 
     @staticmethod
     def _replace_handlers(old: Any, new: Any) -> None:
+        """Installs the handler ``new`` for each fatal signal whose handler is ``old``. Does nothing outside the
+        main thread.
+        """
         if threading.current_thread() is threading.main_thread():
             for number in _FATAL_SIGNALS:
                 if signal.getsignal(number) == old:
@@ -97,7 +108,9 @@ class SshTransport:
 
     @classmethod
     def _die(cls, number: int, _frame: object) -> None:
-        """Takes no lock, as the interrupted code may hold it."""
+        """Handles a fatal signal: ends the shared SSH connections of all open transports, and then lets the signal
+        kill the process. It takes no lock, as the interrupted code may hold that lock.
+        """
         for transport in tuple(cls._open):
             transport._end_connection()
         signal.signal(number, signal.SIG_DFL)
@@ -108,7 +121,9 @@ class SshTransport:
         return self.start(self._command, timeout_s)
 
     def start(self, command: str, timeout_s: float) -> SocketLike:
-        """Starts a session; the first also logs in. A failure shows when the session is read."""
+        """Runs ``command`` on the host in a new SSH session, and returns the session. The first session also logs
+        in. A failed login shows only when the session is used.
+        """
         with self._lock:
             if self._is_closed:
                 raise ConnectionFailed("the connection was closed")
@@ -126,7 +141,9 @@ class SshTransport:
         return session
 
     def _choose_options(self) -> list[str]:
-        """Adds timeouts and a shared connection, unless the user's configuration has its own."""
+        """Returns the ssh options for all sessions. They add timeouts and a shared connection, unless the user's
+        configuration has its own. Also sets ``resolved``, and creates the directory for the control socket.
+        """
         config = effective_config(self._address, *_OPTIONS)
         self.resolved = without_alias(self._address, config)
         options = [*_OPTIONS]
@@ -150,7 +167,7 @@ class SshTransport:
         return os.path.join(self._directory, "ssh").replace("%", "%%")
 
     def close(self) -> None:
-        """Ends the sessions, and the connection unless it is the user's own."""
+        """Ends all sessions, and the shared SSH connection unless the user's configuration manages it."""
         with self._lock:
             self._is_closed = True
             for session in self._sessions:
@@ -163,8 +180,9 @@ class SshTransport:
             self._replace_handlers(self._die, signal.SIG_DFL)
 
     def stop_sharing(self) -> None:
-        """Makes later commands log in again, where the user's configuration would let them share a connection.
-        Its sessions continue."""
+        """Tells a shared connection from the user's ssh configuration to accept no more sessions, so that later
+        commands log in again. Its open sessions continue.
+        """
         if not self._directory:
             run_ssh("-O", "stop", *self._destination)
 
@@ -176,7 +194,9 @@ class SshTransport:
 
 
 class _Session(RawIOBase):
-    """The standard input and output of an ``ssh`` process. They are sockets, as those have timeouts."""
+    """One ``ssh`` process, used like a socket through its standard input and output. Both are socket pairs instead
+    of pipes, because sockets have timeouts.
+    """
 
     def __init__(self, arguments: list[str], *, may_prompt: bool) -> None:
         argv = ["ssh", *arguments] if may_prompt else ["ssh", "-oBatchMode=yes", *arguments]
@@ -218,7 +238,9 @@ class _Session(RawIOBase):
             raise
 
     def _raise_failure(self) -> None:
-        """Raises ConnectionFailed if ssh or the remote command has failed, with the last that they printed."""
+        """Raises ConnectionFailed, with the last lines of ssh's stderr, if ssh or the remote command has exited
+        with an error.
+        """
         with suppress(subprocess.TimeoutExpired):
             if (code := self._process.wait(_EXIT_TIMEOUT_S)) and not self.closed:
                 self._errors.seek(max(self._errors.seek(0, os.SEEK_END) - _ERRORS_BYTES, 0))
@@ -241,7 +263,9 @@ class _Session(RawIOBase):
         self._output.settimeout(timeout_s)
 
     def close(self) -> None:
-        """ssh ends by itself after this, unless the other side hangs."""
+        """Closes the session's sockets and its file of errors. ssh then exits by itself, unless the remote side
+        hangs.
+        """
         for each in (self._input, self._output, self._errors):
             each.close()
         super().close()
@@ -252,7 +276,7 @@ class _Session(RawIOBase):
         try:
             self._process.wait(grace_s)
         except subprocess.TimeoutExpired:
-            # Not SIGKILL: at a prompt for a password, ssh has to restore the terminal.
+            # SIGKILL is not used, because at a password prompt ssh has to restore the terminal.
             self._process.terminate()
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(_EXIT_TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""Where ssh connects to for a URL, by the user's configuration."""
+"""Finds out from the user's ssh configuration where and how ssh connects for a URL."""
 
 import os
 import socket
@@ -10,30 +10,31 @@ from pyswarm.cli.api.remote.address import Address, parse_address
 
 
 def destination_arguments(address: Address) -> list[str]:
-    """The last arguments of ssh before its command."""
+    """Returns the arguments that give ssh the user, port and host. They come last before the remote command."""
     user, host, port, _ = address
     return [*(["-l", user] if user else []), *(["-p", str(port)] if port else []), "--", host]
 
 
 def run_ssh(*arguments: str) -> str:
-    """The output of a call of ssh that does not log in. Raises OSError."""
+    """Runs ssh with arguments that cause no login, such as ``-G``, and returns its output. Raises OSError."""
     done = subprocess.run(["ssh", *arguments], stdin=subprocess.DEVNULL, capture_output=True, check=False)
     return os.fsdecode(done.stdout)
 
 
 def effective_config(address: Address, *options: str) -> dict[str, str]:
-    """The settings for a destination, by lower-case names; of several values, the last. Raises OSError."""
+    """Returns the settings that ssh would use for a destination (``ssh -G``), by their lower-case names. A setting
+    with several values has only the last. Raises OSError.
+    """
     shown = run_ssh("-G", *options, *destination_arguments(address))
     return dict(line.partition(" ")[::2] for line in shown.splitlines())
 
 
 def has_proxy(config: dict[str, str]) -> bool:
-    """Whether ssh connects through a jump host or a ProxyCommand."""
+    """Returns whether these settings make ssh connect through a jump host or a ProxyCommand."""
     return any(config.get(key, "none") != "none" for key in ("proxyjump", "proxycommand"))
 
 
 def is_ip_address(host: str) -> bool:
-    """Whether the host is not a name."""
     try:
         ip_address(host)
     except ValueError:
@@ -42,7 +43,9 @@ def is_ip_address(host: str) -> bool:
 
 
 def inherited_options(own: dict[str, str], alias: dict[str, str]) -> list[str]:
-    """The options with which a destination connects as an alias does, where it has no settings of its own."""
+    """Returns the ssh options that give a destination the proxy and the key of an alias. ``own`` and ``alias`` are
+    their effective settings. A destination that has its own proxy keeps it.
+    """
     options = []
     if not has_proxy(own) and alias.get("proxyjump", "none") != "none":
         options.append(f"-oProxyJump={alias['proxyjump']}")
@@ -55,7 +58,9 @@ def inherited_options(own: dict[str, str], alias: dict[str, str]) -> list[str]:
 
 
 def without_alias(address: Address, config: dict[str, str]) -> Address:
-    """The user, host and port that an alias stands for. Any other address stays as it is."""
+    """Returns the address with an ssh alias replaced by the user, host and port that it stands for. An address
+    that is no alias is returned unchanged.
+    """
     host = config.get("hostname", address.host)
     if host.lower() == address.host.lower():
         return address
@@ -64,7 +69,9 @@ def without_alias(address: Address, config: dict[str, str]) -> Address:
 
 
 def direct_hostname(url: str) -> str:
-    """The name or address behind an alias. It is empty with a jump host, as the name is then that host's."""
+    """Returns the hostname or IP address to which ssh connects for a URL, with any alias resolved. Returns an
+    empty string if ssh cannot be run, or if it uses a proxy, because the name is then resolved on the jump host.
+    """
     try:
         config = effective_config(parse_address(url))
     except OSError:
@@ -73,12 +80,14 @@ def direct_hostname(url: str) -> str:
 
 
 def direct_addrs(url: str) -> list[str]:
-    """The IPv4 addresses of ``direct_hostname``."""
+    """Returns the IPv4 addresses to which ssh connects for a URL; empty if it uses a proxy or the name does not
+    resolve.
+    """
     return ipv4_addrs(direct_hostname(url))
 
 
 def ipv4_addrs(hostname: str) -> list[str]:
-    """What a name or an address resolves to; nothing if that fails."""
+    """Returns the IPv4 addresses that a hostname or an address resolves to; empty if the lookup fails."""
     if hostname:
         with suppress(OSError, UnicodeError):
             return socket.gethostbyname_ex(hostname)[2]

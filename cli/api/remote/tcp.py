@@ -1,4 +1,4 @@
-"""Connections to ``tcp://`` hosts, with TLS and a user's certificate."""
+"""Connections to ``tcp://`` hosts, usually with TLS and a user's certificate."""
 
 import socket
 import ssl
@@ -18,12 +18,15 @@ from pyswarm.common.system.text_files import is_utf16
 _PLAIN_PORT, _TLS_PORT = 2375, 2376
 _CONNECT_TIMEOUT_S = 30
 _RECEIVE_BYTES = 1 << 16
-#: A stream from a host that has vanished ends after two minutes. macOS calls the first option TCP_KEEPALIVE.
+#: TCP keepalive settings, which end a stream from a vanished host after two minutes. macOS calls the first option
+#: TCP_KEEPALIVE.
 _KEEPALIVE = {"TCP_KEEPIDLE": 60, "TCP_KEEPALIVE": 60, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 4}
 
 
 class TcpTransport:
-    """Raises CliError for an invalid address, or files that cannot be used."""
+    """Opens TCP connections to a daemon, with TLS if ``tls`` is given. The constructor raises CliError for an
+    invalid address or unusable TLS files.
+    """
 
     max_parallel = 32
 
@@ -32,13 +35,13 @@ class TcpTransport:
         if address.user or address.path:
             raise CliError(f"invalid host {url}: it must be tcp://HOST:PORT")
         self._host, self._port = address.host, address.port or (_TLS_PORT if tls else _PLAIN_PORT)
-        #: The URL's parts. Nothing else decides where it leads.
+        #: The URL's parts. Unlike with SSH, there are no aliases to resolve.
         self.resolved = address
         self._connect_timeout_s = connect_timeout_s
         self._context = _client_context(tls) if tls else None
 
     def open(self, timeout_s: float) -> SocketLike:
-        """Connects, and verifies the server's certificate."""
+        """Connects to the daemon and, with TLS, makes the handshake. Raises ConnectionFailed."""
         try:
             sock = socket.create_connection((self._host, self._port), min(timeout_s, self._connect_timeout_s))
         except ConnectionRefusedError as exc:
@@ -55,13 +58,17 @@ class TcpTransport:
         return stream
 
     def close(self) -> None:
-        """The connections share nothing that has to be ended."""
+        """Does nothing, as TCP connections share nothing that has to be closed."""
 
 
 def _client_context(files: TlsFiles) -> ssl.SSLContext:
+    """Returns the TLS context for these files. Raises CliError, naming the file, if one is unreadable or
+    invalid.
+    """
     for path in filter(None, (files.ca, files.cert, files.key)):
         try:
-            # OpenSSL would read any size, and not name the file. A pipe can be read only once, so it gets that.
+            # The file is read here first, as OpenSSL would read any size and would not name the file in an error.
+            # A pipe can be read only once, so it is left to OpenSSL.
             if not Path(path).is_fifo() and is_utf16(read_file(path, MAX_CREDENTIAL_BYTES)):
                 raise CliError(f"{path} is UTF-16, which OpenSSL cannot read: save it as UTF-8")
         except OSError as exc:
@@ -93,7 +100,8 @@ def _client_context(files: TlsFiles) -> ssl.SSLContext:
 
 
 class _TlsStream(RawIOBase):
-    """TLS on which one thread may send while another receives, and whose sending side can end alone.
+    """A TLS connection on which one thread may send while another receives, and whose sending side can be closed
+    alone.
 
     ``service exec -i`` needs both, and ``ssl.SSLSocket`` allows neither.
     """
@@ -102,7 +110,7 @@ class _TlsStream(RawIOBase):
         self._sock = sock
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=hostname)
-        #: Guards the three above, and is never held while waiting for the network.
+        #: Guards the TLS object and its two buffers, and is never held while waiting for the network.
         self._lock = threading.Lock()
         self._received = bytearray()
         self._has_ended = False
@@ -126,7 +134,7 @@ class _TlsStream(RawIOBase):
     def _receive(self) -> bytes:
         data = self._sock.recv(_RECEIVE_BYTES)
         if not data:
-            raise ConnectionClosed  # without the closing message of TLS, so data may be missing
+            raise ConnectionClosed  # The closing message of TLS has not come, so data may be missing.
         return data
 
     def readable(self) -> bool:
@@ -141,7 +149,9 @@ class _TlsStream(RawIOBase):
         return size
 
     def _decrypt(self, data: bytes) -> None:
-        """Decrypts all that is complete, as OpenSSL fails to end the sending side while data is unread."""
+        """Decrypts the received data into the read buffer. All complete records are decrypted at once, because
+        OpenSSL fails to close the sending side while data is unread.
+        """
         with self._lock:
             self._incoming.write(data)
             try:
@@ -183,7 +193,7 @@ class _TlsStream(RawIOBase):
 
 
 def _reason(exc: OSError) -> str:
-    """Why TLS failed, and what to do."""
+    """Returns the message that tells the user why TLS has failed, and what to do."""
     if isinstance(exc, ssl.SSLCertVerificationError):
         return (
             f"its certificate is not valid: {exc.verify_message.rstrip('.')}. "

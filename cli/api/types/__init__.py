@@ -1,6 +1,6 @@
-"""The API's objects, as the gateway shows them.
+"""TypedDicts for the JSON objects that the gateway's API returns.
 
-They are for mypy alone: import them under ``TYPE_CHECKING``, so that no command starts slower. No key is
-required, as the API leaves out most defaults, and earlier releases have fewer keys. Parts that the client does not
-look into are ``dict[str, object]``.
+They are for mypy alone: import them under ``TYPE_CHECKING``, so that no command starts slower. No key is required,
+as the API leaves out most defaults, and earlier releases have fewer keys. Parts that the client does not look into
+are ``dict[str, object]``.
 """

@@ -1,4 +1,4 @@
-"""Services, tasks, nodes, the swarm, networks, volumes, secrets and configs."""
+"""TypedDicts for the API's services, tasks, nodes, swarm, networks, volumes, secrets and configs."""
 
 from __future__ import annotations
 

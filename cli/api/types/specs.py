@@ -1,4 +1,4 @@
-"""The spec of a service, and its parts."""
+"""TypedDicts for the spec of a service in the API's JSON, and for the spec's parts."""
 
 from __future__ import annotations
 

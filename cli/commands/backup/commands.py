@@ -120,7 +120,9 @@ def restore(client: Client, source: str, name: str, node: str, replace: bool, de
 
 
 def _confirm_if_in_set(client: Client, node: str, name: str, *, force: bool) -> None:
-    """Names the other members of a volume's backup set. On a terminal, raises CliError unless the user agrees."""
+    """Warns if a volume that is to be replaced is backed up in a set with other volumes, which stay unchanged. On
+    a terminal and without ``force``, then asks for confirmation and raises CliError unless the user agrees.
+    """
     found = [volume["Pyswarm"] for volume in client.get("/pyswarm/volumes", name=name)["Volumes"]]
     # For a volume whose node is gone, the user names the node that is to get it.
     found = [volume for volume in found if node in (volume["Hostname"], volume["NodeID"])] or found
@@ -141,7 +143,9 @@ def _has_terminal() -> bool:
 
 
 def _warn_if_foreign(client: Client, backup_id: str, name: str) -> None:
-    """One volume may be meant to get another's data, as for staging. It may also be the wrong line of a list."""
+    """Warns if the backup was made of another volume than ``name``. That may be intended, as for staging, but the
+    user may also have copied the wrong line of a list.
+    """
     found = [backup for backup in client.get("/pyswarm/backups") if backup["ID"].startswith(backup_id)]
     if len(found) == 1 and found[0]["Volume"] != name:
         warn(None, [escaped(f"backup {backup_id} is of volume {_volume_of(found[0])}, not of {name}")])
@@ -228,6 +232,7 @@ def rm(client: Client, refs: tuple[str, ...]) -> None:
 
 
 def _finish(client: Client, operation: Any, *, detach: bool) -> None:
+    """Waits for an operation and prints its result. With ``detach``, prints only the operation's ID."""
     if (finished := follow(client, operation, detach=detach)) is not None:
         emit(finished["Result"])
 

@@ -36,7 +36,7 @@ def recover(client: Client, lost: tuple[str, ...], node: str, consistent: bool, 
     _show(plan)
     if not force and not is_confirmed(client):
         raise CliError("nothing was recovered")
-    # Only the nodes that were shown, whatever has happened to others meanwhile.
+    # Only the nodes that were shown are recovered, even if others have gone down in the meantime.
     confirmed = {"Lost": [found["ID"] for found in plan["Nodes"]], "Node": node, "Consistent": consistent}
     begun = client.post("/pyswarm/swarm/recover", confirmed)
     errors = []
@@ -52,6 +52,7 @@ def recover(client: Client, lost: tuple[str, ...], node: str, consistent: bool, 
 
 
 def _show(plan: dict[str, Any]) -> None:
+    """Prints a recovery plan: the nodes that will be removed, and the backup and the new host of each volume."""
     if removed := [f"{node['Hostname']} ({node['ID'][:12]})" for node in plan["Nodes"] if not node["Removed"]]:
         emit(f"These nodes are down, and will be removed from the swarm: {', '.join(removed)}")
     if not plan["Volumes"]:

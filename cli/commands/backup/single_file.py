@@ -1,4 +1,4 @@
-"""Takes the content of a single file out of the archive of ``backup download --path``."""
+"""Extracts the content of a single file from the tar stream of ``backup download --path``."""
 
 import io
 import tarfile
@@ -7,16 +7,21 @@ from contextlib import contextmanager
 
 from pyswarm.cli.shared.errors import CliError
 
-#: Has the headers of the first entry, whose extended attributes take at most 64 kB on most file systems.
+#: How much of the archive is buffered to read the headers of its first entry, whose extended attributes take at
+#: most 64 kB on most file systems.
 _START_BYTES = 256 * 1024
 
 
 class _Unwrapper:
+    """Passes a tar stream on to ``write``. If the first entry is a regular file, only that file's content is
+    passed on, unless ``keeps_archive`` is set.
+    """
+
     def __init__(self, write: Callable[[bytes], None], *, keeps_archive: bool) -> None:
         self._write = write
         self._keeps_archive = keeps_archive
         self._start: bytes | None = b""
-        #: Of the file's content; None while the whole archive is passed on.
+        #: The bytes of the file's content that are still to come; None if the whole archive is passed on.
         self._left_bytes: int | None = None
 
     def write(self, data: bytes) -> None:
@@ -31,6 +36,9 @@ class _Unwrapper:
             self._left_bytes -= min(len(data), self._left_bytes)
 
     def decide(self) -> None:
+        """Reads the first entry from the buffered start of the archive, decides whether to unwrap it, and writes
+        the buffer out. Later calls do nothing.
+        """
         start, self._start = self._start, None
         if start is None:
             return
@@ -48,8 +56,10 @@ class _Unwrapper:
 
 @contextmanager
 def unwrapping(write: Callable[[bytes], None], *, keeps_archive: bool) -> Iterator[Callable[[bytes], None]]:
-    """Gives a function that takes the archive of a path. If that is a regular file, ``write`` gets only its
-    content, unless ``keeps_archive``."""
+    """Yields a function to which the pieces of a tar archive are written. If the archive's first entry is a
+    regular file, ``write`` gets only that file's content. Otherwise, or with ``keeps_archive``, it gets the whole
+    archive.
+    """
     unwrapper = _Unwrapper(write, keeps_archive=keeps_archive)
     yield unwrapper.write
     unwrapper.decide()

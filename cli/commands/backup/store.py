@@ -67,7 +67,7 @@ def key(client: Client, quiet: bool) -> None:
 
 
 def print_key(text: str) -> None:
-    """Shows the recovery key, and what to do with it."""
+    """Prints the recovery key, with advice on where to keep it."""
     emit(f"The recovery key opens every backup of this swarm, and all of its secrets:\n\n    {text}\n")
     emit("Keep it outside the swarm, such as in a password manager. Once the swarm is lost,")
     emit("no backup can be restored without it.")

@@ -1,9 +1,9 @@
 """``pyswarm network capture``: shows the frames of one network between this host and others, with names in place
 of addresses.
 
-On the data path, the kernel passes on only frames with the network's VNI, and a routed network's own packets. An
-encrypted network is read on its tunnel device instead. scapy decodes the frames. It is imported only here, as it
-is an optional dependency and takes half a second.
+A socket on the data path's device has a BPF filter, which passes only frames with the network's VNI, and a routed
+network's own packets. An encrypted network is read on its tunnel device instead. scapy decodes the frames. It is
+imported only when it is needed, as it is an optional dependency and takes half a second to load.
 """
 
 import contextlib
@@ -37,9 +37,9 @@ _TIMESPEC = struct.Struct("ll")
 _SOL_PACKET, _PACKET_STATISTICS = 263, 6
 _ARPHRD_NONE = 0xFFFE
 _BUFFER_BYTES = 8 << 20
-#: A socket's timeout cannot be longer than some weeks.
+#: The longest single wait for a frame, as a socket's timeout cannot exceed some weeks.
 _LONGEST_WAIT_S = 3600.0
-#: An address without a name makes the names be read again, at most this often.
+#: The least time between two reads of the names. They are read again when a frame has an unknown address.
 _NAMES_AGAIN_S = 2.0
 _PIP = command_line("", sys.executable, option("-m", "pip"))
 _INSTALL = f"decoding frames needs scapy, which is not installed here: {_PIP} install scapy"
@@ -52,7 +52,7 @@ def _count(text: str) -> int:
 
 
 def _seconds(text: str) -> float:
-    """Parses ``10``, ``0.5`` or, as in other options, ``10s``."""
+    """Parses a positive duration such as ``10``, ``0.5`` or ``10s`` into seconds. Raises ValueError."""
     with contextlib.suppress(ValueError):
         if (found := parse_duration(text if text[-1:].isalpha() else f"{text}s")) > 0:
             return found / 10**9
@@ -121,7 +121,9 @@ def _require_scapy() -> None:
 
 @contextlib.contextmanager
 def _pcap(path: str) -> Iterator[Callable[[bytes, int], bool]]:
-    """Writes each frame to a new pcap file at once."""
+    """Creates a pcap file, and yields a function that appends a frame with its time in nanoseconds. Each frame is
+    flushed at once.
+    """
     from scapy.utils import RawPcapWriter
 
     def write(frame: bytes, at_ns: int) -> bool:
@@ -137,7 +139,9 @@ def _pcap(path: str) -> Iterator[Callable[[bytes, int], bool]]:
 
 
 def _listening(names: "NetworkNames") -> socket.socket:
-    """A socket that receives the frames. It receives nothing before its filter is in place."""
+    """Returns a raw socket that receives the network's frames. The socket receives nothing before its filter is
+    attached.
+    """
     try:
         sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
         sock.bind((names.device, 0))
@@ -154,7 +158,9 @@ def _listening(names: "NetworkNames") -> socket.socket:
 
 
 def _has_ethernet_headers(sock: socket.socket) -> bool:
-    """A data path through a VPN often has none."""
+    """Returns whether the packets of the socket's device have Ethernet headers. Those of a VPN's device often have
+    none.
+    """
     return bool(sock.getsockname()[3] != _ARPHRD_NONE)
 
 
@@ -164,7 +170,9 @@ def _in_ethernet(packet: bytes) -> bytes:
 
 
 def frames(sock: socket.socket, until: float | None) -> Iterator[tuple[int, bytes]]:
-    """Each frame, with the time at which the kernel received it."""
+    """Yields the time in nanoseconds and the content of each frame that the socket receives. Stops at the
+    monotonic time ``until``, or never if that is None.
+    """
     latest_ns = 0
     while until is None or time.monotonic() < until:
         sock.settimeout(None if until is None else min(max(0.001, until - time.monotonic()), _LONGEST_WAIT_S))
@@ -180,7 +188,9 @@ def frames(sock: socket.socket, until: float | None) -> Iterator[tuple[int, byte
 
 
 def seen_at_ns(beside: Iterable[tuple[int, int, bytes]]) -> int:
-    """Nanoseconds since 1970, from the kernel's data beside a frame; the present time if that has none."""
+    """Returns when the kernel received a frame, in nanoseconds since 1970, from the ancillary data of ``recvmsg``.
+    Returns the present time if the data has no timestamp.
+    """
     for level, kind, data in beside:
         if (level, kind) == (socket.SOL_SOCKET, _SO_TIMESTAMPNS) and len(data) >= _TIMESPEC.size:
             seconds, nanoseconds = _TIMESPEC.unpack_from(data)
@@ -189,7 +199,9 @@ def seen_at_ns(beside: Iterable[tuple[int, int, bytes]]) -> int:
 
 
 class NetworkNames:
-    """The names on one network, as this host's daemon knows them."""
+    """Holds one network's settings and the names of its addresses and hosts, as this host's daemon reports them,
+    and prints frames with these names.
+    """
 
     def __init__(self, client: Client, network: str) -> None:
         self._client = client
@@ -218,8 +230,9 @@ class NetworkNames:
         }
 
     def show(self, frame: bytes, at_ns: int) -> bool:
-        """Prints a line about a frame between hosts; returns False, and prints nothing, if it is not of this
-        network."""
+        """Prints a line that describes a frame, and returns True. Returns False without printing if the frame
+        cannot be decoded or belongs to another network.
+        """
         decoded = decode(frame, None if self.encrypted else self.port)
         if decoded is not None and decoded.get("from") in self._by_addr:
             decoded = decode(frame, None)  # a routed container's own packet to that port
@@ -241,8 +254,10 @@ class NetworkNames:
 
 
 def decode(frame: bytes, port: int | None) -> dict[str, Any] | None:
-    """The content of a frame: its sender and receiver and, if it is VXLAN to ``port``, the VNI and the hosts.
-    None if it is cut short, as a container may send anything."""
+    """Decodes a frame into its addresses, its ports and a summary. For VXLAN to ``port``, these are of the inner
+    frame, and the VNI and the hosts' addresses are added. Returns None for a malformed frame, as a container may
+    send anything.
+    """
     try:
         return _decoded(frame, port)
     except (struct.error, ValueError, LookupError, TypeError, AttributeError):
@@ -303,7 +318,9 @@ def _decoded(frame: bytes, port: int | None) -> dict[str, Any] | None:
 def describe(
     decoded: dict[str, Any], hosts: dict[str, str], by_addr: dict[str, str], by_mac: dict[str, str], at_ns: int
 ) -> str:
-    """``TIME HOST > HOST  TASK:PORT > TASK:PORT  WHAT``."""
+    """Returns the output line for a decoded frame, with names in place of known addresses: ``TIME HOST > HOST
+    TASK:PORT > TASK:PORT  WHAT``.
+    """
 
     def end(side: str, port: str) -> str:
         addr, mac = decoded[side], decoded[f"{side}_mac"]

@@ -1,4 +1,6 @@
-"""``pyswarm network check``: whether all hosts reach each other through the tunnel and have all their settings."""
+"""``pyswarm network check``: reports whether all hosts reach each other through the overlay, and whether their
+network settings are intact.
+"""
 
 from collections import Counter
 from collections.abc import Collection
@@ -12,7 +14,8 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, emit_lines, natural, table, template_of
 from pyswarm.common.text import abridged
 
-#: With more hosts a matrix would be unreadable, so each gets a line that names those it does not reach.
+#: The most hosts that are shown as a matrix. With more, each host gets one line that names the hosts that it does
+#: not reach.
 MAX_COLUMNS = 12
 
 
@@ -46,8 +49,9 @@ def _probes(node: Any) -> dict[str, Any]:
 
 
 def _transports(probe: Any) -> list[str]:
-    """The working transports to a host, with the size that passes where that is too small. Managers before
-    release 0.3 name none."""
+    """Returns the names of the transports that worked in a probe of another host, each with the path's MTU if that
+    is too small. Managers before release 0.3 report no transports.
+    """
     return [
         each["Name"] + (f" (MTU {each['PathMtu']})" if each["PathMtu"] < each["Mtu"] else "")
         for each in probe.get("Transports", ())
@@ -56,7 +60,9 @@ def _transports(probe: Any) -> list[str]:
 
 
 def matrix(found: Any) -> list[list[str]]:
-    """The table of hosts by hosts: each cell is the way from the host on the left to the one above."""
+    """Returns the rows of a table with a row and a column for each host. A cell has the result of the probe from
+    the row's host to the column's host.
+    """
     nodes = _nodes(found)
     rows = [["FROM \\ TO", *(node["Hostname"] for node in nodes)]]
     for node in nodes:
@@ -78,7 +84,9 @@ def matrix(found: Any) -> list[list[str]]:
 
 
 def _summaries(found: Any) -> list[list[str]]:
-    """One line for each host, for when there are too many for a matrix."""
+    """Returns a table with one row for each host: how many hosts it reaches, the slowest of them, and those that
+    it does not reach. It replaces the matrix in a large swarm.
+    """
     nodes = _nodes(found)
     names = {node["NodeID"]: node["Hostname"] for node in nodes}
     rows = [["FROM", "REACHES", "SLOWEST", "NOT"]]
@@ -98,7 +106,9 @@ def _summaries(found: Any) -> list[list[str]]:
 
 
 def transport_rows(found: Any) -> list[list[str]]:
-    """Which hosts use which transport to which others. Hosts with the same destinations share a line."""
+    """Returns a table that says which hosts use which transport to which other hosts. Hosts with the same
+    destinations share a row. It is empty if no transport was reported.
+    """
     names = {node["NodeID"]: node["Hostname"] for node in _nodes(found)}
     targets: dict[tuple[str, str], set[str]] = {}
     for node in _nodes(found):
@@ -116,6 +126,9 @@ def transport_rows(found: Any) -> list[list[str]]:
 
 
 def _hosts(node_ids: Collection[str], names: dict[str, str]) -> str:
+    """Returns a short text that names these hosts, or "all" or "all but ..." if they are more than half of the
+    swarm.
+    """
     others = [name for node_id, name in names.items() if node_id not in node_ids]
     if len(others) < len(names) / 2:
         return f"all but {abridged(others)}" if others else "all"
@@ -123,7 +136,9 @@ def _hosts(node_ids: Collection[str], names: dict[str, str]) -> str:
 
 
 def report_lines(found: Any) -> list[str]:
-    """The matrix, followed by the findings of each host."""
+    """Returns the lines of the report: a table of which hosts reach each other, followed by the findings of each
+    host.
+    """
     nodes = _nodes(found)
     is_small = len(nodes) <= MAX_COLUMNS
     lines = table(matrix(found) if is_small else _summaries(found)).splitlines()
@@ -159,7 +174,9 @@ def _ago(age_s: float) -> str:
 
 
 def troubles(found: Any) -> list[str]:
-    """Short descriptions of what is still broken; empty if all is well or was repaired."""
+    """Returns short descriptions of what the check has found still broken; empty if all is well or was
+    repaired.
+    """
     nodes = _nodes(found)
     names = {node["NodeID"]: node["Hostname"] for node in nodes}
     silent = [node["Hostname"] for node in nodes if node["Error"]]
@@ -192,12 +209,14 @@ def troubles(found: Any) -> list[str]:
 
 
 def _is_path(finding: Any) -> bool:
-    """Whether the finding is about the way to a container of another host."""
+    """Returns whether a finding is about a failed probe of a container on another host."""
     return bool(finding["Kind"] == "path" and finding["Network"])
 
 
 def verdict(found: Any) -> str:
-    """A line that summarises what was checked."""
+    """Returns the report's last line, which counts the working paths, the probes, the compared entries and the
+    repairs.
+    """
     nodes = _nodes(found)
     probes = [probe for node in nodes for probe in node["Reached"]]
     good = sum(1 for probe in probes if probe["Ok"])

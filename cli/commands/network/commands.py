@@ -23,7 +23,9 @@ _COLUMNS = {
 
 
 def _auxiliary(given: tuple[str, ...]) -> Iterator[tuple[str, dict[str, str]]]:
-    """Each address with its name."""
+    """Parses ``--aux-address NAME=IP`` options, and yields for each the address and ``{name: address}``. Raises
+    UsageError for a malformed option or a repeated name.
+    """
     seen: set[str] = set()
     for text in given:
         name, _, addr = text.partition("=")
@@ -38,7 +40,9 @@ def _auxiliary(given: tuple[str, ...]) -> Iterator[tuple[str, dict[str, str]]]:
 def _ipam(
     subnets: tuple[str, ...], ranges: tuple[str, ...], gateways: tuple[str, ...], auxiliary: tuple[str, ...]
 ) -> list[dict[str, Any]]:
-    """The IPAM configuration that the options describe. The daemon checks it, as for every client."""
+    """Returns the IPAM configuration for the options of ``network create``, with one entry for each subnet. The
+    daemon validates it, as for every client.
+    """
     if (gateways or ranges or auxiliary) and not subnets:
         raise UsageError("every ip-range, gateway or aux-address must have a corresponding subnet")
     config: list[dict[str, Any]] = [{"Subnet": text} for text in subnets]
@@ -54,7 +58,9 @@ def _ipam(
 
 
 def _entry_for(text: str, config: list[dict[str, Any]]) -> dict[str, Any]:
-    """The entry of the subnet with this address or range, or else the first; the daemon then reports the error."""
+    """Returns the IPAM entry whose subnet contains the address or range ``text``. If none does, returns the first
+    entry, and the daemon reports the error.
+    """
     return next((entry for entry in config if _within(text.partition("/")[0], entry["Subnet"])), config[0])
 
 

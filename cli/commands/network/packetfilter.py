@@ -4,7 +4,7 @@ import struct
 from collections.abc import Iterator
 from ipaddress import IPv4Network, IPv6Network
 
-#: The code, the jump if true, the jump if false, and the operand.
+#: A BPF instruction: the opcode, the jump if true, the jump if false, and the operand.
 Instruction = tuple[int, int, int, int]
 #: A label, or an instruction that jumps to labels. An empty target is the next instruction.
 _Line = str | tuple[int, str, str, int]
@@ -50,7 +50,9 @@ def bpf(
 
 
 def _within(subnet: IPv4Network | IPv6Network, source_at: int) -> Iterator[_Line]:
-    """Accepts a packet whose source and destination, which follows the source, are both in the subnet."""
+    """Yields the BPF instructions that accept a packet whose source and destination are both in the subnet.
+    ``source_at`` is the offset of the source address, which the destination follows.
+    """
     masks, prefixes = (
         [word for (word,) in struct.iter_unpack("!I", addr.packed * 2)]
         for addr in (subnet.netmask, subnet.network_address)
@@ -63,6 +65,7 @@ def _within(subnet: IPv4Network | IPv6Network, source_at: int) -> Iterator[_Line
 
 
 def _assemble(lines: list[_Line]) -> list[Instruction]:
+    """Returns the instructions with their labels resolved to relative jumps."""
     labels: dict[str, int] = {}
     code: list[tuple[int, str, str, int]] = []
     for line in lines:

@@ -1,4 +1,4 @@
-"""``pyswarm node``."""
+"""``pyswarm node ls``, ``inspect``, ``rm`` and ``ps``."""
 
 from __future__ import annotations
 
@@ -37,7 +37,9 @@ _COLUMNS = {
 
 
 def own_id(client: Client) -> str:
-    """The id of this node, which ``self`` stands for. With a context, that is its own host."""
+    """Returns the id of the node that ``self`` stands for: the daemon's node, or with a context the host with
+    which the context was created. Raises CliError outside a swarm.
+    """
     answering = client.get("/info")["Swarm"]["NodeID"]
     node_id = client.host.own_node_id or answering
     if not node_id:
@@ -46,12 +48,14 @@ def own_id(client: Client) -> str:
 
 
 def found_node(client: Client, ref: str) -> Node:
-    """The node that ``ref`` names; ``self`` is this one."""
+    """Fetches the node that ``ref`` names by id or name. ``self`` names the client's own node."""
     return client.one("nodes", own_id(client) if ref == "self" else ref)
 
 
 def shown_state(node: Node, *, in_table: bool) -> str:
-    """The state as Docker shows it; a table adds when a node is up but cannot do its work."""
+    """Returns a node's state as Docker shows it, such as ``Ready``. With ``in_table``, adds in parentheses why the
+    node cannot do its work, if there is such a reason.
+    """
     state = node["Status"]["State"].capitalize()
     if in_table and disk_not_writable(node):
         return f"{state} ({DISK_NOT_WRITABLE})"
@@ -65,7 +69,9 @@ def shown_state(node: Node, *, in_table: bool) -> str:
 
 
 def _manager_status(node: Node, *, in_table: bool) -> str:
-    """The status as Docker shows it; a table adds when a manager is locked."""
+    """Returns ``Leader`` or a manager's reachability as Docker shows it; empty for a worker. With ``in_table``,
+    adds whether the manager is locked.
+    """
     manager = node.get("ManagerStatus") or {}
     status = "Leader" if manager.get("Leader") else manager.get("Reachability", "").capitalize()
     return f"{status} (locked)" if in_table and manager.get("Locked") else status
@@ -174,7 +180,7 @@ def _drain_order(node: Node) -> str:
 
 
 def _resources(resources: Resources) -> list[str]:
-    """The node's resources; generic ones by kind, with a number or their names."""
+    """Returns the lines of ``node inspect --pretty`` for a node's CPUs, memory and generic resources."""
     generic: dict[str, list[str]] = {}
     for resource in resources.get("GenericResources") or []:
         found = resource.get("DiscreteResourceSpec") or resource.get("NamedResourceSpec") or {}

@@ -15,7 +15,8 @@ from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.errors import UpdateOutOfSequence
 from pyswarm.common.text import escaped
 
-#: A plan changes when a node goes down or a backup is found, which does not go on for long.
+#: How many plans are tried. A plan changes when a node goes down or a backup is found, which does not go on for
+#: long.
 _MAX_PLANS = 5
 
 
@@ -51,13 +52,19 @@ def failover(client: Client, node: str, dry_run: bool, consistent: bool, force: 
 
 
 def _plan(client: Client, ref: str, **query: str) -> Any:
-    """The lost node may have been the leader."""
+    """Fetches the failover plan for a node. Retries while no leader answers, as the lost node may have been the
+    leader.
+    """
     return asked_again(lambda: fetch_plan(client, ref, **query), lambda text: note(f"manager: {text}"))
 
 
 def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> tuple[Any, Any]:
-    """Returns the plan that was confirmed, and its operation. The managers refuse a node that is up, or wait
-    until one that no longer answers is down."""
+    """Shows the failover plan for a node, asks for confirmation if data would be lost, and starts the failover.
+    Returns the plan and the operation. Starts over if the plan has changed in the meantime.
+
+    For a node that is not down, nothing is shown: the managers refuse the request if the node is up, or wait until
+    a silent node counts as down.
+    """
     for _ in range(_MAX_PLANS):
         plan = _plan(client, ref, **query)
         if plan["IsDown"]:
@@ -75,6 +82,7 @@ def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> t
 
 
 def _loses_data(plan: Any) -> bool:
+    """Returns whether the plan fails over any group of volumes, which may lose their latest writes."""
     return any(not group["Problem"] for group in plan["Groups"])
 
 
@@ -85,6 +93,9 @@ def _confirm(client: Client, hostname: str, *, force: bool) -> None:
 
 
 def _wait(client: Client, plan: Any, operation: Any) -> None:
+    """Waits until the failover has ended and its services have settled. Raises CliError if it was cancelled or is
+    incomplete.
+    """
     ended = wait_ended(client, operation)
     if ended["State"] == "cancelled":
         raise CliError(f"the failover of {plan['Hostname']} was cancelled: run it again to do the rest")

@@ -14,14 +14,18 @@ from pyswarm.common.command_lines import quoted_command
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node
 
-#: The node restarts its services, and its manager fetches the swarm's state.
+#: How long a promotion may take. The node restarts its components, and its manager fetches the swarm's state.
 TIMEOUT_S = 90.0
 _POLL_S = 0.3
 
 
 def wait_until_manager(client: Client, before: Node, ref: str, timeout_s: float = TIMEOUT_S) -> None:
-    """Returns once the node counts for the quorum, or raises CliError with what keeps it from that. ``before`` is
-    the node before the request: an error that it had then may be mended by now, so it does not end the wait."""
+    """Waits until a promoted node counts for the quorum, and raises CliError with the reason if it cannot. For a
+    worker that is down, only prints a warning.
+
+    ``before`` is the node as it was before the promotion. An error that it had then does not end the wait, as the
+    cause may have been fixed since.
+    """
     if before["Status"]["State"] == "down" and "ManagerStatus" not in before:
         warn(None, [f"node {ref} is down; it becomes a manager when it is back"])
         return

@@ -1,4 +1,4 @@
-"""``pyswarm node update``, ``promote`` and ``demote``."""
+"""``pyswarm node update``, ``promote``, ``demote`` and ``readmit``."""
 
 from __future__ import annotations
 
@@ -28,8 +28,9 @@ if TYPE_CHECKING:
 
 
 def change_node(client: Client, ref: str, change: Callable[[NodeSpec], bool]) -> Node:
-    """Calls ``change`` on a node's spec, and stores it if that returns True; repeats this if the node was changed
-    in between. Returns the node as it was before."""
+    """Reads a node, lets ``change`` edit its spec in place, and stores the spec if ``change`` returns True.
+    Repeats this if the node was changed in between. Returns the node as it was read, but with the edited spec.
+    """
 
     def attempt() -> Node:
         found = found_node(client, ref)
@@ -72,7 +73,9 @@ def promote(client: Client, nodes: tuple[str, ...]) -> None:
 
 
 def _own_last(client: Client, refs: tuple[str, ...]) -> list[str]:
-    """``refs`` in their order, but with this node at the end: a worker cannot demote the others."""
+    """Returns ``refs`` in their order, but with the daemon's own node at the end. Once that node is a worker, it
+    cannot demote the others.
+    """
     if len(refs) == 1:
         return list(refs)
     info = client.get("/info")
@@ -156,7 +159,9 @@ def update(client: Client, node: str, quiet: bool, wait: bool, move_data: bool, 
 
 
 def _apply(spec: NodeSpec, given: dict[str, Any]) -> None:
-    """Puts the given values into a node's spec, in place."""
+    """Applies the options of ``node update`` to a node's spec, in place. Raises CliError if a label to remove does
+    not exist.
+    """
     if given["availability"]:
         spec["Availability"] = given["availability"]
     if given["role"]:

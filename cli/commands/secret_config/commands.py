@@ -1,4 +1,6 @@
-"""``pyswarm secret`` and ``pyswarm config``, which are nearly the same."""
+"""The subcommands ``create``, ``ls``, ``inspect`` and ``rm`` of ``pyswarm secret`` and ``pyswarm config``. The
+same functions build both groups, as they are nearly the same.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,9 @@ if TYPE_CHECKING:
 
 
 def content(kind: str, path: str) -> bytes:
-    """The content for a secret or config from a file, or from standard input."""
+    """Reads the content for a secret or config from a file, or from standard input for ``-``. Raises CliError if
+    it is unreadable, empty or too large.
+    """
     where = "STDIN" if path == "-" else path
     try:
         data = read_input(path, max_bytes(kind))
@@ -127,7 +131,9 @@ def _label_lines(spec: FileSpec) -> list[str]:
 
 
 def _version_lines(obj: SecretOrConfig) -> list[str]:
-    """Each version with the services that have it; nothing for a content that never changed."""
+    """Returns the lines of ``inspect --pretty`` that list the versions of a secret or config, each with the
+    services that use it. Returns no lines if the content has never changed.
+    """
     versions = (obj.get("Pyswarm") or {}).get("Versions") or ()
     lines = ["Versions:"] if versions else []
     for one in versions:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import SecretOrConfig, Service
 
 _POLL_S = 0.2
-#: How long a service may take to begin with a new version; the leader gives it at once.
+#: How long to wait for a new version to appear in a service's spec. The leader normally puts it there at once.
 _BEGIN_S = 60.0
 
 
@@ -70,7 +70,9 @@ def _make_update(kind: str, example: str) -> click.Command:
 
 
 def _wait(client: Client, kind: str, file_id: str, number: int, quiet: bool) -> None:
-    """Waits until all services that follow the secret or config have converged, or the user interrupts."""
+    """Waits until all services that follow a secret or config have converged on its version ``number``, or until
+    the user interrupts. Jobs and stopped services are skipped.
+    """
     errors, is_watched = [], False
     for service in client.listed("services", {}):
         if _version_in(service, kind, file_id) is None:
@@ -95,7 +97,9 @@ def _wait(client: Client, kind: str, file_id: str, number: int, quiet: bool) -> 
 
 
 def _wait_begun(client: Client, service_id: str, kind: str, file_id: str, number: int) -> None:
-    """Waits until the service has got the version. It may have gone back from it by now."""
+    """Waits until the service's spec has version ``number`` of the secret or config, or the service has already
+    rolled back from that version. Raises CliError after a timeout.
+    """
     until_s = time.monotonic() + _BEGIN_S
     while time.monotonic() < until_s:
         service = client.one("services", service_id)
@@ -111,7 +115,9 @@ def _wait_begun(client: Client, service_id: str, kind: str, file_id: str, number
 
 
 def _version_in(service: Service, kind: str, file_id: str) -> int | None:
-    """The version that a service has; None if it does not follow the secret or config."""
+    """Returns the version of a secret or config that a service's spec has. Returns None if the service does not
+    use it, or pins one version of it.
+    """
     container = service["Spec"]["TaskTemplate"]["ContainerSpec"]
     references = {
         "secret": [

@@ -1,4 +1,4 @@
-"""``pyswarm service``: everything but create and update."""
+"""``pyswarm service ls``, ``ps``, ``inspect``, ``rm`` and ``scale``."""
 
 from __future__ import annotations
 
@@ -119,6 +119,8 @@ def scale(client: Client, scales: tuple[str, ...], detach: bool) -> None:
 
 
 def scale_service(client: Client, service: Service, replicas: int) -> Any:
-    """Sends Docker's request for scaling, which keeps the service's build and registry credentials."""
+    """Updates a service's number of replicas, and returns the daemon's answer. The request is the one that Docker
+    sends, which keeps the service's image build and registry credentials.
+    """
     spec = {**service["Spec"], "Mode": scaled(service["Spec"], replicas)}
     return client.post(f"/services/{service['ID']}/update", spec, version=str(service["Version"]["Index"]))

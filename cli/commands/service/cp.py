@@ -57,7 +57,9 @@ def cp(client: Client, source: str, target: str, keep_owner: bool) -> None:
 
 
 def parse_place(text: str) -> tuple[str, str]:
-    """The task and the path. As with docker, a path of this host that has a colon begins with ``/`` or ``.``."""
+    """Splits an argument of ``cp`` into a service or task and a path. The first is empty for a local path. As with
+    docker, a local path that has a colon must begin with ``/`` or ``.``.
+    """
     ref, colon, path = text.partition(":")
     if not colon or text.startswith(("/", ".")):
         return "", text
@@ -69,7 +71,9 @@ def parse_place(text: str) -> tuple[str, str]:
 def copy_out(
     client: Client, task: RunningTask, path: str, target: str, *, keep_owner: bool, follow_link: bool = False
 ) -> None:
-    """Copies from a task's container to this host. A link that is followed keeps its own name."""
+    """Copies a path from a task's container to ``target`` on this host, or for ``-`` to standard output as a tar
+    archive. With ``follow_link``, a symbolic link's target is copied under the link's name.
+    """
     name, content_only = files.split_name(path)
     if follow_link and not content_only:
         path = files.resolved(client, task, path)
@@ -85,7 +89,9 @@ def copy_out(
 
 
 def _check_source(client: Client, task: RunningTask, path: str) -> None:
-    """Raises CliError if the path is on a tmpfs, and warns of those below it."""
+    """Raises CliError if the path to copy is on a tmpfs of the container, and warns of each tmpfs below the path,
+    whose files are not copied.
+    """
     mounts = files.tmpfs_mounts(client, task)
     # A link at the end of the path is copied as a link.
     parent, name = posixpath.split(path)
@@ -105,7 +111,9 @@ def copy_into(
     keep_owner: bool,
     follow_link: bool = False,
 ) -> None:
-    """Copies from this host into the containers of tasks. STDIN can be read for one task only."""
+    """Copies a local path into the containers of the tasks. The source ``-`` is a tar archive on standard input,
+    which can be read for one task only.
+    """
     link_name = ""
     if follow_link and os.path.islink(source):
         source, link_name = os.path.realpath(source), os.path.basename(source)
@@ -114,7 +122,7 @@ def copy_into(
 
     def copy(own: Client, task: RunningTask) -> None:
         is_folder, mounts = files.there(own, task), files.tmpfs_mounts(own, task)
-        # First, as the engine would call a directory on a tmpfs missing.
+        # This is checked first, as the engine would report a directory on a tmpfs as missing.
         mounts.check_write(files.resolved(own, task, target))
         if source == "-":
             if not is_folder(target):

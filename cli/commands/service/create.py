@@ -99,7 +99,10 @@ def create(client: Client, image: str, args: tuple[str, ...], **given: Any) -> N
 
 
 def _spec(image: str, args: tuple[str, ...], given: dict[str, Any]) -> Spec:
-    # Set as docker does, so that the engine's own default does not apply.
+    """Returns the new service's spec from the command line, without the secrets, configs and networks, which need
+    the daemon.
+    """
+    # Init is set, as docker sets it, so that the engine's own default does not apply.
     container: Spec = {"Image": image, "Init": False}
     if args:
         container["Args"] = list(args)

@@ -14,7 +14,9 @@ from pyswarm.cli.tasks.running import RunningTask, running_tasks
 
 
 class Process(NamedTuple):
-    """A command to run in a container. Empty settings are the container's."""
+    """A command to run in a container, with its environment, user and working directory. An empty setting means
+    that of the container.
+    """
 
     words: tuple[str, ...]
     env: list[str]
@@ -73,7 +75,9 @@ def execute(
     tty: bool,
     detach_keys: str = "",
 ) -> None:
-    """Runs a process in the first of the tasks that still runs. Raises RemoteExit with its exit code."""
+    """Runs a process in the first of the tasks that still runs, attached to this terminal unless ``detach`` is
+    set. Raises RemoteExit if the process exits with another code than 0.
+    """
     if interactive and tty and not detach and not sys.stdin.isatty():
         raise CliError("the input device is not a TTY")
     wanted = {
@@ -100,8 +104,12 @@ def execute(
 
 
 def _end(client: Client, exec_id: str, *, may_detach: bool) -> None:
-    """Ends as the process did whose output has ended. Raises CliError if only the connection to it has, as the
-    rest of the output is lost then."""
+    """Finds out how the process has ended, once its output has ended, and raises RemoteExit if its exit code is
+    not 0.
+
+    Raises CliError if the connection broke instead, as the rest of the output is then lost. With ``may_detach``, a
+    process that still runs means that the user has typed the detach keys.
+    """
     served_by = client.server_pid
     try:
         ended = client.get(f"/exec/{exec_id}/json")
@@ -120,7 +128,9 @@ def _end(client: Client, exec_id: str, *, may_detach: bool) -> None:
 
 
 def create_process(client: Client, tasks: list[RunningTask], wanted: dict[str, Any]) -> str:
-    """Prepares the process in the first task that still runs, as tasks may end meanwhile."""
+    """Creates an exec instance with the settings ``wanted`` in the first task that still runs, and returns its id.
+    A task that has ended since it was listed is skipped.
+    """
     for number, task in enumerate(tasks, 1):
         try:
             return str(client.post(f"/containers/{task.container}/exec", wanted)["Id"])

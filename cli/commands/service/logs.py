@@ -86,7 +86,9 @@ def logs(
 
 
 def _width(kind: str, found: Any) -> int:
-    """The number of digits of the largest slot."""
+    """Returns the number of digits of a service's largest slot number, or of a task's own. The prefixes of log
+    lines are padded to it.
+    """
     if kind == "tasks":
         return len(_slot(found))
     spec = found["Spec"]
@@ -96,13 +98,13 @@ def _width(kind: str, found: Any) -> int:
 
 
 def _slot(task: Task) -> str:
-    """The slot's number; 0 for a global service, whose tasks are identified by the node."""
+    """Returns a task's slot number as text; "0" for a global service, whose tasks are identified by their node."""
     slot = slot_of(task)
     return slot if is_number(slot) else "0"
 
 
 class _Names:
-    """Names such as ``web.1.<id>@h2`` for the source of a line, padded to the same width."""
+    """Builds the prefixes of log lines, such as ``web.1.<id>@h2``, and caches the names of services and nodes."""
 
     def __init__(self, client: Client, width: int, *, resolve: bool, task_ids: bool, trunc: bool) -> None:
         self._client = client
@@ -113,7 +115,9 @@ class _Names:
         self._known: dict[tuple[str, str], str] = {}
 
     def of(self, node_id: str, service_id: str, task_id: str) -> str:
-        """The name, made of ids where the cluster does not know the object any more."""
+        """Returns the padded name of a task for the prefix of its log lines. Ids stand in for a service or node
+        that no longer exists.
+        """
         service = self._name("services", service_id, lambda s: s["Spec"]["Name"])
         node = self._name("nodes", node_id, lambda n: n["Spec"].get("Name") or n["Description"]["Hostname"])
         slot = self._slot(task_id)
@@ -132,6 +136,9 @@ class _Names:
         return self._ask("tasks", task_id, _slot, "?")
 
     def _ask(self, kind: str, ref: str, read: Any, otherwise: str) -> str:
+        """Fetches an object and returns what ``read`` takes from it, or ``otherwise`` if the object does not
+        exist.
+        """
         try:
             return str(read(self._client.one(kind, ref)))
         except DaemonError as exc:

@@ -25,21 +25,21 @@ from pyswarm.common.text import is_number
 REPLACEMENT_TIMEOUT_S = 30.0
 _POLL_S = 0.5
 _PIECE_BYTES = 1 << 16
-#: The container was removed, has ended, or is on a node that cannot be reached.
+#: The HTTP statuses which say that the container was removed, has ended, or is on a node that cannot be reached.
 _GONE = (404, 409, 503)
 #: With this ``SO_LINGER``, closing a socket resets its connection.
 _RESET = struct.pack("ii", 1, 0)
 
 
 class Ports(NamedTuple):
-    """``local`` is 0 for any free port."""
+    """A local port, and the container's port to which it is forwarded. ``local`` is 0 for any free port."""
 
     local: int
     remote: int
 
 
 def parse_ports(text: str) -> Ports:
-    """Reads ``5432``, ``15432:5432`` or ``:5432``. Raises ValueError."""
+    """Parses ``5432``, ``15432:5432`` or ``:5432`` into a local and a remote port. Raises ValueError."""
     local, has_local, remote = text.removesuffix("/tcp").rpartition(":")
     numbers = ((local or "0") if has_local else remote, remote)
     if not all(is_number(number) and int(number) < 1 << 16 for number in numbers) or not int(remote):
@@ -61,7 +61,8 @@ def parse_ports(text: str) -> Ports:
 def port_forward(client: Client, target: str, ports: tuple[Ports, ...]) -> None:
     """Make TCP ports of a running task available on this machine's loopback, until Ctrl-C."""
     task = running_tasks(client, target)[0]
-    # Without a port, this fails for what would fail every connection, such as missing rights.
+    # A request without a port is a trial: it fails for any cause that would fail every connection, such as missing
+    # rights.
     client.post(_path(task))
     client.close()
     forwarder = Forwarder(client.host, target, task)
@@ -83,7 +84,9 @@ def _path(task: RunningTask) -> str:
 
 
 def _listen(ports: Ports) -> list[socket.socket]:
-    """Also on ::1 if this machine has it. ``localhost`` must not lead some tools to another program there."""
+    """Returns sockets that listen on the local port, on 127.0.0.1 and, if this machine has it, on ::1. Raises
+    CliError if the port is in use on either, because ``localhost`` would then lead some tools to another program.
+    """
     found: list[socket.socket] = []
     try:
         found.append(socket.create_server(("127.0.0.1", ports.local)))
@@ -102,7 +105,9 @@ def _listen(ports: Ports) -> list[socket.socket]:
 
 
 class Forwarder:
-    """Sends all connections to one task for as long as it runs, and then to the one that ``target`` means."""
+    """Forwards local TCP connections to a task's container. All connections go to the same task while it runs, and
+    then to another running task of ``target``.
+    """
 
     def __init__(self, host: DaemonHost, target: str, task: RunningTask) -> None:
         self._host = host
@@ -110,7 +115,7 @@ class Forwarder:
         self._task = task
 
     def accept(self, listener: socket.socket, port: int) -> None:
-        """Serves a waiting connection in a thread."""
+        """Accepts a waiting connection, and forwards it to the task's ``port`` in a new thread."""
         try:
             local, _ = listener.accept()
         except OSError as exc:
@@ -126,14 +131,18 @@ class Forwarder:
                 _relay(client, local, *self._connect(client, port))
             except CliError as exc:
                 note(f"connection to {self._task.name}:{port} failed: {exc}")
-                # The tool must not take this for the end of the data.
+                # The connection is reset, so that the local program does not take the failure for the end of the
+                # data.
                 with suppress(OSError):
                     local.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
                     local.shutdown(socket.SHUT_RD)
             except OSError:
-                pass  # the tool has closed its connection
+                pass  # the local program has closed its connection
 
     def _connect(self, client: Client, port: int) -> tuple[HttpReply, SocketLike]:
+        """Opens a raw connection to the task's port. If the task is gone, waits for its replacement and connects
+        to that task.
+        """
         until_s = time.monotonic() + REPLACEMENT_TIMEOUT_S
         while True:
             task = self._task
@@ -148,13 +157,14 @@ class Forwarder:
                 time.sleep(_POLL_S)
 
     def _follow(self, tasks: list[RunningTask]) -> None:
+        """Switches to the first of the running ``tasks``, unless the current task is among them."""
         if self._task not in tasks:
             self._task = tasks[0]
             note(f"the task has ended: forwarding to a new one, {self._task.name}")
 
 
 def _relay(client: Client, local: socket.socket, reply: HttpReply, remote: SocketLike) -> None:
-    """Returns when both directions have ended."""
+    """Copies data between a local connection and the container's, until both directions have ended."""
 
     def send() -> None:
         with suppress(OSError):

@@ -1,4 +1,6 @@
-"""``service inspect --pretty``: docker's lines in docker's order, followed by what only pyswarm has."""
+"""Formats a service for ``service inspect --pretty``: Docker's lines in Docker's order, followed by the settings
+that only pyswarm has.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,9 @@ if TYPE_CHECKING:
 
 
 def pretty_service(service: Service, networks: dict[str, str]) -> list[str]:
-    """The lines; ``networks``: names by id."""
+    """Returns the lines that ``service inspect --pretty`` prints for a service. ``networks`` maps network ids to
+    names.
+    """
     spec = service["Spec"]
     template = spec["TaskTemplate"]
     container = template["ContainerSpec"]
@@ -63,7 +67,9 @@ def pretty_service(service: Service, networks: dict[str, str]) -> list[str]:
 
 
 def _swarm_socket(container: ContainerSpec, labels: dict[str, str]) -> list[str]:
-    """A line for each mount at which containers get the swarm's API in place of Docker's socket."""
+    """Returns a line for each mount of Docker's socket at which the containers get the swarm's API instead of the
+    engine's.
+    """
     return [
         f"Swarm API:\tat {mount.get('Target', '')}, not the engine's own socket"
         for mount in container.get("Mounts") or []

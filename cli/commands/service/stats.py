@@ -22,7 +22,7 @@ _CLEAR = "\x1b[H\x1b[2J"
 
 
 class StatsSample(NamedTuple):
-    """What an engine says of a container, and when."""
+    """The engine's resource statistics for one container, and the monotonic time at which they were received."""
 
     at_s: float
     stats: Any
@@ -45,7 +45,11 @@ def stats(client: Client, targets: tuple[str, ...], form: str | None, no_stream:
 def follow_stats(
     client: Client, tasks: Callable[[], list[RunningTask]], show: Callable[[list[Row]], None], *, no_stream: bool
 ) -> None:
-    """Calls ``show`` every second, with rows of ``COLUMNS``. They have the container's whole id as ``ID``."""
+    """Samples the resource usage of the tasks every second, and calls ``show`` with a row for each. With
+    ``no_stream``, returns after the first call.
+
+    A row has the fields of ``COLUMNS``, and the container's whole id as ``ID``.
+    """
     before: dict[str, StatsSample] = {}
     names = node_names(client)
     while True:
@@ -66,7 +70,9 @@ def follow_stats(
 
 
 def _wanted(client: Client, targets: tuple[str, ...]) -> list[RunningTask]:
-    """The tasks that run now: others may follow them."""
+    """Returns the tasks of the named services or tasks that are running now, or all running tasks if ``targets``
+    is empty.
+    """
     if not targets:
         return all_running_tasks(client)
     return list(dict.fromkeys(task for target in targets for task in running_tasks(client, target)))
@@ -101,7 +107,7 @@ def _row(task: RunningTask, nodes: dict[str, str], before: StatsSample | None, n
 
 
 def cpu_percent(before: StatsSample, now: StatsSample) -> float:
-    """The processor time between two samples; 100 is one core."""
+    """Returns a container's CPU usage between two samples in percent, where 100 is one core."""
     used_ns = _cpu_ns(now) - _cpu_ns(before)
     return max(0.0, used_ns / 1e7 / max(now.at_s - before.at_s, 1e-3))
 
@@ -112,7 +118,9 @@ def _cpu_ns(sample: StatsSample) -> int:
 
 
 def used_memory(memory: Any) -> int:
-    """The memory in use, without files that the kernel may drop, as Docker counts it."""
+    """Returns a container's memory usage in bytes as Docker counts it: without the inactive file cache, which the
+    kernel may drop.
+    """
     details = memory.get("stats") or {}
     usage = int(memory.get("usage", 0))
     droppable = int(details.get("total_inactive_file", details.get("inactive_file", 0)))
@@ -125,7 +133,7 @@ def _block_bytes(stats: Any, what: str) -> int:
 
 
 def _decimal(size: float) -> str:
-    """``1500`` -> ``1.5kB``."""
+    """Formats a number of bytes with decimal units, such as ``1.5kB`` for 1500."""
     names, unit = ("B", "kB", "MB", "GB", "TB", "PB"), 0
     while size >= 1000 and unit < len(names) - 1:
         size, unit = size / 1000, unit + 1

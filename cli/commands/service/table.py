@@ -1,4 +1,4 @@
-"""Tables of services, for ``service ls`` and ``stack services``."""
+"""Lists services and prints their table, for ``service ls`` and ``stack services``."""
 
 from __future__ import annotations
 
@@ -25,7 +25,9 @@ _OPTIONAL = ("Domains", "NextRun")
 
 
 def list_services(client: Client, filters: dict[str, list[str]], quiet: bool) -> list[Service]:
-    """The services that match ``filters``, with the number of running tasks unless only ids are shown."""
+    """Fetches the services that match ``filters``. Their task counts are included, unless ``quiet`` says that only
+    ids are shown.
+    """
     return client.listed("services", filters, **({} if quiet else {"status": "true"}))
 
 
@@ -57,13 +59,17 @@ def print_services(services: list[Service], quiet: bool, form: str | None) -> No
 
 
 def _stopped(spec: ServiceSpec) -> str:
-    """With the number of replicas that a start brings back."""
+    """Returns the REPLICAS cell of a stopped service, such as ``0/3 (stopped)``, where 3 is the number that a
+    start brings back.
+    """
     replicated = spec["Mode"].get("Replicated")
     return f"0/{replicated['Replicas'] if replicated else 0} (stopped)"
 
 
 def _replicas(spec: ServiceSpec, status: ServiceStatus) -> str:
-    """How many tasks run and should run, how many of a job are complete, and the limit per node."""
+    """Returns the REPLICAS cell of a service, such as ``2/3`` for running and desired tasks. A job's completions,
+    or a limit per node, follow in parentheses.
+    """
     mode, desired = mode_of(spec), status["DesiredTasks"]
     text = f"{status['RunningTasks']}/{desired}"
     completed = status.get("CompletedTasks", 0)

@@ -35,6 +35,8 @@ def top(client: Client, target: str, options: tuple[str, ...]) -> None:
 def processes(
     client: Client, tasks: list[RunningTask], options: tuple[str, ...] = ()
 ) -> tuple[list[tuple[RunningTask, Any]], list[str]]:
-    """What ``ps`` with these options shows of each task, and a line for each task without an answer."""
+    """Runs ``ps`` with these options for each task's container. Returns the tasks with their process tables, and
+    an error line for each task that has failed.
+    """
     query = {"ps_args": " ".join(options)} if options else {}
     return ask_each(client, tasks, lambda own, task: own.get(f"/containers/{task.container}/top", **query))

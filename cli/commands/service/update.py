@@ -1,4 +1,4 @@
-"""``pyswarm service update``."""
+"""``pyswarm service update`` and ``pyswarm service rollback``."""
 
 from typing import Any
 
@@ -146,8 +146,9 @@ def rollback(client: Client, service: str, detach: bool, quiet: bool) -> None:
 
 
 def not_there(spec: Spec, given: dict[str, Any]) -> list[str]:
-    """What is to be removed but is not in ``spec``, such as ``secret tokn``. As with Docker, this is not an error,
-    so that scripts can remove a thing twice."""
+    """Returns the items that ``--*-rm`` options name but that ``spec`` does not have, such as ``secret tokn``. As
+    with Docker, such an item is not an error, so that scripts can remove a thing twice.
+    """
     container = spec["TaskTemplate"]["ContainerSpec"]
     there = {
         "secret": [reference["SecretName"] for reference in container.get("Secrets") or ()],
@@ -171,6 +172,9 @@ def not_there(spec: Spec, given: dict[str, Any]) -> list[str]:
 
 
 def _apply(client: Client, spec: Spec, given: dict[str, Any]) -> None:
+    """Applies the options that only ``service update`` has, such as ``--env-add``, and those for domains and
+    schedules, to the spec in place.
+    """
     template = spec["TaskTemplate"]
     container = template["ContainerSpec"]
     if given["args"] is not None:

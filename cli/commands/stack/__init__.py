@@ -1,1 +1,1 @@
-"""``pyswarm stack``. Its files are read in ``cli/composefile/``."""
+"""``pyswarm stack``. The code that reads stack files is in ``cli/composefile/``."""

@@ -1,4 +1,4 @@
-"""``pyswarm stack``: the commands that change nothing."""
+"""The subcommands of ``pyswarm stack`` that change nothing: ``ls``, ``ps``, ``services`` and ``config``."""
 
 import os
 import sys

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 _POLL_S = 0.25
 _SECOND_NS = 10**9
 _DEFAULT_GRACE_NS = 10 * _SECOND_NS
-#: Time for hosts to be told and to report, beyond the time that containers get to end.
+#: The time that hosts get to learn of the removal and to report, in addition to the containers' stop grace period.
 _REPORT_S = 15.0
 
 
@@ -38,8 +38,12 @@ def rm(client: Client, stacks: tuple[str, ...], detach: bool | None) -> None:
 
 
 def remove_stack(client: Client, stack: str, *, wait: bool, keep_used: bool = False) -> list[str]:
-    """Removes all of a stack but its volumes, and returns the errors. With ``wait``, its tasks have ended then.
-    With ``keep_used``, it is no error that networks, secrets and configs stay because others use them."""
+    """Removes a stack's services, secrets, configs and networks, but not its volumes, and returns the error
+    messages.
+
+    With ``wait``, also waits until the stack's tasks have ended. With ``keep_used``, a network, secret or config
+    that others still use stays without an error.
+    """
     found = {kind: listed(client, kind, stack) for kind in ("services", "secrets", "configs", "networks")}
     if not any(found.values()):
         click.echo(escaped(f"Nothing found in stack: {stack}"), err=True)
@@ -64,14 +68,18 @@ def _remove(client: Client, stack: str, found: dict[str, list[Any]], keep_used: 
 
 
 def _stop_timeout_s(services: list[Service]) -> float:
+    """Returns how long to wait for the services' tasks to stop: their longest stop grace period, plus the time for
+    reports.
+    """
     graces = [s["Spec"]["TaskTemplate"]["ContainerSpec"].get("StopGracePeriod") for s in services]
     longest = max((_DEFAULT_GRACE_NS if grace is None else grace for grace in graces), default=0)
     return longest / _SECOND_NS + _REPORT_S
 
 
 def wait_for_tasks(client: Client, stack: str, timeout_s: float | None, service_ids: Collection[str] = ()) -> None:
-    """Waits until the tasks of these services, or of the whole stack, have ended, except on hosts that are not
-    ready; at most ``timeout_s`` seconds."""
+    """Waits until the tasks of ``service_ids``, or of the whole stack, have ended. Tasks on nodes that are not
+    ready are ignored. Returns without an error after ``timeout_s``, unless that is None.
+    """
 
     def have_ended() -> bool:
         up = {node["ID"] for node in client.listed("nodes") if node["Status"]["State"] == "ready"}

@@ -1,4 +1,4 @@
-"""The archive of ``pyswarm support``. Everything enters it through the redactor."""
+"""Builds the archive of ``pyswarm support``. Everything that enters it passes through the redactor."""
 
 import io
 import json
@@ -11,7 +11,7 @@ from pyswarm.cli.commands.support.redaction import Redactor
 
 
 class Archive:
-    """A compressed tar archive in memory, whose files are in the directory ``root``."""
+    """Builds a gzipped tar archive in memory, with all files redacted and below the directory ``root``."""
 
     def __init__(self, root: str, redactor: Redactor) -> None:
         self._root = root
@@ -21,16 +21,18 @@ class Archive:
         self._tar = tarfile.open(fileobj=self._buffer, mode="w:gz", compresslevel=6)  # noqa: SIM115 - see finish
 
     def add_answer(self, name: str, answer: Any) -> None:
-        """Adds an answer of the API."""
+        """Adds an answer of the API, redacted, as the file ``swarm/NAME.json``."""
         text = json.dumps(self._redactor.answer(name, answer), indent=1, ensure_ascii=False)
         self._add(f"swarm/{name}.json", f"{text}\n")
 
     def add_text(self, path: str, text: str) -> None:
-        """Adds a log, or other text."""
+        """Adds a log or other text, redacted, as the file ``path``."""
         self._add(path, self._redactor.text(text))
 
     def add_host(self, hostname: str, files: dict[str, str]) -> None:
-        """Adds a host's files. Hosts choose their names, so those may be paths, or equal."""
+        """Adds a host's files, redacted, in a directory named after the host. The name is sanitized and made
+        unique, because a host chooses its own name, which may look like a path or equal another's.
+        """
         directory = re.sub(r"^\.|[^A-Za-z0-9._-]", "_", hostname[:64])
         while directory in self._hosts:
             directory += "_"
@@ -39,7 +41,7 @@ class Archive:
             self.add_text(f"hosts/{directory}/{name}", text)
 
     def finish(self) -> bytes:
-        """Returns the archive."""
+        """Closes the archive, and returns its bytes."""
         self._tar.close()
         return self._buffer.getvalue()
 

@@ -68,7 +68,9 @@ def support(client: Client, output: str | None, nodes: tuple[str, ...], destinat
 
 
 def _state(client: Client, *, has_other_sources: bool) -> SwarmAnswers:
-    """A daemon that is down is an error only if nothing can be collected without it."""
+    """Collects the swarm's state from the daemon. If the daemon is down, raises NoDaemon, unless
+    ``has_other_sources`` says that logs can be collected without it; the result then has only the error.
+    """
     try:
         client.get("/version")
     except NoDaemon as exc:
@@ -84,7 +86,9 @@ def _state(client: Client, *, has_other_sources: bool) -> SwarmAnswers:
 
 
 def _by_cause(errors: Mapping[str, str]) -> Iterator[str]:
-    """Yields one line for all that is missing for the same reason."""
+    """Yields one warning for each distinct error, which names the items that this error has kept out of the
+    archive. ``errors`` maps each item to its error.
+    """
     missing = defaultdict(list)
     for name, error in sorted(errors.items()):
         missing[error].append(name)

@@ -1,4 +1,6 @@
-"""Gets the reports of hosts: through the swarm, from this host itself, or over SSH."""
+"""Collects the hosts' reports, with their logs and checks, for ``pyswarm support``: through the swarm, from this
+host itself, or over SSH.
+"""
 
 import os
 from collections.abc import Iterator, Sequence
@@ -18,7 +20,7 @@ _PATH = "/pyswarm/support"
 
 
 class HostReport(NamedTuple):
-    """A host's files, or why there are none."""
+    """The logs and check results of one host by file name, or the error that kept them from being collected."""
 
     hostname: str
     files: dict[str, str]
@@ -26,7 +28,9 @@ class HostReport(NamedTuple):
 
 
 def local_run_dir(endpoint: DaemonEndpoint) -> str:
-    """The run directory of the daemon at ``endpoint``, if it is installed on this host; otherwise empty."""
+    """Returns the run directory of the daemon at ``endpoint`` if that daemon is installed on this host; otherwise
+    an empty string.
+    """
     if endpoint.is_remote:
         return ""
     socket = os.path.abspath(endpoint.url.removeprefix("unix://"))
@@ -36,7 +40,9 @@ def local_run_dir(endpoint: DaemonEndpoint) -> str:
 
 
 def over_ssh(destination: str) -> HostReport:
-    """Logs in to a host, which needs no running daemon."""
+    """Collects a host's report over SSH, which works without a running daemon. A failure is returned as the
+    report's error.
+    """
     with closing(SshHost(destination)) as host:
         try:
             host.log_in()
@@ -49,8 +55,9 @@ def over_ssh(destination: str) -> HostReport:
 def through_swarm(
     host: DaemonHost, state: SwarmAnswers, refs: Sequence[str], known: set[str]
 ) -> Iterator[HostReport]:
-    """Yields the reports of the daemon's own host and of the nodes that ``refs`` name, by default all, except for
-    the hostnames that are ``known``."""
+    """Yields the reports of the daemon's own host and of the nodes that ``refs`` name, or of all nodes if ``refs``
+    is empty. Hosts whose names are in ``known`` are skipped, as their reports were collected already.
+    """
     info = state.answers.get("info", {})
     own_id = info.get("Swarm", {}).get("NodeID", "")
     others = [node for node in _chosen(state.answers.get("nodes", []), refs) if node["ID"] != own_id]
@@ -70,6 +77,9 @@ def through_swarm(
 
 
 def _own_report(client: Client) -> str:
+    """Returns the report of the daemon's own host. If the daemon cannot give it and is installed on this host,
+    collects it directly.
+    """
     try:
         return str(client.get(_PATH)["Report"])
     except CliError:  # the daemon is down, or of an earlier release
@@ -79,6 +89,10 @@ def _own_report(client: Client) -> str:
 
 
 def _chosen(nodes: list[Any], refs: Sequence[str]) -> list[Any]:
+    """Returns the nodes that ``refs`` name by hostname or id prefix, or all nodes if ``refs`` is empty. Raises
+    CliError for an unknown ref.
+    """
+
     def is_called(node: Any, ref: str) -> bool:
         return ref == _hostname(node) or (bool(ref) and node["ID"].startswith(ref))
 

@@ -1,7 +1,9 @@
-"""Removes from the swarm's state and from logs what must not leave the swarm. Pure.
+"""Redacts credentials and other private values from the swarm's state and from logs. Pure.
 
-Fields in which users keep credentials lose their values. Errors may quote such a value, so each is then removed
-from all other text too, as is whatever looks like a token.
+- Fields in which users may keep credentials, such as variables, commands and labels, lose their values.
+- An error may quote such a value, so each value is also removed from all other text.
+- Anything that looks like a token, a private key or a password in a URL is removed.
+- The output of applications and of their health checks is removed.
 """
 
 import json
@@ -10,7 +12,8 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 REDACTED = "<redacted>"
-#: Shorter values, such as ``1`` or ``true``, occur in every text, and are removed only from their own fields.
+#: The least length of a private value that is removed from other text. Shorter values, such as ``1`` or ``true``,
+#: occur in every text, and are removed only from their own fields.
 MIN_VALUE_CHARS = 6
 
 #: Fields whose every text is private.
@@ -22,7 +25,8 @@ _MAP_FIELDS = frozenset({"Labels", "Options", "DriverOpts"})
 _PUBLIC_KEYS = ("com.docker.", "pyswarm.")
 #: Fields of the status that may quote a part of an application's output or of its health check.
 _OUTPUT_FIELDS = frozenset({"Detail", "Log"})
-#: Fields that never quote a private value. One that equals such a text says nothing more than that does.
+#: Fields that never quote a private value. A private value that equals the text of such a field reveals nothing
+#: new, so it is not removed from other text.
 _NAME_FIELDS = frozenset(
     {"ID", "Name", "Hostname", "Image", "Addr", "State", "DesiredState", "Role", "Aliases", "Target", "Source"}
     | {"event", "level", "component", "source", "timestamp"}
@@ -43,7 +47,9 @@ _Path = tuple[str, ...]
 
 
 class Redactor:
-    """Redacts with the private values of a swarm's ``state``, the API's answers by name."""
+    """Removes private values from API answers and logs. It learns these values from ``state``, which has the API's
+    answers by name.
+    """
 
     def __init__(self, state: dict[str, Any]) -> None:
         private, names = set(), set()
@@ -58,7 +64,9 @@ class Redactor:
         self._values = sorted((form for form in forms if len(form) >= MIN_VALUE_CHARS), key=len, reverse=True)
 
     def answer(self, name: str, answer: Any) -> Any:
-        """Returns the state's answer of this name, redacted."""
+        """Returns a redacted copy of an API answer. ``name`` is the answer's name in the state, such as
+        ``services``.
+        """
         return self._redacted({name: answer})[name]
 
     def text(self, text: str) -> str:
@@ -85,8 +93,10 @@ class Redactor:
 
 
 def _private_part(path: _Path, text: str) -> str:
-    """Returns the end of a text that is private because of its field: mostly all of it, or nothing."""
-    if path[:1] == ("nodes",):  # constraints cannot be understood without their labels
+    """Returns the part of a text that is private because of the field at ``path``: the whole text, the value of an
+    environment variable, or an empty string.
+    """
+    if path[:1] == ("nodes",):  # Node labels are kept, as constraints cannot be understood without them.
         return ""
     is_users_entry = len(path) > 1 and path[-2] in _MAP_FIELDS and not path[-1].startswith(_PUBLIC_KEYS)
     if is_users_entry or not _PRIVATE_FIELDS.isdisjoint(path):
@@ -112,6 +122,7 @@ def _quoted_forms(value: str) -> Iterator[str]:
 
 
 def _texts(value: Any, path: _Path = ()) -> Iterator[tuple[_Path, str]]:
+    """Yields every string in a JSON value, with the keys that lead to it."""
     if isinstance(value, str):
         yield path, value
     elif isinstance(value, dict):
@@ -123,6 +134,7 @@ def _texts(value: Any, path: _Path = ()) -> Iterator[tuple[_Path, str]]:
 
 
 def _mapped(value: Any, change: Callable[[_Path, str], str], path: _Path = ()) -> Any:
+    """Returns a copy of a JSON value in which each string is replaced by ``change(path, string)``."""
     if isinstance(value, dict):
         return {key: _mapped(each, change, (*path, key)) for key, each in value.items()}
     if isinstance(value, list):

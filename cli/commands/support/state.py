@@ -1,4 +1,4 @@
-"""Asks a daemon for the swarm's state, and takes whatever it can still give."""
+"""Collects the swarm's state from a daemon for ``pyswarm support``, and tolerates requests that fail."""
 
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -12,7 +12,7 @@ from pyswarm.cli.shared.errors import DaemonError, NoDaemon
 T = TypeVar("T")
 R = TypeVar("R")
 
-#: More than the daemon's own timeouts, whose errors say more.
+#: The timeout of a request. It exceeds the daemon's own timeouts, whose errors say more.
 _TIMEOUT_S = 70.0
 #: The name of each file, and its endpoint.
 _LISTS = {
@@ -37,8 +37,9 @@ _OTHERS = {
 
 
 class SwarmAnswers(NamedTuple):
-    """The answers by name, and the errors of those that are missing. ``stale`` names the answers that are one
-    manager's own knowledge, as no leader answered."""
+    """The swarm's state as collected for the archive: the API's answers by name, and the error of each request
+    that has failed. ``stale`` names the answers that come from one manager's own state, as no leader answered.
+    """
 
     answers: dict[str, Any]
     errors: dict[str, str]
@@ -46,7 +47,9 @@ class SwarmAnswers(NamedTuple):
 
 
 def swarm_state(host: DaemonHost) -> SwarmAnswers:
-    """Sends all requests at once, as each may wait for a leader."""
+    """Fetches all API answers that the archive is to have, and records the errors. The requests are sent in
+    parallel, as each may wait for a leader.
+    """
     state = SwarmAnswers({}, {}, [])
 
     def ask(client: Client, name: str) -> None:
@@ -60,6 +63,9 @@ def swarm_state(host: DaemonHost) -> SwarmAnswers:
 
 
 def _answer(client: Client, name: str, stale: list[str]) -> Any:
+    """Fetches the API answer of this name. If the daemon refuses a list, fetches the manager's own state instead,
+    and appends the name to ``stale``.
+    """
     if name in _OTHERS:
         return client.get(_OTHERS[name])
     try:

@@ -31,13 +31,17 @@ _NAME = re.compile(r"swarm-\d{8}-\d{6}\.backup")
 
 
 def name_at(moment: datetime) -> str:
-    """The name of a backup in a folder, chosen so that the newest is the last by name."""
+    """Returns the file name for a backup that is made at ``moment``. These names sort by time."""
     return f"swarm-{moment:%Y%m%d-%H%M%S}.backup"
 
 
 def outdated(names: Iterable[str], made: str, keep: int) -> list[str]:
-    """Returns all backups in a folder but ``made`` and the newest others, so that ``keep`` stay. Other files are
-    never included, nor those with later names: a clock that was ahead must not take the places of new backups."""
+    """Returns the names of the old backups to delete from a directory, so that ``keep`` remain including the new
+    backup ``made``.
+
+    Other files are never returned. Backups with later names than ``made`` are neither returned nor counted: files
+    from a clock that was ahead must not displace new backups.
+    """
     others = sorted(name for name in names if _NAME.fullmatch(name) and name < made)
     return others[: max(0, len(others) - keep + 1)]
 
@@ -90,7 +94,9 @@ def backup(client: Client, path: str, passphrase_file: str | None, keep: int | N
 
 
 def _locked(client: Client, content: bytes, passphrase_file: str | None) -> bytes:
-    """Encrypts the backup if there is a passphrase, or an unlock key."""
+    """Returns the backup encrypted with the passphrase in the file, or else with the swarm's unlock key. Returns
+    it unchanged if there is neither.
+    """
     given = _without_mark(_passphrase_in(passphrase_file))
     if passphrase_file is not None and not given:
         raise CliError(f"{passphrase_file} is empty")
@@ -105,7 +111,9 @@ def _locked(client: Client, content: bytes, passphrase_file: str | None) -> byte
 
 
 def _opened(content: bytes, name: str, passphrase_file: str | None) -> bytes:
-    """Decrypts a backup, if it is encrypted; asks for its passphrase if no file has it."""
+    """Returns the backup decrypted, or unchanged if it is not encrypted. Prompts for the passphrase if no file was
+    given. Raises CliError if the passphrase is missing or wrong.
+    """
     if not content.startswith(ENCRYPTED_MAGIC):
         return content
     from pyswarm.common.security.encrypted_backup import decrypt_backup, lock_of
@@ -137,12 +145,14 @@ def _without_mark(passphrase: str) -> str:
 
 
 def _passphrase_in(path: str | None) -> str:
-    """Keeps the byte-order mark of UTF-8."""
+    """Returns the passphrase in a file, or an empty string if ``path`` is None. A UTF-8 byte-order mark is kept,
+    as older releases made it part of the passphrase. Raises CliError if the file is unreadable or empty.
+    """
     if path is None:
         return ""
     try:
         content = read_file(path, MAX_CREDENTIAL_BYTES)
-        # Whatever this host's locale is, as the backup may be opened on another.
+        # The encoding does not depend on this host's locale, as the backup may be opened on another host.
         passphrase = with_line_feeds(content.decode("utf-16" if is_utf16(content) else "utf-8")).strip()
     except (OSError, UnicodeDecodeError) as exc:
         raise CliError(f"cannot read {path}: {getattr(exc, 'strerror', None) or 'it is not UTF-8'}") from exc
@@ -152,6 +162,7 @@ def _passphrase_in(path: str | None) -> str:
 
 
 def _received(client: Client) -> bytes:
+    """Downloads a new backup of the swarm from the daemon, and checks that it can be decoded."""
     reply = client.stream("/pyswarm/swarm/backup", {})
     content = client.received(lambda: reply.read(MAX_BACKUP_BYTES))
     _check(content, "what the daemon sent")

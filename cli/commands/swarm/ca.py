@@ -22,12 +22,14 @@ if TYPE_CHECKING:
 
 _POLL_S = 0.2
 _UNAVAILABLE = 503
-#: How long no manager may answer.
+#: How long the wait for a rotation goes on while no manager answers.
 _UNAVAILABLE_TIMEOUT_S = 60.0
 
 
 def _pem(path: str) -> str:
-    """The text of a PEM file."""
+    """Returns the text of a PEM file, as ASCII and with line feeds. Raises ValueError if the file is unreadable or
+    is not PEM.
+    """
     try:
         # Only comments have other characters than ASCII.
         text = text_of(read_file(path, MAX_CREDENTIAL_BYTES), "ignore").encode("ascii", "ignore").decode()
@@ -41,7 +43,9 @@ def _pem(path: str) -> str:
 
 
 def parse_external_ca(text: str) -> dict[str, Any]:
-    """``protocol=cfssl,url=https://...`` as the API takes it. With ``cacert=FILE``, the CA's root is that one."""
+    """Parses a value of ``--external-ca``, such as ``protocol=cfssl,url=https://...``, into the API's object.
+    ``cacert=FILE`` names the CA's root certificate. Raises ValueError.
+    """
     try:
         fields = next(csv.reader([text]), [])
     except csv.Error as exc:
@@ -111,7 +115,8 @@ def ca(client: Client, detach: bool, quiet: bool, rotate: bool, **given: Any) ->
         )
     swarm = client.get("/swarm")
     if cert and not key and not external and not swarm.get("RootRotationInProgress"):
-        # With the present certificate, the replacement that is under way is undone. The managers have its key.
+        # During a rotation, the present certificate alone is allowed: it undoes the rotation, and the managers
+        # have its key.
         raise UsageError(
             "the --ca-cert flag requires that a --ca-key flag and/or --external-ca flag be provided as well"
         )
@@ -131,7 +136,9 @@ def ca(client: Client, detach: bool, quiet: bool, rotate: bool, **given: Any) ->
 
 
 def _given(path: str | None) -> str:
-    """The text of a PEM file that an option names; empty without the option."""
+    """Returns the text of the PEM file that an option names, or an empty string if the option was not given.
+    Raises UsageError.
+    """
     try:
         return _pem(path) if path else ""
     except ValueError as exc:
@@ -146,8 +153,9 @@ def _print_root(swarm: Swarm) -> None:
 
 
 def _wait_rotated(client: Client, display: Display) -> bool:
-    """Returns once the root certificate is replaced. An interrupt ends the wait, as with docker, and returns
-    False."""
+    """Shows the progress of a root CA rotation until it is complete, and returns True. Returns False if the user
+    presses Ctrl-C, which ends only the wait, as with docker.
+    """
     answered_s = time.monotonic()
     try:
         while True:

@@ -1,4 +1,4 @@
-"""``pyswarm swarm``."""
+"""``pyswarm swarm init``, ``join``, ``join-token``, ``advertise``, ``leave`` and ``update``."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _INT = ParsedType("int", parse_int)
 _AVAILABILITY = click.Choice(["active", "pause", "drain"])
 _LEAVING = "Leaving: the tasks on this host are stopped first, which takes about 10 s if they ignore SIGTERM."
 
-#: Option -> place of its value in a swarm's spec.
+#: The section and the key in a swarm's spec that each option sets.
 _SETTINGS = {
     "cert_expiry": ("CAConfig", "NodeCertExpiry"),
     "dispatcher_heartbeat": ("Dispatcher", "HeartbeatPeriod"),
@@ -45,7 +45,7 @@ _SETTINGS = {
 
 
 def _settings(spec: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
-    """Puts the settings that were given into a swarm spec."""
+    """Puts the given options of ``_SETTINGS`` into a swarm's spec, in place, and returns the spec."""
     for setting, (part, name) in _SETTINGS.items():
         if given[setting] is not None:
             spec[part] = {**spec.get(part, {}), name: given[setting]}
@@ -53,7 +53,7 @@ def _settings(spec: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _raft_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Declares the options for the managers' log."""
+    """Adds the options for snapshots of the managers' Raft log to a command."""
     return together(
         click.option("--max-snapshots", type=_UINT, help="Old snapshots to keep; accepted but has no effect [0]"),
         click.option("--snapshot-interval", type=_UINT, help="Log entries between snapshots [10000]"),
@@ -72,7 +72,9 @@ def _log_driver_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _apply_log_driver(spec: dict[str, Any], driver: str | None, options: tuple[tuple[str, str], ...]) -> None:
-    """Puts the given log driver into a swarm's spec, in place; an empty one removes it."""
+    """Sets the default log driver in a swarm's spec, in place. An empty ``driver`` removes the default, and None
+    leaves it unchanged.
+    """
     if options and not driver:
         raise UsageError("--log-opt needs --log-driver")
     if driver is not None:
@@ -82,19 +84,23 @@ def _apply_log_driver(spec: dict[str, Any], driver: str | None, options: tuple[t
 
 
 def _apply_external_cas(spec: dict[str, Any], given: tuple[dict[str, Any], ...]) -> None:
-    """Puts the given external CAs into a swarm's spec, in place of those that it has."""
+    """Replaces the external CAs in a swarm's spec with the given ones, if any are given."""
     if given:
         spec["CAConfig"] = {**spec.get("CAConfig", {}), "ExternalCAs": list(given)}
 
 
 def _docker_url(client: Client) -> str:
-    """The daemon's address for docker, which takes an SSH host without a path to mean its engine."""
+    """Returns the daemon's URL for use with ``docker``. An SSH URL without a path gets the path of pyswarm's
+    socket, because ``docker`` would otherwise connect to the host's engine.
+    """
     url = client.host.endpoint.url.rstrip("/")
     return url + DEFAULT_SOCKET if url.startswith("ssh://") and url.count("/") == 2 else url
 
 
 def print_join_command(client: Client, role: str, only: bool = False) -> None:
-    """Prints the command that adds a node, with this manager's address, or ``only`` the token."""
+    """Prints the command with which a node joins the swarm in this ``role``, through this manager's address. With
+    ``only``, prints only the token.
+    """
     info = client.get("/info")["Swarm"]
     token = client.get("/swarm")["JoinTokens"]["Manager" if role == "manager" else "Worker"]
     if only:
@@ -325,7 +331,9 @@ def update(client: Client, **given: Any) -> None:
 
 
 def _remaining_in_clear(networks: Iterable[Network]) -> list[str]:
-    """The lines that name the swarm's networks without encryption, and how to replace them."""
+    """Returns the lines that name the swarm's unencrypted networks and say how to replace them; empty if there are
+    none.
+    """
     clear = [
         network
         for network in networks

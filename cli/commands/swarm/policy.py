@@ -1,4 +1,6 @@
-"""``--allow``, ``--disallow`` and ``--allow-on``: what services may use of hosts."""
+"""The options ``--allow``, ``--disallow`` and ``--allow-on``, which set the host features that a swarm's services
+may use.
+"""
 
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
@@ -44,7 +46,7 @@ _OPTIONS = (
 
 
 def policy_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Declares the options."""
+    """Adds the options ``--allow``, ``--allow-on`` and ``--disallow`` to a command."""
     return together(*_OPTIONS)(function)
 
 
@@ -68,6 +70,7 @@ def _refuse_both(option: str, names: Iterable[str], given: Mapping[str, Any]) ->
 
 
 def _changed(present: Policy, given: Mapping[str, Any]) -> Policy:
+    """Returns the policy ``present`` with the given options applied."""
     from pyswarm.common.types.cluster import ALLOWED_AT_INIT
 
     allowed = set(present.get("Allowed") or ()) if "Allowed" in present else set(ALLOWED_AT_INIT)
@@ -84,7 +87,9 @@ def _changed(present: Policy, given: Mapping[str, Any]) -> Policy:
 
 
 def policy_lines(spec: Mapping[str, Any]) -> list[str]:
-    """The lines of ``pyswarm info`` about a swarm's policy."""
+    """Returns the lines of ``pyswarm info`` that list the host features which a swarm's policy allows; empty if
+    the spec has no policy.
+    """
     policy = (spec.get("Pyswarm") or {}).get("Policy")
     if policy is None:
         return []

@@ -34,7 +34,9 @@ def rebalance(client: Client, dry_run: bool) -> None:
 
 
 def even_out(client: Client, *, dry_run: bool = False) -> None:
-    """Makes the moves, or only lists them. Raises CliError if one has failed."""
+    """Fetches the task moves that would balance the hosts, and makes them one at a time. With ``dry_run``, only
+    prints them. Raises CliError at the end if a move has failed.
+    """
     moves = client.get("/pyswarm/rebalance")
     if not moves:
         emit("Nothing to move: the hosts are as even as data, placement rules and single workers allow")
@@ -48,7 +50,9 @@ def even_out(client: Client, *, dry_run: bool = False) -> None:
 
 
 def _try_move(client: Client, moves: list[Any], number: int) -> str:
-    """Returns why the move has failed, or else nothing."""
+    """Makes the move at index ``number`` and waits for its end. Returns why it has failed, or an empty string on
+    success.
+    """
     move = moves[number]
     emit(escaped("Moving {Name} from {Source} to {Target}".format_map(move)) + f" ({number + 1}/{len(moves)})")
     click.echo(nl=False)  # flushes
@@ -68,7 +72,9 @@ def _try_move(client: Client, moves: list[Any], number: int) -> str:
 
 
 def _wait(client: Client, move: Any, new_id: str) -> str:
-    """Waits until the new task runs and the old one has released its room, which the next move may need."""
+    """Waits until a move's new task runs and the old task has stopped, which frees resources that the next move
+    may need. Returns an error message if the new task does not come up, or else an empty string.
+    """
     while True:
         tasks = [
             t for t in client.listed("tasks", {"service": [move["ServiceID"]]}) if t.get("Slot") == move["Slot"]
@@ -82,7 +88,9 @@ def _wait(client: Client, move: Any, new_id: str) -> str:
 
 
 def _is_stopping(client: Client, task: Task) -> bool:
-    """A task on a host that is down is not known to have ended, and its end is not waited for."""
+    """Returns whether a task has not ended yet and is on a ready node. The end of a task on any other node would
+    not be reported, so it is not waited for.
+    """
     if has_ended(task) or not task.get("NodeID"):
         return False
     return any(node["Status"]["State"] == "ready" for node in client.listed("nodes", {"id": [task["NodeID"]]}))

@@ -1,4 +1,4 @@
-"""The part of ``pyswarm swarm restore`` that reads the keys to a backup store."""
+"""Restores a swarm from an S3 backup store, for ``pyswarm swarm restore s3://...``."""
 
 import sys
 from contextlib import closing
@@ -15,14 +15,17 @@ from pyswarm.common.backupstores.s3_settings import canonical_s3_url, parse_cred
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.system.text_files import text_of
 
-#: The daemon answers after the download, which it ends by itself if that makes no progress.
+#: The request's timeout. It is long because the daemon answers only after the download, and aborts a stalled
+#: download itself.
 _DOWNLOAD_TIMEOUT_S = 24 * 3600.0
 
 
 def restore_from_store(
     client: Client, url: str, s3_key_file: str | None, recovery_key_file: str | None, query: dict[str, str]
 ) -> str:
-    """Has the daemon start the swarm from its newest backup in the store. Returns the node's ID."""
+    """Reads the S3 key and the recovery key, and has the daemon start the swarm from its newest backup in the
+    store. Returns the node's ID.
+    """
     if s3_key_file is None:
         raise UsageError("a store needs --s3-key-file")
     try:

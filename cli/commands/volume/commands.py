@@ -1,5 +1,8 @@
-"""``pyswarm volume``: the volumes of all nodes. ``NODE/NAME`` names one where several nodes have the name, and
-``NODE:/PATH`` a path that a Compose project writes to."""
+"""``pyswarm volume ls``, ``inspect``, ``rm``, ``update``, ``adopt`` and ``prune``, for the volumes of all nodes.
+
+``NODE/NAME`` selects a volume if several nodes have one of that name. ``NODE:/PATH`` names a host path that a
+Compose project writes to.
+"""
 
 from __future__ import annotations
 
@@ -37,14 +40,18 @@ _DEFAULT = ("Driver", "Name", "Node", "UsedBy", "Size", "LastBackup", "Standby",
 
 
 def _found(client: Client, **query: str) -> list[Volume]:
-    """The volumes, after warnings about nodes that did not answer."""
+    """Fetches the volumes that match the query, and prints the answer's warnings, such as those about nodes that
+    did not answer.
+    """
     answer = client.get("/pyswarm/volumes", **query)
     warn(answer)
     return list(answer["Volumes"])
 
 
 def _used_by(volume: Volume) -> str:
-    """The slots that keep data in the volume, or else how many containers use it."""
+    """Returns the USED BY cell of a volume: the slots that keep data in it, or else the number of containers that
+    use it.
+    """
     extra = volume["Pyswarm"]
     claims = [
         f"{claim['ServiceName']}.{claim['Slot']}" if claim["Slot"] else claim["ServiceName"]
@@ -57,7 +64,7 @@ def _used_by(volume: Volume) -> str:
 
 
 def _size(volume: Volume) -> str:
-    """How full a volume with a size is; empty for any other."""
+    """Returns the cell ``USED / SIZE`` of a volume; empty for a volume without a size."""
     usage = volume["Pyswarm"].get("Usage", {})
     if "SizeBytes" not in usage:
         return ""
@@ -67,7 +74,9 @@ def _size(volume: Volume) -> str:
 
 
 def _last_backup(volume: Volume) -> str:
-    """How old the latest backup is, and whether the schedule has missed one."""
+    """Returns the LAST BACKUP cell of a volume: the age of its latest backup, marked as overdue after twice the
+    schedule's interval.
+    """
     made_at, now = volume["Pyswarm"].get("LastBackupAt"), datetime.now(UTC)
     # Managers of release 0.3 report only the settings.
     every_s = (volume["Pyswarm"].get("Protection") or volume["Pyswarm"].get("Settings", {})).get("BackupEvery", 0)
@@ -78,7 +87,9 @@ def _last_backup(volume: Volume) -> str:
 
 
 def _standby(volume: Volume) -> str:
-    """The host and the age of a volume's standby, or the state of a synchronous one."""
+    """Returns the STANDBY cell of a volume: the standby's host and age, or the host and state of a synchronous
+    standby.
+    """
     standby = volume["Pyswarm"].get("Standby", {})
     if state := standby.get("State"):
         left = f", {human_bytes(size)} left" if (size := standby.get("OutOfSyncBytes")) else ""
@@ -89,14 +100,18 @@ def _standby(volume: Volume) -> str:
 
 
 def _copy(volume: Volume) -> str:
-    """What is left of a volume if its host is lost; empty for one that the swarm does not keep."""
+    """Returns the COPY ELSEWHERE cell of a volume: the copies that would survive the loss of its host, or else
+    "none" or "pending". It is empty if the swarm reports no protection status for the volume.
+    """
     if (protection := volume["Pyswarm"].get("Protection")) is None:
         return ""
     return ", ".join(protection.get("Copies", ())) or ("none" if protection.get("Problem") else "pending")
 
 
 def _note_host_paths(client: Client) -> None:
-    """Those without a record are not listed, but whoever looks for data without a copy looks here."""
+    """Prints a notice for each writable host path of a service that the swarm keeps no record of, and so no copy.
+    ``volume ls`` does not list such paths, but users look there for data without a copy.
+    """
     with suppress(DaemonError):
         for service in client.listed("services", {}):
             kept = decode_paths((service["Spec"].get("Labels") or {}).get(PATHS_LABEL, ""))

@@ -36,7 +36,9 @@ def failover(client: Client, ref: str, force: bool, detach: bool) -> None:
 
 
 def consequences(plan: Any) -> list[str]:
-    """What the user has to know before a failover."""
+    """Returns the lines that tell the user, before a volume's failover is confirmed, which writes it may lose and
+    what else to expect.
+    """
     source, target, volumes = plan["Source"], plan["Target"], plan["Volumes"]
     if plan.get("Stays"):
         names = ", ".join(volume["Name"] for volume in volumes)
@@ -53,6 +55,7 @@ def consequences(plan: Any) -> list[str]:
 
 
 def _loss(volume: Any, source: str, target: str) -> str:
+    """Returns the sentence that says which writes a volume's copy on ``target`` lacks."""
     name, age = volume["Name"], go_duration(volume.get("Age", 0) * 10**9)
     if volume.get("IsCurrent"):
         return f"The standby of {name} on {target} has every write."

@@ -63,14 +63,18 @@ def restore_unsent(client: Client, refs: tuple[str, ...], force: bool) -> None:
 
 
 def _back_up(client: Client, ref: str) -> str:
-    """Returns the ID of a new backup. No pause is allowed, so the backup fails if a container still writes to the
-    data. That makes the separate backups of the copies show one moment."""
+    """Backs up a volume or path, waits for the end, and returns the backup's ID.
+
+    No pause is allowed, so the backup fails if a container still writes to the data. That makes the separate
+    backups of several copies show one moment.
+    """
     node, name = split_ref(ref)
     started = client.post(f"/pyswarm/volumes/{quote(name, safe='')}/backup", node=node)
     return str(follow(client, started)["Result"])
 
 
 def _show_removal(parts: Sequence[Any], backup_ids: Sequence[str]) -> None:
+    """Prints how to delete the unsent copies and their backups once they are no longer needed."""
     note("The unsent data stays on its host and in a backup. Once you no longer need it:")
     volumes = []
     for part in parts:

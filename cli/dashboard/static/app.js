@@ -1,4 +1,4 @@
-// The frame: navigation, theme, the state of the connection, and the view that the URL names.
+// The frame of the page: the navigation, the theme, the connection's state, and the view that the URL names.
 
 import { Toast } from "./components/action.js";
 import { Icon } from "./components/icon.js";
@@ -11,7 +11,10 @@ import { html, render, useEffect, useErrorBoundary, useLayoutEffect, useRef, use
 import { VIEWS } from "./views/index.js";
 
 const STATUS_INTERVAL_MS = 2000;
-/** A cut network gives no error until a request times out. */
+/**
+ * After this time without a new status, the page reports a lost connection. A cut network gives no error until a
+ * request times out.
+ */
 const SILENCE_MS = 10000;
 const LOST = {
   token: ["This page has no valid token.", "Open the address that pyswarm dashboard printed. Each start prints a new one."],
@@ -19,7 +22,7 @@ const LOST = {
   locked: ["The swarm is locked.", html`This manager has restarted, and needs the unlock key. Run <code>pyswarm swarm unlock</code> on its host.`],
 };
 
-/** Reads what all views share. */
+/** Polls the swarm's status and the user's session, and stores both for all views. It renders nothing. */
 function Follower() {
   const { data, error, readAt } = useApi("/pyswarm/status", { on: () => true, everyMs: STATUS_INTERVAL_MS });
   const user = useApi("/session").data;
@@ -107,7 +110,7 @@ const Message = ({ title, children }) => html`<${Page} title=${title}><${Card}><
 
 function View({ path, query }) {
   const user = session.use();
-  // Preact calls this as a method, which reportError itself refuses.
+  // Preact calls its callback as a method, which `reportError` refuses, so that function is wrapped.
   const [failure] = useErrorBoundary((error) => reportError(error));
   const found = VIEWS.find((view) => match(view.path, path));
   if (failure) return html`<${Message} title="This view has failed">Reload the page, and report this if it happens again: ${String(failure)}<//>`;

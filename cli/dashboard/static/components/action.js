@@ -1,4 +1,4 @@
-// A change to the swarm: a button, and a dialog that shows the equivalent command and asks first.
+// The button for a change to the swarm, and the dialog that shows the equivalent command and asks for confirmation.
 
 import { may, refresh, status, useSession } from "../lib/api.js";
 import { capitalized } from "../lib/format.js";
@@ -18,14 +18,16 @@ export function Toast() {
 }
 
 /**
- * `run` makes the change, and `done` is shown afterwards. `disabled` is a reason why it cannot be made now. The
- * children explain the change, and may have its inputs. `basis` is what the user decides on: if somebody else changes
- * it while the dialog is open, the action would be another one, so it cannot be confirmed.
+ * Renders a button that opens a confirmation dialog. `run` makes the change, and the text `done` is shown afterwards.
+ * `disabled` is the reason why the change cannot be made now. The children explain the change, and may contain its
+ * inputs. `basis` is the state on which the user decides: if it changes while the dialog is open, the action can no
+ * longer be confirmed.
  */
 export function Action({ role = "operator", disabled, onOpen, ...props }) {
   const user = useSession();
   const isStale = status.use().data?.Stale;
-  // A dialog's close event comes late, when a quick key may have opened the next one already.
+  // Each dialog has its own key, because its close event comes late, when a quick key press may have opened the next
+  // dialog.
   const [dialogKey, setDialogKey] = useState(null);
   const refusal = !may(user, role) ? `Needs the role ${role}` : isStale ? "Needs a quorum of managers" : disabled;
   const open = () => {
@@ -33,7 +35,8 @@ export function Action({ role = "operator", disabled, onOpen, ...props }) {
     setDialogKey(Symbol());
   };
   const close = () => setDialogKey((current) => (current === dialogKey ? null : current));
-  // Unlike a disabled button, this one can be focused, so that its reason is read out.
+  // The button uses aria-disabled, because a disabled button cannot be focused, and screen readers would not read its
+  // reason.
   return html`
     <button type="button" aria-disabled=${Boolean(refusal)} title=${refusal || undefined} onClick=${refusal ? undefined : open}>${props.label}</button>
     ${dialogKey && html`<${Confirmation} key=${dialogKey} ...${props} onClose=${close} />`}`;

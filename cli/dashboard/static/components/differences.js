@@ -1,4 +1,4 @@
-// What differs between two specs of a service.
+// Shows what differs between two specs of a service.
 
 import { shortDigests } from "../lib/format.js";
 import { html } from "../lib/ui.js";
@@ -8,7 +8,10 @@ function fieldsOf({ TaskTemplate: { ContainerSpec: { Labels, ...container }, ...
   return { ...service, ...task, ...container, ContainerLabels: Labels, Replicas: Mode.Replicated?.Replicas, Mode: Mode.Replicated ? null : Mode };
 }
 
-/** Other values are not written out: they are long, and variables may have passwords. */
+/**
+ * Lists the fields that differ between two specs. Values are shown only for the image and the replicas, as other values
+ * are long and variables may hold passwords.
+ */
 export function Differences({ from, to }) {
   const [old, next] = [from, to].map(fieldsOf);
   const names = Object.keys({ ...old, ...next }).filter((name) => JSON.stringify(old[name]) !== JSON.stringify(next[name]));

@@ -1,4 +1,4 @@
-// The last deployments of a Compose project.
+// The table of a Compose project's last deployments.
 
 import { useApi } from "../lib/api.js";
 import { command } from "../lib/format.js";
@@ -7,7 +7,7 @@ import { Card } from "./page.js";
 import { Ago, Badge, Command } from "./parts.js";
 import { Table } from "./table.js";
 
-/** A deployment's state changes without an event. */
+/** How often the history is polled, as a deployment's state changes without an event. */
 const INTERVAL_MS = 5000;
 const TONES = { healthy: "ok", applying: "busy", starting: "busy", failed: "error", incomplete: "error", interrupted: "warning" };
 
@@ -26,7 +26,7 @@ const COLUMNS = [
   { title: "Changes", cell: ({ Note }) => html`<span class="long">${Note.Changes.join(", ")}</span>` },
 ];
 
-/** Shows nothing for a stack without a history. */
+/** Renders a project's deployments and the command for a rollback. Renders nothing for a stack without a history. */
 export function History({ project }) {
   const { data } = useApi(`/pyswarm/projects/${encodeURIComponent(project)}/deployments`, { everyMs: INTERVAL_MS });
   if (!data?.length) return null;

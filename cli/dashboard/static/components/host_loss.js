@@ -1,4 +1,4 @@
-// What becomes of each service if a host is lost.
+// Shows what would happen to each service if a host were lost.
 
 import { useApi } from "../lib/api.js";
 import { href } from "../lib/router.js";
@@ -20,13 +20,16 @@ const COLUMNS = [
   { title: "Plan", cell: (each) => each.Text },
 ];
 
-/** By the ids of nodes. It is empty while the leader gives none, as one of an earlier release does not. */
+/**
+ * Returns a map from node id to the plan for that node's loss. The map is empty while the request fails, as with a
+ * leader of an earlier release.
+ */
 export function useLossPlans() {
   const { data, error } = useApi("/pyswarm/host-loss", { everyMs: 15000 });
   return new Map(((!error && data) || []).map((plan) => [plan.NodeID, plan]));
 }
 
-/** The worst outcome. */
+/** Renders a badge with the worst outcome in a node's loss plan. */
 export function LossBadge({ plan }) {
   if (!plan) return "";
   const outcomes = plan.Services.map((each) => each.Outcome);

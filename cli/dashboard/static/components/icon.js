@@ -19,5 +19,5 @@ const PATHS = {
   copied: "m5 13 4 4L19 7",
 };
 
-/** A decoration: the text beside it has to say the same. */
+/** Renders an icon that is hidden from screen readers, so the text beside it has to say the same. */
 export const Icon = ({ name }) => html`<svg class="icon" viewBox="0 0 24 24" aria-hidden="true"><path d=${PATHS[name]} /></svg>`;

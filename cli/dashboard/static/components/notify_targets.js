@@ -7,7 +7,7 @@ import { Card, Empty, Loaded } from "./page.js";
 import { Ago, Badge } from "./parts.js";
 import { Table } from "./table.js";
 
-/** A delivery fails or succeeds without an event. */
+/** How often the targets are polled, as a delivery fails or succeeds without an event. */
 const INTERVAL_MS = 10000;
 
 function state({ FailingSince, Error }) {
@@ -23,7 +23,9 @@ const COLUMNS = [
   { title: "State", cell: state },
 ];
 
-/** Shows nothing to users who are no admins, as only admins may list the targets. */
+/**
+ * Renders the table of notification targets. Renders nothing unless the user is an admin, as only admins may list them.
+ */
 export function NotifyTargets() {
   const mayList = may(useSession(), "admin");
   const result = useApi(mayList ? "/pyswarm/notify" : null, { everyMs: INTERVAL_MS });

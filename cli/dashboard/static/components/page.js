@@ -1,4 +1,4 @@
-// The layout of a view.
+// The components with which views are laid out.
 
 import { status } from "../lib/api.js";
 import { capitalized } from "../lib/format.js";
@@ -21,20 +21,22 @@ export function Page({ title, parent, badge, actions, children }) {
     ${children}`;
 }
 
-/** With `flush`, the content has no padding, as for a table. */
+/** Renders a card with an optional title and toolbar. With `flush`, the content has no padding, which suits a table. */
 export const Card = ({ title, actions, flush, children }) => html`
   <section class="card ${flush ? "flush" : ""}">
     ${title && html`<header><h2>${title}</h2><div class="toolbar">${actions}</div></header>`}
     ${children}
   </section>`;
 
-/** `items` are pairs of a label and a value. Those without a value are left out. */
+/**
+ * Renders a list of labelled values. `items` are pairs of a label and a value, and pairs without a value are left out.
+ */
 export const Facts = ({ items }) => html`
   <dl class="facts">
     ${items.filter(([, value]) => value || value === 0).map(([label, value]) => html`<div key=${label}><dt>${label}</dt><dd>${value}</dd></div>`)}
   </dl>`;
 
-/** The children and the command say what to do next. */
+/** Renders the placeholder for an empty list. The children and the command tell the user what to do next. */
 export const Empty = ({ title, command, children }) => html`
   <div class="empty">
     <strong>${title}</strong>
@@ -42,7 +44,10 @@ export const Empty = ({ title, command, children }) => html`
     ${command && html`<${Command} text=${command} />`}
   </div>`;
 
-/** Calls its child with the data of a result of `useApi`, once there is any. `what` names that data. */
+/**
+ * Renders the loading state or the error of a `useApi` result, and calls its child with the data once there is any.
+ * `what` names the data in messages.
+ */
 export function Loaded({ result: { data, error }, what = "This view", children }) {
   if (error?.code === "leaderless") return html`<p class="notice">${what} needs a leader, and returns with it.</p>`;
   // The frame reports a lost connection or a locked swarm, once for the whole page.

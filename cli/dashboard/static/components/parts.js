@@ -1,13 +1,16 @@
-// Small parts of tables and pages.
+// Small components that tables and pages share.
 
 import { ago, dateTime } from "../lib/format.js";
 import { html, useEffect, useState, useTick } from "../lib/ui.js";
 import { Icon } from "./icon.js";
 
-/** `tone` is ok, warning, error, busy or neutral. */
+/** Renders a coloured label. `tone` is ok, warning, error, busy or neutral. */
 export const Badge = ({ tone = "neutral", children }) => html`<span class="badge ${tone}">${children}</span>`;
 
-/** A share of a capacity. Without a `tone`, it warns when it is nearly full. */
+/**
+ * Renders a bar that shows `value` as a share of `max`. Without a `tone`, the bar changes its colour when it is nearly
+ * full.
+ */
 export function Meter({ value, max, label, text, tone }) {
   if (value == null || !max) return html`<span class="muted">${value == null ? "–" : text}</span>`;
   const share = Math.min(value / max, 1);
@@ -25,7 +28,7 @@ export function Ago({ time }) {
   return time ? html`<time datetime=${new Date(time).toISOString()} title=${dateTime(time)}>${ago(time)}</time>` : "–";
 }
 
-/** A command line, with a button that copies it. */
+/** Renders a command line, with a button that copies it. */
 export function Command({ text }) {
   const [isCopied, setCopied] = useState(false);
   useEffect(() => {

@@ -1,4 +1,4 @@
-// The last hour of CPU, memory and requests.
+// Plots of the last hour's CPU usage, memory usage and requests.
 
 import { useApi } from "../lib/api.js";
 import { bytes, cores, decimal } from "../lib/format.js";
@@ -11,7 +11,7 @@ const BYTE_STEPS = Array.from({ length: 50 }, (_, power) => 2 ** power);
 const clock = (seconds, timeStyle) => new Date(seconds * 1000).toLocaleTimeString([], { timeStyle, hourCycle: "h23" });
 const hasValues = (values) => values.some((value) => value != null);
 
-/** `of` is `{service}`, `{stack}` or `{node}`. */
+/** Renders the usage plots of a service, stack or node. `of` is `{service}`, `{stack}` or `{node}`. */
 export function UsagePlots({ of }) {
   const result = useApi("/pyswarm/usage/history", { query: of, everyMs: SAMPLE_INTERVAL_MS });
   return html`<${Loaded} result=${result} what="The last hour's usage">${(history) => {
@@ -32,18 +32,21 @@ export function UsagePlots({ of }) {
   }}<//>`;
 }
 
-/** The heading has the latest values, or those under the pointer. The axis goes up to `least` or further. */
+/**
+ * Renders one plot. Its heading shows the latest values, or the values under the pointer. The y axis reaches at least
+ * to `least`.
+ */
 function Plot({ title, times, series, format, tick, steps, least }) {
   const element = useRef();
   const [plot, setPlot] = useState(null);
   const [pointed, setPointed] = useState(null);
 
-  // Unlike that of useEffect, its cleanup runs as soon as the element is gone.
+  // useLayoutEffect is used because its cleanup, unlike that of useEffect, runs as soon as the element is gone.
   useLayoutEffect(() => {
     let made;
     let isEnded = false;
     const resized = new ResizeObserver(() => made.setSize({ width: element.current?.clientWidth ?? 0, height: HEIGHT_PX }));
-    // A canvas does not follow CSS, so colours are read at each drawing, and a new theme needs one.
+    // A canvas does not follow CSS, so colours are read at each drawing, and a change of theme needs a redraw.
     const themed = new MutationObserver(() => made.redraw());
     const color = (name, alpha = "") => () => getComputedStyle(document.documentElement).getPropertyValue(name).trim() + alpha;
     const axis = { stroke: color("--muted"), font: `11px ${getComputedStyle(document.body).fontFamily}`, ticks: { show: false }, grid: { stroke: color("--border"), width: 1 } };

@@ -1,4 +1,4 @@
-// The problems of `pyswarm status`.
+// Shows the problems that `pyswarm status` reports.
 
 import { status } from "../lib/api.js";
 import { capitalized, count } from "../lib/format.js";
@@ -8,7 +8,7 @@ import { Icon } from "./icon.js";
 import { Ago, Command } from "./parts.js";
 
 const MAX_AFFECTED = 12;
-/** Beyond these, problems start folded, so that the titles of all fit on the screen. */
+/** How many problems start unfolded. The others start folded, so that all titles fit on the screen. */
 const MAX_UNFOLDED = 4;
 const serviceHref = (name) => href(`/services/${encodeURIComponent(name)}`);
 const PLACES = {
@@ -61,7 +61,10 @@ function Problem({ problem, isUnfolded }) {
 export const Problems = ({ problems }) =>
   problems.map((problem, index) => html`<${Problem} key=${problem.ID} problem=${problem} isUnfolded=${index < MAX_UNFOLDED} />`);
 
-/** The problems of the things of one kind with these names, or that affect services with these names. */
+/**
+ * Returns the problems of the objects of `kind` with these names. For services, it includes other problems that affect
+ * them.
+ */
 export function useProblems(kind, names) {
   return (status.use().data?.Problems ?? [])
     .map((problem) => ({ ...problem, isOwn: problem.Kind === kind && names.includes(problem.Name) }))

@@ -1,4 +1,4 @@
-// What the views of services and stacks share.
+// The helpers and components that the views of services and stacks share.
 
 import { useApi } from "../lib/api.js";
 import { bytes, cores, count, decimal } from "../lib/format.js";
@@ -21,13 +21,19 @@ export const stackOf = (service) => service.Spec.Labels?.[STACK_LABEL];
 export const stackHref = (name) => href(`/stacks/${encodeURIComponent(name)}`);
 export const isJob = (service) => modeOf(service).endsWith("job");
 
-/** A job has no number of tasks that should run, so only the status tells that it has failed. */
+/**
+ * Renders a badge if the status reports an error for a job among the services. Task counts cannot show that, as a job
+ * has no number of tasks that should run.
+ */
 function JobProblem({ services }) {
   const problems = useProblems("service", services.filter(isJob).map(nameOf));
   return problems.some((problem) => problem.Severity === "error") && html` <${Badge} tone="error">job has a problem<//>`;
 }
 
-/** How many tasks of some services run. One service's surplus, as during an update, does not make up for another. */
+/**
+ * Renders a badge with the running and desired tasks of these services. One service's surplus, as during an update,
+ * does not make up for another's missing tasks.
+ */
 export function Running({ services }) {
   const counts = services.filter((service) => !isJob(service)).map((service) => service.ServiceStatus);
   const desired = counts.reduce((sum, each) => sum + each.DesiredTasks, 0);
@@ -42,7 +48,10 @@ export function ServiceState({ service }) {
   return html`<${Badge} tone=${running ? "busy" : "neutral"}>${running > 0 && `${count(running)} running, `}${count(completed)} completed<//><${JobProblem} services=${[service]} />`;
 }
 
-/** Columns for the present usage of the services that `servicesOf(row)` returns. */
+/**
+ * Returns table columns with the present CPU usage, memory usage and requests, summed over the services that
+ * `servicesOf(row)` returns.
+ */
 export function useUsageColumns(servicesOf) {
   const usage = useApi("/pyswarm/usage", { everyMs: 15000 }).data?.Services ?? {};
   const column = (title, field, format) => {

@@ -8,9 +8,9 @@ const collator = new Intl.Collator("en", { numeric: true });
 export const compare = (a, b) => (typeof a === "string" && typeof b === "string" ? collator.compare(a, b) : (a ?? -1) - (b ?? -1));
 
 /**
- * Shows one page of `rows` at a time. A column has a `title`, `cell(row)`, and optionally `sort(row)`, `numeric`,
- * and `wide`, which hides it in a narrow window. `search(row)` is the text that the filter looks at, and the filter
- * is the URL's `q`. `onShown` gets the keys of the page's rows.
+ * Renders a sortable table that shows one page of `rows` at a time. A column has a `title`, `cell(row)`, and optionally
+ * `sort(row)`, `numeric`, and `wide`, which hides the column in a narrow window. `search(row)` returns the text to
+ * which the filter is applied, and the filter is the URL's `q`. `onShown` gets the keys of the page's rows.
  */
 export function Table({ label, rows, rowKey, columns, search, empty, onShown }) {
   const filter = (search && route.use().query.q) || "";

@@ -1,4 +1,4 @@
-// The tasks of a service or a node.
+// The table of a service's or a node's tasks.
 
 import { may, useApi, useSession } from "../lib/api.js";
 import { capitalized, taskError, taskName } from "../lib/format.js";
@@ -13,7 +13,7 @@ const HINTS = { service: "Scale the service to start some.", node: "An active no
 const isWanted = (task) => task.DesiredState === "running";
 const wantedFirst = (a, b) => isWanted(b) - isWanted(a) || compare(a.Pyswarm.Name, b.Pyswarm.Name) || new Date(b.CreatedAt) - new Date(a.CreatedAt);
 
-/** A task that still runs, but was told to end, is "stopping". */
+/** Renders a badge with a task's state. A task that still runs, but was told to end, is shown as "stopping". */
 export function TaskState({ state, desired }) {
   const isStopping = state === "running" && desired !== "running" && desired !== "complete";
   return html`<${Badge} tone=${isStopping ? "warning" : TONES[state] ?? "busy"}>${isStopping ? "stopping" : state}<//>`;
@@ -25,7 +25,7 @@ export function useHostnames() {
   return (task) => hostnames.get(task.NodeID) ?? task.NodeID ?? "";
 }
 
-/** `filter` is `service` or `node`, and `id` says which. */
+/** Renders the tasks of one service or node. `filter` is `service` or `node`, and `id` is that object's id. */
 export function Tasks({ filter, id }) {
   const result = useApi("/tasks", { query: { filters: JSON.stringify({ [filter]: { [id]: true } }) }, on: ["task", "service"] });
   const hostname = useHostnames();

@@ -1,4 +1,4 @@
-// The data that would be lost with its host, although nothing has failed.
+// Lists the volumes and host paths that have no copy on another host, and would be lost with their host.
 
 import { onHost } from "../lib/format.js";
 import { html } from "../lib/ui.js";

@@ -1,4 +1,4 @@
-// A service's latest update or rollback.
+// Shows the progress of a service's latest update or rollback.
 
 import { useApi } from "../lib/api.js";
 import { capitalized, count, shortDigests, taskError, taskName } from "../lib/format.js";
@@ -8,7 +8,7 @@ import { Card, Facts } from "./page.js";
 import { Ago, Badge } from "./parts.js";
 import { compare } from "./table.js";
 
-/** Beyond this, the bar has a part for each phase instead of each slot. */
+/** With more slots than this, the bar has a segment for each phase instead of each slot. */
 const MAX_BAR_SLOTS = 60;
 const STATES = {
   updating: ["busy", "updating"],
@@ -37,7 +37,10 @@ export function UpdateBadge({ status }) {
   return html`<${Badge} tone=${tone}>${text}<//>`;
 }
 
-/** The task that has stopped the update and its error, or else the message, unless that only repeats the state. */
+/**
+ * Returns the text that explains an update's state: its message, unless that only repeats the state, and the failed
+ * task with its error if the update was paused or rolled back.
+ */
 function reasonOf({ Status: { State, Message = "" }, Slots }) {
   const failed = /^rollback|paused/.test(State) ? Slots.flatMap(({ Old, New }) => [New, Old]).filter((task) => task?.Error) : [];
   const task = failed.find(({ ID }) => Message.includes(ID)) ?? failed[0];
@@ -62,7 +65,10 @@ function settingsOf({ Spec, UpdateStatus }) {
   return [pace, config.Delay && `${config.Delay / 1e9} s apart`, config.Order || "stop-first"].filter(Boolean).join(", ");
 }
 
-/** `update` is the data of `useUpdate`. With `isLinked`, the card leads to the slots. */
+/**
+ * Renders the card that sums up an update. `update` is the data of `useUpdate`. With `isLinked`, the card links to the
+ * view of the slots.
+ */
 export function UpdateSummary({ service, update, isLinked }) {
   const { Status, Slots, Change } = update;
   const reason = reasonOf(update);

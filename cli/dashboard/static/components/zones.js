@@ -7,7 +7,7 @@ import { Card, Empty, Loaded } from "./page.js";
 import { Ago, Badge } from "./parts.js";
 import { Table } from "./table.js";
 
-/** The state of a zone changes without an event. */
+/** How often the zones are polled, as a zone's state changes without an event. */
 const INTERVAL_MS = 5000;
 
 function badge(zone) {

@@ -6,12 +6,17 @@ import { store, useLayoutEffect, useRef, useState } from "./ui.js";
 export { get, lines, post, stream } from "./http.js";
 
 const RETRY_MS = 2000;
-/** Not all changes have events. */
+/** How often data is read again without an event, as not all changes have events. */
 const DEFAULT_INTERVAL_MS = 30000;
 const MIN_PAUSE_MS = 250;
-/** After a request, the page pauses this many times as long, so that a large list cannot keep a manager busy. */
+/**
+ * After a request, the page pauses for this multiple of the request's duration, so that a large list cannot keep a
+ * manager busy.
+ */
 const PAUSE_FACTOR = 4;
-/** Without a quorum, requests for these would wait for a leader, and hold up the others. */
+/**
+ * The paths that need a leader. Without a quorum they are not requested, as they would wait and hold up other requests.
+ */
 const NEEDS_LEADER = /^\/(audit|tasks\/|pyswarm\/(usage|operations|networks|projects))/;
 const ROLES = ["viewer", "operator", "admin"];
 
@@ -25,16 +30,22 @@ async function visible() {
 
 const listeners = new Set();
 
-/** Calls `listener(events, missed)` with each batch; `missed` says that some were lost. Returns what ends this. */
+/**
+ * Calls `listener(events, missed)` with each batch of events; `missed` says that some were lost. Returns a function
+ * that unsubscribes.
+ */
 export function onEvents(listener) {
   listeners.add(listener);
   return () => listeners.delete(listener);
 }
 
-/** Has everything on the page read again. */
+/** Makes every component on the page read its data again. */
 export const refresh = () => listeners.forEach((listener) => listener([], true));
 
-/** Runs as long as the page. Hidden tabs ask for nothing, as all tabs share six connections. */
+/**
+ * Polls for the swarm's events and passes them to the listeners, for as long as the page is open. A hidden tab does not
+ * poll, as all tabs share the browser's six connections.
+ */
 export async function followEvents() {
   let next;
   for (;;) {
@@ -60,8 +71,8 @@ export const useSession = () => session.use();
 export const may = (user, role = "viewer") => ROLES.indexOf(user?.Role) >= ROLES.indexOf(role);
 
 /**
- * Reads `path`, and again after `everyMs` and after events that pass `on` (types, or a function). Returns `data`,
- * which outlasts an `error`, the time `readAt` of that data, and `reload`.
+ * Fetches `path`, and fetches it again every `everyMs` and after each event that matches `on`, a list of types or a
+ * predicate. Returns `data`, which is kept after an `error`, the time `readAt` of that data, and the function `reload`.
  */
 export function useApi(path, { query, on = [], everyMs = DEFAULT_INTERVAL_MS } = {}) {
   const key = JSON.stringify([path, query]);

@@ -1,4 +1,4 @@
-// Numbers, times and commands as text. A missing value is a dash.
+// Formats numbers, times and commands as text. A missing value is shown as a dash.
 
 const NONE = "–";
 const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
@@ -21,13 +21,15 @@ export function bytes(value) {
 
 export const cores = (value) => (value == null ? NONE : `${decimal(value)} ${value === 1 ? "core" : "cores"}`);
 
-/** Seconds, in the largest unit that they fill. */
+/** Formats seconds in the largest unit that they fill, rounded down, such as "5 min". */
 export function duration(seconds) {
   const [unit, size] = TIME_UNITS.find(([, size]) => seconds >= size) ?? TIME_UNITS.at(-1);
   return `${Math.floor(Math.max(seconds, 0) / size)} ${unit}`;
 }
 
-/** "5 min ago" or "in 30 d". A few seconds ahead count as now, as clocks differ. */
+/**
+ * Formats a time relative to now, such as "5 min ago" or "in 30 d". A few seconds ahead count as now, as clocks differ.
+ */
 export function ago(time) {
   if (!time) return NONE;
   const seconds = (Date.now() - new Date(time)) / 1000;
@@ -38,16 +40,19 @@ export const dateTime = (time) => (time ? new Date(time).toLocaleString([], { da
 
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
-/** Without the node's ID, which the tasks of a global service have in place of a slot. */
+/** Returns a task's name without the node's ID, which the tasks of a global service have in place of a slot. */
 export const taskName = (name) => name.replace(/\.[0-9a-z]{25}$/, "");
 
 export const taskError = (text) => text.replace(/^task: /, "");
 
 export const shortDigests = (text) => text.replace(/@sha256:(\w{12})\w*/g, "@$1");
 
-/** `HOST/NAME` for a volume, and `HOST:/PATH` for a path of a host. `on_host` in common/volumes/names.py does the same. */
+/**
+ * Returns `HOST/NAME` for a volume, and `HOST:/PATH` for a path of a host. `on_host` in common/volumes/names.py does
+ * the same.
+ */
 export const onHost = (host, name) => (host ? `${host}${name.startsWith("/") ? ":" : "/"}${name}` : name);
 
-/** Words as a shell reads them. */
+/** Joins words into a command line, and quotes those that a shell would not read literally. */
 export const command = (...words) =>
   words.map(String).map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`)).join(" ");

@@ -1,8 +1,11 @@
-// Requests to the dashboard's server.
+// Sends requests to the dashboard's server.
 
 import { queryString } from "./router.js";
 
-/** Keeps the token of `#token=...` for reloads and other tabs, and takes it out of the address bar. */
+/**
+ * Stores the token of `#token=...` for reloads and other tabs, and removes it from the address bar. Returns whether the
+ * URL had a token.
+ */
 function takeToken() {
   const given = location.hash.match(/^#token=([\w-]+)$/);
   if (!given) return false;
@@ -13,7 +16,10 @@ function takeToken() {
 takeToken();
 addEventListener("hashchange", () => takeToken() && location.reload());
 
-/** `code` is the API's, or "unreachable" (the swarm), "stopped" (the command), "token" or "leaderless". */
+/**
+ * A failed request. `code` is the API's error code, or "unreachable" (the swarm does not answer), "stopped" (`pyswarm
+ * dashboard` has ended), "token" (the token is invalid) or "leaderless".
+ */
 export class ApiError extends Error {
   constructor(message, status, code) {
     super(message);
@@ -42,7 +48,7 @@ export const get = async (path, query, signal) => (await request("GET", path, { 
 
 export const post = async (path, options) => (await request("POST", path, options)).json();
 
-/** The bytes of an answer, as they come. */
+/** Sends a request, and yields the bytes of its answer as they arrive. */
 export async function* stream(path, { method = "GET", ...options } = {}) {
   const reader = (await request(method, path, options)).body.getReader();
   try {
@@ -52,7 +58,7 @@ export async function* stream(path, { method = "GET", ...options } = {}) {
   }
 }
 
-/** The lines of an answer, as they come. */
+/** Sends a request, and yields the lines of its answer as they arrive. */
 export async function* lines(path, options) {
   const decoder = new TextDecoder();
   let rest = "";

@@ -1,4 +1,4 @@
-// A view's URL is the fragment, such as #/services/web?q=failed.
+// Routes by the URL's fragment, which holds a view's path and query, such as #/services/web?q=failed.
 
 import { store } from "./ui.js";
 
@@ -10,7 +10,7 @@ function parse() {
 export const route = store(parse());
 addEventListener("hashchange", () => route.set(parse()));
 
-/** `?a=1`, without empty values. An array repeats its name. */
+/** Returns a query string such as `?a=1`, without the empty values. An array gives one parameter for each element. */
 export function queryString(query = {}) {
   const pairs = Object.entries(query).flatMap(([name, value]) => [value].flat().map((each) => [name, each]));
   const text = new URLSearchParams(pairs.filter(([, value]) => (value ?? "") !== "")).toString();
@@ -30,7 +30,7 @@ export function setQuery(changes) {
   route.set(parse());
 }
 
-/** The values of the `:names` in `pattern`, or null if the path is another. */
+/** Returns the values of the `:names` of `pattern` in `path`, or null if the path does not match. */
 export function match(pattern, path) {
   const found = path.match(new RegExp(`^${pattern.replace(/:(\w+)/g, "(?<$1>[^/]+)")}$`));
   try {

@@ -11,7 +11,10 @@ export {
 
 export const html = htm.bind(h);
 
-/** A value outside of components, which follow it with `use()`. */
+/**
+ * Returns a store for a value that lives outside of components. A component that calls `use()` renders again when the
+ * value changes.
+ */
 export function store(value) {
   const listeners = new Set();
   return {

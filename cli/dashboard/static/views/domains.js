@@ -10,7 +10,7 @@ import { capitalized, command } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html, useStylesheet } from "../lib/ui.js";
 
-/** The worst first. */
+/** The tone of each state of a domain. The order, with the worst state first, also sorts the table. */
 const TONES = { unavailable: "error", failed: "error", pending: "busy", warning: "warning", closed: "warning", ready: "ok" };
 const rank = (domain) => Object.keys(TONES).indexOf(domain.State);
 const ISSUERS = { swarm: "the swarm's own CA", acme: "ACME", secret: "from a secret" };
@@ -54,7 +54,7 @@ const COLUMNS = [
 
 export function Domains() {
   useStylesheet("views/domains.css");
-  // Certificates make no events.
+  // The list is polled often, as changes of certificates cause no events.
   const result = useApi("/pyswarm/domains", { on: ["service", "task", "secret"], everyMs: 5000 });
   return html`
     <${Page} title="Domains">

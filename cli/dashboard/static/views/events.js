@@ -1,4 +1,4 @@
-// What has happened in the swarm, and who has changed what.
+// The views of the swarm's events and of its audit trail.
 
 import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Badge, Command } from "../components/parts.js";
@@ -26,11 +26,11 @@ const timeColumn = {
   cell: (row) => html`<time class="muted" datetime=${new Date(row.timeMs).toISOString()}>${moment.format(row.timeMs)}</time>`,
 };
 
-/** The newest first. */
+/** Returns a table row for each event, the newest first. `describe` supplies the fields that depend on the view. */
 const rowsOf = (events, describe) =>
   events.map((event, index) => ({ key: index, timeMs: event.timeNano / 1e6, type: event.Type, ...describe(event, event.Actor.Attributes) })).reverse();
 
-/** `replicas 1 → 3` for the attributes `replicas.old` and `replicas.new`. */
+/** Returns an event's attributes as one text, such as `replicas 1 → 3` for `replicas.old` and `replicas.new`. */
 function details(attributes, shownElsewhere) {
   const names = new Set(Object.keys(attributes).map((key) => key.replace(/\.(old|new)$/, "")));
   return [...names].filter((name) => !NOT_DETAILS.has(name) && name !== shownElsewhere).sort().map((name) => {
@@ -59,7 +59,7 @@ const Choice = ({ label, name, value, options }) => html`
     ${Object.entries(options).map(([key, text]) => html`<option value=${key}>${text}</option>`)}
   </select>`;
 
-/** Keeps `rows` as they are while paused, so that they can be read. */
+/** Returns the rows to show and a Pause button. While paused, the rows stay as they were, so that they can be read. */
 function usePause(rows) {
   const [held, setHeld] = useState(null);
   const button = html`<button type="button" class=${held ? "primary" : ""} onClick=${() => setHeld(held ? null : rows)}>${held ? "Follow" : "Pause"}</button>`;
@@ -71,7 +71,7 @@ export function Events({ query }) {
   const result = useApi("/history", { on: () => true, everyMs: 10000 });
   const [rows, pause] = usePause(useMemo(() => rowsOf(result.data ?? [], describeEvent), [result.data]));
   const type = query.type ?? "";
-  // Each task passes many states, of which only the failures are news.
+  // By default only the failures of tasks are shown, as each task passes through many states.
   const shown = rows.filter((row) => (type ? type === "all" || row.type === type : row.type !== "task" || row.tone === "error"));
   const options = { "": "Changes and failures", all: "All events", ...Object.fromEntries(TYPES.map((each) => [each, `${capitalized(each)}s`])) };
   const columns = [
@@ -104,7 +104,7 @@ const describeChange = ({ Action, Actor }, attributes) => ({
 export function Audit({ query }) {
   useStylesheet("views/events.css");
   const since = query.since === "all" ? "" : Object.hasOwn(PERIODS, query.since) ? query.since : "24h";
-  // Refusals make no events, so only the interval shows them.
+  // Refused requests cause no events, so only polling shows them.
   const result = useApi("/audit", { query: { since }, on: (event) => event.Type !== "task", everyMs: 5000 });
   const [rows, pause] = usePause(useMemo(() => rowsOf(result.data ?? [], describeChange), [result.data]));
   const columns = [

@@ -1,4 +1,5 @@
-// All views. Those with an icon are in the navigation, in this order. `role` is the least that a view needs.
+// All views. The views with an icon are in the navigation, in this order. `role` is the lowest role that may open a
+// view.
 
 import { Domains } from "./domains.js";
 import { Audit, Events } from "./events.js";

@@ -21,7 +21,10 @@ const printable = (text) =>
     .replace(/\x1b\[[\d;]*m/g, "")
     .replace(/[\x00-\x08\x0a-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]/g, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`);
 
-/** The latest lines of a source, sorted by time. Hidden tabs do not follow, as all tabs share six connections. */
+/**
+ * Follows the log of a task, service or stack, and returns its latest lines, sorted by time, with the connection's
+ * state. A hidden tab does not follow, as all tabs share the browser's six connections.
+ */
 function useLog(kind, ref) {
   const [log, setLog] = useState({ lines: [], nodeIds: new Set() });
   useEffect(() => {
@@ -68,7 +71,8 @@ function useLog(kind, ref) {
           else take(value, seenUntil);
         }
         update({ phase: "ended" });
-        // Only a task's log has a last line. Other streams end when a daemon stops, or the service is replaced.
+        // Only a task's log really ends. Other streams end when a daemon stops or the service is replaced, and are
+        // opened again.
         if (kind !== "task") retryTimer = setTimeout(follow, RETRY_MS);
       } catch (error) {
         if (signal.aborted) return;
@@ -90,7 +94,10 @@ function useLog(kind, ref) {
 
 const escaped = (word) => word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
 
-/** A line has to have all words, and none of those that begin with a minus. */
+/**
+ * Parses a search into a filter for lines and a pattern for highlights. A line passes if it has all the words, and none
+ * of the words that begin with a minus.
+ */
 function searchOf(text) {
   const words = text.toLowerCase().split(/\s+/).filter((word) => word && word !== "-");
   const wanted = words.filter((word) => !word.startsWith("-"));
@@ -141,7 +148,8 @@ function Log({ kind, target, query }) {
     setLimit(limit + SHOWN_LINES);
   };
 
-  // The stream stays open and silent while a node, its engine or the leader is down, so only the status tells.
+  // The stream stays open and silent while a node, its engine or the leader is down, so outages are taken from the
+  // status.
   const isOutage = ({ ID, Severity }) => (ID === "swarm/leader" ? Severity === "error" : log.nodeIds.has(ID.replace(/^node\//, "")));
   const outages = status.use().data?.Problems.filter(isOutage) ?? [];
   const live = paused ? ["warning", "Paused"] : outages.length ? ["warning", "Incomplete"] : ["ok", "Following"];

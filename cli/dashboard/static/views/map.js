@@ -1,4 +1,4 @@
-// How each pair of hosts talks: a graph for a few hosts, a matrix for more, and a table that says the same in words.
+// Shows the network path between each pair of hosts: as a graph for a few hosts or a matrix for more, and as a table.
 
 import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Badge, Command } from "../components/parts.js";
@@ -21,7 +21,10 @@ function describe({ Transports, Error }) {
   return { label, style: STYLES.find((name) => Transports.includes(name)) ?? "vxlan" };
 }
 
-/** Sorts the hosts, and counts the kinds of path. A host's `to` has the number of a kind for each host. */
+/**
+ * Builds the map's model from the API's answer: the hosts sorted by name, and the kinds of path with their counts.
+ * `host.to[i]` is the index in `kinds` of the path to the host at position `i`.
+ */
 function modelOf({ Kinds, Nodes }) {
   const kinds = [UNKNOWN, ...Kinds.map(describe)].map((kind) => ({ ...kind, total: 0 }));
   const order = Nodes.map((_, index) => index).sort((a, b) => compare(Nodes[a].Hostname, Nodes[b].Hostname));
@@ -50,7 +53,10 @@ function modelOf({ Kinds, Nodes }) {
 
 const Key = ({ kind }) => html`<svg class="map-key" viewBox="0 0 26 8" aria-hidden="true"><line class="path ${kind.style}" x1="1" y1="4" x2="25" y2="4" /></svg>`;
 
-/** Each half of a line is the path from the host at its end. */
+/**
+ * Renders the hosts on a ring, with a line between each pair. Each half of a line shows the path from the host at its
+ * end.
+ */
 function Graph({ model: { kinds, hosts }, chosen }) {
   const point = ({ position }, radius) => {
     const angle = (2 * Math.PI * position) / hosts.length - Math.PI / (hosts.length === 2 ? 1 : 2);
@@ -80,7 +86,10 @@ function Graph({ model: { kinds, hosts }, chosen }) {
     </svg>`;
 }
 
-/** A row for each source and a column for each target. Failures are drawn last and larger, so that one shows among a million. */
+/**
+ * Renders the paths on a canvas, with a row for each source and a column for each target. Failures are drawn last and
+ * larger, so that a single one shows among a million cells.
+ */
 function Matrix({ model }) {
   const { kinds, hosts } = model;
   const canvas = useRef();

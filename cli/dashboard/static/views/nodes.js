@@ -1,4 +1,4 @@
-// The list of nodes, and one node.
+// The views of the list of nodes and of a single node.
 
 import { Action } from "../components/action.js";
 import { HostLoss, LossBadge, useLossPlans } from "../components/host_loss.js";

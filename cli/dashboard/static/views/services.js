@@ -1,4 +1,4 @@
-// The list of services, one service, and its rolling update.
+// The views of the list of services, of a single service, and of its rolling update.
 
 import { Action } from "../components/action.js";
 import { Differences } from "../components/differences.js";
@@ -15,7 +15,7 @@ import { capitalized, command, taskError } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html, useState } from "../lib/ui.js";
 
-/** For so long, a service's page shows an update that has completed. */
+/** How long a service's page still shows an update that has completed. */
 const RECENT_MS = 10 * 60 * 1000;
 
 export function Services() {
@@ -47,7 +47,7 @@ function Actions({ service }) {
     <//>`;
 }
 
-/** The service with this ID or name, its problems, and the result of the request. */
+/** Returns the service with this ID or name, its problems, and the result of the request. */
 function useService(ref) {
   const result = useServices();
   const service = result.data?.find((each) => [each.ID, nameOf(each)].includes(ref));

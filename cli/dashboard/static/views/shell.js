@@ -9,11 +9,15 @@ import { html, useEffect, useRef, useState, useStylesheet } from "../lib/ui.js";
 
 const SCROLLBACK_LINES = 5000;
 const INPUT_BYTES = 1 << 16;
-/** The engine refuses a size until the process has started. */
+/** The pauses before each attempt to resize the terminal. The engine refuses a size until the process has started. */
 const RESIZE_PAUSES_MS = [0, 50, 200, 1000];
 const NEWLINE = 10;
 
-/** xterm.js creates style elements, also without its option `documentOverride`. The policy wants them to have the nonce. */
+/**
+ * Calls `run`, and gives the page's nonce to each style element that is created meanwhile. xterm.js creates such
+ * elements in `document`, also without its option `documentOverride`, and the content security policy requires the
+ * nonce.
+ */
 function withNonce(run) {
   const nonce = document.querySelector("meta[name=style-nonce]").content;
   document.createElement = (name) => Object.assign(Document.prototype.createElement.call(document, name), name === "style" && { nonce });
@@ -49,11 +53,14 @@ async function openTerminal(element, signal, onLeave) {
   return terminal;
 }
 
-/** Sends keys and sizes one request after the other, which keeps their order. Returns what ends this. */
+/**
+ * Sends the terminal's keys and size to the shell, one request at a time to keep their order. Returns a function that
+ * stops this.
+ */
 function connectInput(terminal, id) {
   const keys = [];
   let queue = Promise.resolve();
-  // The end of the output reports a shell that is gone.
+  // Errors are ignored here, as the end of the output reports a shell that is gone.
   const later = (send) => (queue = queue.then(send).catch(() => {}));
   const sendKeys = async () => {
     const typed = new Uint8Array(await new Blob(keys.splice(0)).arrayBuffer());
@@ -75,7 +82,7 @@ function connectInput(terminal, id) {
   return () => listeners.forEach((listener) => listener.dispose());
 }
 
-/** Runs a command until its output ends; returns how it ended. */
+/** Runs a command in the terminal until its output ends, and returns its exit code. Throws if the connection broke. */
 async function run(terminal, body, signal, onStarted) {
   let head = "";
   let id, disconnect;

@@ -1,4 +1,4 @@
-// The list of stacks, and one stack. A stack is the services that have its label.
+// The views of the list of stacks and of a single stack. A stack consists of the services that have its label.
 
 import { History } from "../components/history.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";

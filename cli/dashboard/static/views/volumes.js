@@ -71,7 +71,7 @@ function VolumeList({ data, operations }) {
   const busy = new Set(operations.filter(isRunning).map((operation) => operation.Name));
   const problems = data.Volumes.flatMap(({ Pyswarm }) => [Pyswarm.Usage?.Problem, ...(Pyswarm.Standby?.Warnings ?? [])]);
   const notices = [...new Set([...data.Warnings, ...problems].filter(Boolean))];
-  // Only the leader knows these.
+  // These columns are left out without a leader, as only the leader knows their values.
   const measured = status.use().data?.Stale ? [] : [
     { title: "Usage", sort: ({ Pyswarm: { Usage } }) => Usage?.UsedBytes / Usage?.SizeBytes || null, cell: usage },
     { title: "Last backup", sort: (volume) => Date.parse(volume.Pyswarm.LastBackupAt) || null, cell: lastBackup },
@@ -85,7 +85,7 @@ function VolumeList({ data, operations }) {
     ...measured,
     { title: "Action", cell: (volume) => html`<${BackUp} volume=${volume} isBusy=${busy.has(refOf(volume))} />` },
   ];
-  // Those in which services keep data come first.
+  // The volumes in which services keep data come first.
   const rows = data.Volumes.toSorted((a, b) => !a.Pyswarm.Claims.length - !b.Pyswarm.Claims.length || compare(a.Name, b.Name));
   return html`
     ${notices.slice(0, MAX_NOTICES).map((text) => html`<p class="notice warning" key=${text}>${capitalized(text)}</p>`)}
@@ -130,7 +130,10 @@ const BACKUP_COLUMNS = [
   { title: "ID", wide: true, cell: (backup) => html`<code>${backup.ID.slice(0, 12)}</code>` },
 ];
 
-/** Those that run, and those that failed lately unless a later one has made up for them. The newest come first. */
+/**
+ * Returns the operations worth showing: those that are running, and those that failed within a day and were not
+ * followed by another of the same kind and name. `operations` must have the newest first.
+ */
 function noteworthy(operations) {
   const seen = new Set();
   return operations.filter((operation) => {
