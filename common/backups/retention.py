@@ -46,6 +46,10 @@ def kept_times(times: Sequence[datetime], keep: str) -> set[datetime]:
     """
     kept: set[datetime] = set()
     for unit, count in ({"": _LATEST_KEPT} | parse_keep(keep or DEFAULT_KEEP)).items():
-        latest = {time.strftime(_PERIODS[unit]) if unit else time: time for time in sorted(times)}
+        # The times are in order, so the last time of each period stays.
+        latest: dict[str | datetime, datetime] = {}
+        for time in sorted(times):
+            period = time.strftime(_PERIODS[unit]) if unit else time
+            latest[period] = time
         kept.update(list(latest.values())[-count:])
     return kept

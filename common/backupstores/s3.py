@@ -17,6 +17,7 @@ from xml.etree.ElementTree import ParseError
 import urllib3
 from minio import Minio
 from minio.error import InvalidResponseError, MinioException, S3Error, ServerError
+from minio.lifecycleconfig import Rule
 
 from pyswarm.common.backupstores.s3_connections import MAX_OBJECT_BYTES, PIECE_BYTES, S3Connections
 from pyswarm.common.backupstores.s3_settings import REGION, default_region, parse_s3_url
@@ -110,7 +111,8 @@ class S3Store:
         if content.tell() == max_bytes:
             return
         try:
-            response = client.get_object(*self._object(key), start, length and length - content.tell())
+            remaining_bytes = length - content.tell() if length else 0
+            response = client.get_object(*self._object(key), start, remaining_bytes)
         except S3Error as exc:
             if exc.code == "InvalidRange":  # the object ends before that
                 return
@@ -154,13 +156,20 @@ class S3Store:
             lifecycle = self._run(lambda client: client.get_bucket_lifecycle(self._location.bucket))
         except PyswarmError:
             return True  # the key does not need the right to read the rules
-        return not any(
-            rule.status == "Enabled"
-            and rule.noncurrent_version_expiration is not None
-            and not (rule.rule_filter and (rule.rule_filter.tag or rule.rule_filter.and_operator))
-            and self._location.prefix.startswith((rule.rule_filter and rule.rule_filter.prefix) or "")
-            for rule in (lifecycle.rules if lifecycle else ())
-        )
+        if not lifecycle:
+            return True
+        return not any(self._expires_old_versions(rule) for rule in lifecycle.rules)
+
+    def _expires_old_versions(self, rule: Rule) -> bool:
+        """Returns whether a lifecycle rule is known to remove the old versions of all objects in this store."""
+        if rule.status != "Enabled" or rule.noncurrent_version_expiration is None:
+            return False
+        rule_filter = rule.rule_filter
+        if not rule_filter:
+            return True
+        if rule_filter.tag or rule_filter.and_operator:
+            return False
+        return self._location.prefix.startswith(rule_filter.prefix or "")
 
     def _object(self, key: str) -> tuple[str, str]:
         """Returns the bucket and the full object name for a key."""
@@ -190,7 +199,9 @@ class S3Store:
         Without a region in the URL, the client asks the server for the bucket's region, which not every server and
         key allow. This method then tries the default region, and the region that the server names in its error.
         """
-        for _ in range(0 if self._location.region else 2):
+        if self._location.region:
+            return work(self._client)
+        for _ in range(2):
             try:
                 return work(self._client)
             except S3Error as exc:

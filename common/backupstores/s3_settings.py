@@ -29,6 +29,7 @@ _PROVIDER = "|".join((
     r"([a-z0-9]+)\.your-objectstorage\.com",
     r"[a-z0-9]+\.digitaloceanspaces\.com",
 ))  # fmt: skip
+_DEFAULT_REGION = "us-east-1"
 _BUCKET_IN_HOST = re.compile(rf"(?P<bucket>.+)\.(?P<server>{_PROVIDER})", re.IGNORECASE)
 _KEY = r"[!-~]{1,256}"
 _SETTING = re.compile(rf"(?:export\s+)?(aws_access_key_id|aws_secret_access_key)\s*=\s*({_KEY})", re.IGNORECASE)
@@ -73,7 +74,9 @@ def default_region(location: S3Location) -> str:
     known provider's hostname, or else ``us-east-1``. Cloudflare accepts that too.
     """
     found = re.fullmatch(_PROVIDER, location.endpoint)
-    return next(filter(None, found.groups() if found else ()), "us-east-1")
+    if found is None:
+        return _DEFAULT_REGION
+    return next(filter(None, found.groups()), _DEFAULT_REGION)
 
 
 def parse_s3_url(url: str) -> S3Location:

@@ -112,9 +112,9 @@ def _made_at(stored: bytes) -> datetime:
     or its header is damaged.
     """
     # If plain files were accepted, whoever can write to the store could make new hosts run a swarm of their own.
-    if (lock := lock_of(stored)) is None:
+    if (header := lock_of(stored)) is None:
         raise InvalidArgument("the backup is not encrypted")
-    return datetime.fromtimestamp(int(lock.made_at_s), UTC)
+    return datetime.fromtimestamp(int(header.made_at_s), UTC)
 
 
 def _key(recovery_key: str, time: datetime) -> str:

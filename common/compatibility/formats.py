@@ -38,12 +38,12 @@ def format_of(obj: Object) -> int:
     """Returns the lowest format that a reader must know to understand all of this object. Format 1 is what the
     first release reads.
     """
-    read = _reader_of(type(obj))
+    read = _format_finder(type(obj))
     return 1 if read is None else read(obj)
 
 
 @cache
-def _reader_of(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
+def _format_finder(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
     """Returns a function that finds the format of an object of this type, or None if all such objects have format
     1.
 
@@ -60,7 +60,7 @@ def _reader_of(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
             marked.append((field.name, since, field.default_factory() if has_factory else field.default))
         hint = get_args(hint)[0] if get_origin(hint) is Annotated else hint
         for part in _structs_in(hint):
-            read_part = _reader_of(part)
+            read_part = _format_finder(part)
             if read_part is not None:
                 (several if get_origin(hint) is tuple else single).append((field.name, read_part))
     if not marked and not single and not several:

@@ -33,8 +33,8 @@ def with_format(description: NodeDescription, newest: int) -> NodeDescription:
 
 def read_by(description: NodeDescription) -> int:
     """Returns the newest format that a node reads. That is 1 for nodes of the first release, which report none."""
-    said = (p.name.removeprefix(_PREFIX) for p in description.engine.plugins if p.type == PLUGIN_TYPE)
-    return max((int(text) for text in said if is_number(text)), default=1)
+    reported = (p.name.removeprefix(_PREFIX) for p in description.engine.plugins if p.type == PLUGIN_TYPE)
+    return max((int(text) for text in reported if is_number(text)), default=1)
 
 
 def require_format(nodes: Iterable[Node], number: int, feature: str) -> None:

@@ -130,9 +130,9 @@ def foreign_container(listed: Mapping[str, Any]) -> ForeignContainer | None:
     if task_of_container(name, labels):
         return None
     mounts = tuple(
-        ForeignMount(each["Type"], each.get("Name") or each["Source"], each["Destination"], each["RW"])
-        for each in listed.get("Mounts") or ()
-        if each["Type"] in ("volume", "bind")
+        ForeignMount(mount["Type"], mount.get("Name") or mount["Source"], mount["Destination"], mount["RW"])
+        for mount in listed.get("Mounts") or ()
+        if mount["Type"] in ("volume", "bind")
     )
     networks = tuple((listed.get("NetworkSettings") or {}).get("Networks") or ())
     return ForeignContainer(listed["Id"], name, listed["State"], listed["ImageID"], labels, mounts, networks)

@@ -28,8 +28,8 @@ def spared(images: Iterable[ImageInfo], needs: Sequence[NeededImage]) -> dict[st
     """
     by_key = {need.key: need.service for need in needs if need.key}
     by_name = {need.name: need.service for need in needs}
-    found = {
-        image.id: by_key.get(image.key) or next(filter(None, map(by_name.get, image.names)), "")
-        for image in images
-    }
-    return {image_id: service for image_id, service in found.items() if service}
+    service_by_image = {}
+    for image in images:
+        named_by = (by_name[name] for name in image.names if by_name.get(name))
+        service_by_image[image.id] = by_key.get(image.key) or next(named_by, "")
+    return {image_id: service for image_id, service in service_by_image.items() if service}

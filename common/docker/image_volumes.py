@@ -76,7 +76,9 @@ def with_declared(task: Task, declared: Iterable[str]) -> Task:
     for path, source, target, _ in moved_volumes(container.labels):
         if path in paths:
             continue
-        if target == UNCHECKED and (paths - taken - kept.keys() if source else path in kept):
+        # A mount of the file loses its data only if the image now has a volume at a path that nothing fills.
+        would_lose_data = bool(paths - taken - kept.keys()) if source else path in kept
+        if target == UNCHECKED and would_lose_data:
             fetch = quoted_command(
                 "docker pull" if "@" in container.image else "pyswarm image push", container.image
             )
@@ -129,7 +131,7 @@ def new_name(task: Task, path: str) -> str:
     managers' knowledge.
     """
     digest = hashlib.sha256(f"{task.id}\0{path}".encode()).hexdigest()[:8]
-    return f"{task.service_name}-{_words(path)}.{task.slot}.{digest}"
+    return f"{task.service_name}-{_path_in_name(path)}.{task.slot}.{digest}"
 
 
 def named_mount(name: str, labels: Mapping[str, str]) -> ImageMount | None:
@@ -138,11 +140,13 @@ def named_mount(name: str, labels: Mapping[str, str]) -> ImageMount | None:
     """
     if not (path := labels.get(IMAGE_VOLUME_LABEL)) or STACK_LABEL not in labels:
         return None
-    found = re.fullmatch(rf"(.+)-{_words(path)}\.([0-9]{{1,9}})\.[0-9a-f]{{8}}", name)
-    return found and ImageMount(service_name=found[1], slot=int(found[2]), target=path)
+    found = re.fullmatch(rf"(.+)-{_path_in_name(path)}\.([0-9]{{1,9}})\.[0-9a-f]{{8}}", name)
+    if found is None:
+        return None
+    return ImageMount(service_name=found[1], slot=int(found[2]), target=path)
 
 
-def _words(path: str) -> str:
+def _path_in_name(path: str) -> str:
     return "-".join(re.findall(r"[a-zA-Z0-9_]+", path))[:_MAX_PATH_CHARS_IN_NAME]
 
 

@@ -79,7 +79,7 @@ class Merge:
             _, serial, source, chunk, start = heapq.heappop(self._heads)
             rest, cut = b"", len(chunk.frames)
             if self._heads:
-                rest, cut = _up_to(chunk.frames, start, self._heads[0].time)
+                rest, cut = _first_line_after(chunk.frames, start, self._heads[0].time)
             taken.append(Chunk(chunk.task_id, chunk.frames[start:cut] if start or rest else chunk.frames))
             if rest:
                 heapq.heappush(self._heads, _Head(rest, serial, source, chunk, cut))
@@ -88,7 +88,7 @@ class Merge:
         return joined(taken)
 
 
-def _up_to(frames: bytes, start: int, bound: bytes) -> tuple[bytes, int]:
+def _first_line_after(frames: bytes, start: int, bound: bytes) -> tuple[bytes, int]:
     """Finds the first line after the line at ``start`` that is later than ``bound``, and returns its time and its
     offset.
 

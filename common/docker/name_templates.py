@@ -51,7 +51,7 @@ def expand_names(texts: tuple[str, ...], values: TemplateValues) -> tuple[Render
     """
     prepared = _prepare_stored(texts, _with_placeholders(values))
     budget = StepBudget(MAX_TASK_STEPS)
-    return tuple(_finish(one, values, budget) for one in prepared)
+    return tuple(_finish(template, values, budget) for template in prepared)
 
 
 def exceeded_limit(texts: tuple[str, ...], values: TemplateValues) -> int | None:

@@ -35,8 +35,10 @@ class PathUse(NamedTuple):
 
 def encode_paths(uses: Mapping[str, PathUse]) -> str:
     """Encodes a service's uses of host paths as the JSON value of ``PATHS_LABEL``."""
-    fields = {p: {"written": u.is_written, "options": dict(u.options), "share": u.share} for p, u in uses.items()}
-    given = {path: {key: value for key, value in each.items() if value} for path, each in fields.items()}
+    given = {}
+    for path, use in uses.items():
+        fields = {"written": use.is_written, "options": dict(use.options), "share": use.share}
+        given[path] = {key: value for key, value in fields.items() if value}
     return json.dumps(given, sort_keys=True, separators=(",", ":"))
 
 
@@ -44,18 +46,15 @@ def decode_paths(text: str) -> dict[str, PathUse]:
     """Parses the value of ``PATHS_LABEL`` into the use of each path. Anybody can set a label, so a malformed value
     gives no paths, and paths that are not normalized are skipped.
     """
+    uses = {}
     try:
-        return {
-            path: PathUse(
-                each.get("written") is True,
-                {name: str(value) for name, value in each.get("options", {}).items()},
-                str(each.get("share", "")),
-            )
-            for path, each in json.loads(text).items()
-            if path.startswith("/") and path == normalized(path) and "\0" not in path
-        }
+        for path, fields in json.loads(text).items():
+            if path.startswith("/") and path == normalized(path) and "\0" not in path:
+                options = {name: str(value) for name, value in fields.get("options", {}).items()}
+                uses[path] = PathUse(fields.get("written") is True, options, str(fields.get("share", "")))
     except (ValueError, AttributeError, RecursionError):
         return {}
+    return uses
 
 
 def normalized(path: str) -> str:

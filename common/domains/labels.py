@@ -144,7 +144,8 @@ def read_labels(labels: Mapping[str, str]) -> DomainLabels:
         return DomainLabels()
     if all(ports.values()):
         port = next(iter(ports.values()))  # else a task would have to listen on its image's port as well
-    for name in set(options.redirects).intersection(names_of(ports)):
+    if in_both := set(options.redirects).intersection(names_of(ports)):
+        name = next(iter(in_both))
         raise InvalidArgument(f"{name} is both a domain and a redirect of the service: remove it from one of them")
     if options.redirects and is_wildcard(first := next(iter(ports)).name):
         raise InvalidArgument(f"redirects go to the first domain, so put a name before the wildcard {first}")

@@ -48,13 +48,16 @@ def paths_to_close(before: Site, sites: Collection[Site]) -> list[Domain]:
         return []
     routes = _routes(sites)
     names = set(names_of(routes))
-    return [
-        domain
-        for domain in before.domains
-        if domain not in routes and ((domain.path and domain.name in names) or wildcard_of(domain.name) in names)
-        if (site := _serving(domain, routes)) is None
-        or (site.options.auth, site.options.allow) != (before.options.auth, before.options.allow)
-    ]
+    protection = (before.options.auth, before.options.allow)
+    to_close = []
+    for domain in before.domains:
+        is_name_served = (domain.path and domain.name in names) or wildcard_of(domain.name) in names
+        if domain in routes or not is_name_served:
+            continue
+        site = _serving(domain, routes)
+        if site is None or (site.options.auth, site.options.allow) != protection:
+            to_close.append(domain)
+    return to_close
 
 
 def closed_warnings(domains: Sequence[Domain]) -> Iterator[str]:
@@ -71,12 +74,11 @@ def shadowed_paths(wildcard: Site, sites: Collection[Site]) -> Iterator[str]:
     """Yields warnings for the protected paths of a wildcard whose requests go to a site with an exact name and
     less protection.
     """
-    covered = [
-        Domain(name, domain.path)
-        for name in names_of(_routes(sites))
-        for domain in wildcard.domains
-        if domain.path and domain.name == wildcard_of(name)
-    ]
+    covered = []
+    for name in names_of(_routes(sites)):
+        for domain in wildcard.domains:
+            if domain.path and domain.name == wildcard_of(name):
+                covered.append(Domain(name, domain.path))
     for warning in exposed_paths(wildcard._replace(domains=tuple(covered)), sites):
         yield f"an exact name wins over the wildcard of {wildcard.service}, so {warning}"
 

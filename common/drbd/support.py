@@ -46,8 +46,11 @@ class DrbdSupport(NamedTuple):
 
 def with_drbd_support(description: NodeDescription, support: DrbdSupport) -> NodeDescription:
     """Returns the node's description with plugin entries that report its DRBD module and tools."""
-    names = [_MODULE_PREFIX + support.module_version] if support.module_version else []
-    names += [_TOOLS] if support.has_tools else []
+    names = []
+    if support.module_version:
+        names.append(_MODULE_PREFIX + support.module_version)
+    if support.has_tools:
+        names.append(_TOOLS)
     own = (PluginDescription(type=PLUGIN_TYPE, name=name) for name in names)
     return replace(description, engine=replace(description.engine, plugins=(*description.engine.plugins, *own)))
 

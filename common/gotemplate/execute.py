@@ -181,7 +181,7 @@ class _Run:
             return self._operand(first, dot)
         self._spend(1)
         if first.value in SHORT_CIRCUITS:
-            return self._short(first.value, rest, piped, dot)
+            return self._short_circuit(first.value, rest, piped, dot)
         values = [self._operand(operand, dot) for operand in rest]
         values += piped
         return self._call(first.value, values)
@@ -190,7 +190,8 @@ class _Run:
         """Calls a template function and returns its result. The size of the arguments is charged to the budget
         first, so that no single call can take long.
         """
-        for value in values[1:] if _only_looks_up(name, values) else values:
+        charged = values[1:] if _only_looks_up(name, values) else values
+        for value in charged:
             self._read_whole(value)
         if name == "join" and values and isinstance(values[0], str):
             self._spend(len(values[0]) * len(values) // CHARS_PER_STEP)
@@ -204,7 +205,7 @@ class _Run:
             self._spend(len(result) // CHARS_PER_STEP)
         return result
 
-    def _short(self, name: str, rest: list[Operand], piped: tuple[Any, ...], dot: Any) -> Any:
+    def _short_circuit(self, name: str, rest: list[Operand], piped: tuple[Any, ...], dot: Any) -> Any:
         """Evaluates ``and`` or ``or``, and stops at the first argument that decides the result."""
         if not rest and not piped:
             raise TemplateError(f"wrong number of args for {name}: want at least 1 got 0")

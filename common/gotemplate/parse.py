@@ -50,11 +50,11 @@ class TemplateBlock(NamedTuple):
 
 def parse(text: str) -> tuple[TemplateBlock, ...]:
     """Parses a Go template into blocks, with a cache for short texts. Raises TemplateError."""
-    return _kept(text) if len(text) <= MAX_KEPT_CHARS else parse_once(text)
+    return _parse_cached(text) if len(text) <= MAX_KEPT_CHARS else parse_once(text)
 
 
 @lru_cache(maxsize=512)
-def _kept(text: str) -> tuple[TemplateBlock, ...]:
+def _parse_cached(text: str) -> tuple[TemplateBlock, ...]:
     return parse_once(text)
 
 
@@ -108,9 +108,11 @@ class _TemplateParser:
         pipeline = self._pipeline(words, keyword)
         if len(pipeline.names) > 1 and keyword != "range":
             raise TemplateError(f"too many variables in {keyword}")
-        self._loops += keyword == "range"
+        outer_loops = self._loops
+        if keyword == "range":
+            self._loops += 1
         body, end = self._blocks()
-        self._loops -= keyword == "range"
+        self._loops = outer_loops
         other: tuple[TemplateBlock, ...] = ()
         if end and end[0].text == "else":
             rest = end[1:]
@@ -244,9 +246,11 @@ def _unquoted(text: str) -> str:
     """
     if "\\" not in text:
         return text[1:-1]
+    if not _ESCAPED.fullmatch(text):
+        raise TemplateError(f"invalid syntax: {text}")
     try:
-        found = str(ast.literal_eval(text)) if _ESCAPED.fullmatch(text) else "\ud800"
-        found.encode()
+        found = str(ast.literal_eval(text))
+        found.encode()  # fails for a surrogate
     except (ValueError, SyntaxError) as exc:
         raise TemplateError(f"invalid syntax: {text}") from exc
     return found

@@ -20,7 +20,9 @@ def float_text(value: float, longest: int = 21) -> str:
     ``longest``.
     """
     if not math.isfinite(value):
-        return "NaN" if math.isnan(value) else "+Inf" if value > 0 else "-Inf"
+        if math.isnan(value):
+            return "NaN"
+        return "+Inf" if value > 0 else "-Inf"
     from decimal import Decimal  # imported here, as few templates have such numbers, and commands start faster
 
     exact = Decimal(repr(value)).normalize()
@@ -77,7 +79,7 @@ def sprintf(form: str, values: tuple[Any, ...]) -> str:
         elif not left:
             parts.append(f"%!{match['verb']}(MISSING)")
         else:
-            parts.append(_written(match, left.pop(0)))
+            parts.append(_format_verb(match, left.pop(0)))
     rest = form[end:]
     if "%" in rest:
         rest = rest.replace("%", "%!(NOVERB)")
@@ -96,7 +98,7 @@ def type_name(value: Any) -> str:
     return {bool: "bool", int: "int", float: "float64"}.get(type(value), "struct")
 
 
-def _written(match: re.Match[str], value: Any) -> str:
+def _format_verb(match: re.Match[str], value: Any) -> str:
     """Formats one value for the verb that ``match`` has found in a format, with its flags, width and precision."""
     flags, verb = match["flags"], match["verb"]
     if verb in "*[":
@@ -105,36 +107,47 @@ def _written(match: re.Match[str], value: Any) -> str:
     precision = match["precision"]
     if any(len(digits) > 4 or int(digits) > MAX_WIDTH for digits in (match["width"], precision) if digits):
         raise TemplateError(f"a verb is wider than {MAX_WIDTH}")
-    width = int(match["width"] or 0)
+    text = _unpadded(value, verb, flags, precision)
+    return _padded(text, int(match["width"] or 0), flags, is_number=isinstance(value, int | float))
+
+
+def _unpadded(value: Any, verb: str, flags: str, precision: str | None) -> str:
+    """Formats a value for a verb, without padding. A verb that does not fit the value gives Go's error text.
+
+    ``precision`` has the digits after the format's dot, and is None if there is no dot.
+    """
     if verb == "v":
-        text = text_of(value)
-        if isinstance(value, int | float) and not isinstance(value, bool):
-            text = _signed(text, flags.replace("+", ""))
-    elif isinstance(value, str) and verb in "sqxX":
-        text = _of_string(value, verb, None if precision is None else int(precision or 0))
-    elif isinstance(value, bool) and verb == "t":
-        text = text_of(value)
-    elif isinstance(value, int) and not isinstance(value, bool) and verb in _NUMBERS:
-        text = _of_integer(value, verb, flags, int(precision or 0))
-    elif isinstance(value, float) and verb in _FLOATS:
-        if verb in "gG" and precision is None:
-            text = _signed(float_text(value, longest=6), flags)
-        else:
-            text = _signed(f"%.{precision or (0 if precision == '' else 6)}{verb}" % value, flags)
-    elif value is None:
-        text = f"%!{verb}(<nil>)"
-    else:
-        text = f"%!{verb}({type_name(value)}={text_of(value)})"
-    return _padded(text, width, flags, is_number=isinstance(value, int | float))
+        is_number = isinstance(value, int | float) and not isinstance(value, bool)
+        return _signed(text_of(value), flags.replace("+", "")) if is_number else text_of(value)
+    if isinstance(value, str) and verb in "sqxX":
+        return _format_string(value, verb, None if precision is None else int(precision or 0))
+    if isinstance(value, bool) and verb == "t":
+        return text_of(value)
+    if isinstance(value, int) and not isinstance(value, bool) and verb in _NUMBERS:
+        return _format_integer(value, verb, flags, int(precision or 0))
+    if isinstance(value, float) and verb in _FLOATS:
+        return _signed(_format_float(value, verb, precision), flags)
+    if value is None:
+        return f"%!{verb}(<nil>)"
+    return f"%!{verb}({type_name(value)}={text_of(value)})"
+
+
+def _format_float(value: float, verb: str, precision: str | None) -> str:
+    if precision is None and verb in "gG":
+        return float_text(value, longest=6)
+    digits = "6" if precision is None else precision or "0"
+    return f"%.{digits}{verb}" % value
 
 
 def _signed(text: str, flags: str) -> str:
     if text.startswith(("-", "+")):
         return text
-    return "+" + text if "+" in flags else " " + text if " " in flags else text
+    if "+" in flags:
+        return "+" + text
+    return " " + text if " " in flags else text
 
 
-def _of_string(value: str, verb: str, precision: int | None) -> str:
+def _format_string(value: str, verb: str, precision: int | None) -> str:
     if precision is not None:
         value = value[:precision]
     if verb == "s":
@@ -149,7 +162,7 @@ def _character(value: int) -> str:
     return chr(value) if 0 <= value < 0xD800 or 0xE000 <= value < 0x110000 else "\ufffd"
 
 
-def _of_integer(value: int, verb: str, flags: str, digits: int) -> str:
+def _format_integer(value: int, verb: str, flags: str, digits: int) -> str:
     match verb:
         case "c":
             return _character(value)

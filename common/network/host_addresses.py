@@ -29,7 +29,7 @@ def candidates(links: Sequence[dict[str, Any]]) -> tuple[HostAddress, ...]:
     """
     return tuple(
         HostAddress(interface, info["local"])
-        for interface, info in _outward(links)
+        for interface, info in _outward_addresses(links)
         if info.get("family") == "inet" and not is_local(info["local"])
     )
 
@@ -40,7 +40,7 @@ def public_candidates(links: Sequence[dict[str, Any]]) -> tuple[str, ...]:
     """
     return tuple(
         info["local"]
-        for _, info in _outward(links)
+        for _, info in _outward_addresses(links)
         if "local" in info and is_public(info["local"]) and not (info.get("temporary") or info.get("deprecated"))
     )
 
@@ -68,7 +68,7 @@ def is_public(addr: str) -> bool:
     return not is_local(addr) and not any(ip_address(addr) in network for network in _NOT_PUBLIC)
 
 
-def _outward(links: Sequence[dict[str, Any]]) -> Iterator[tuple[str, dict[str, Any]]]:
+def _outward_addresses(links: Sequence[dict[str, Any]]) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yields each address entry in the output of ``ip -j addr`` with the name of its interface, except for
     interfaces that lead only to containers or virtual machines.
     """

@@ -61,7 +61,7 @@ def public_addrs(node: Node) -> list[str]:
     """
     labelled = _parts(node.spec.labels.get(PUBLIC_ADDR_LABEL, ""))
     reported = [
-        each.name.removeprefix(_PREFIX) for each in node.description.engine.plugins if is_public_addr(each)
+        plugin.name.removeprefix(_PREFIX) for plugin in node.description.engine.plugins if is_public_addr(plugin)
     ]
     return sorted(dict.fromkeys(_valid([*reported, *labelled])), key=lambda addr: ":" in addr)
 

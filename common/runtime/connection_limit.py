@@ -31,7 +31,7 @@ class ConnectionLimit:
         if self._counts[source] >= self._max_open_each:
             has_room = self._replace_one(source)
         elif len(self._open) >= self._max_open:
-            has_room = self._replace_one(max(self._idle, key=lambda each: len(self._idle[each]), default=source))
+            has_room = self._replace_one(max(self._idle, key=lambda other: len(self._idle[other]), default=source))
         else:
             has_room = True
         if not has_room:

@@ -63,10 +63,10 @@ def as_reported(given: NodeDescription, known: NodeDescription, *, is_locked: bo
     If the node's manager ``is_locked``, the reported credentials are marked as those of a locked host, and the
     credentials from before the lock are kept. A node cannot set that mark itself.
     """
-    plugins = [plugin for plugin in given.engine.plugins if not _has(plugin, _LOCKED_PREFIX)]
+    plugins = [plugin for plugin in given.engine.plugins if not _has_prefix(plugin, _LOCKED_PREFIX)]
     if is_locked:
-        plugins = [_renamed(plugin) if _has(plugin, _PREFIX) else plugin for plugin in plugins]
-        plugins += [plugin for plugin in known.engine.plugins if _has(plugin, _PREFIX)]
+        plugins = [_marked_as_locked(plugin) if _has_prefix(plugin, _PREFIX) else plugin for plugin in plugins]
+        plugins += [plugin for plugin in known.engine.plugins if _has_prefix(plugin, _PREFIX)]
     return replace(given, engine=replace(given.engine, plugins=tuple(plugins)))
 
 
@@ -74,35 +74,35 @@ def credentials_of(description: NodeDescription) -> Credentials | None:
     """Returns the credentials that a node uses now, or None if it has reported none, as nodes of the first release
     do.
     """
-    return _found(description, _LOCKED_PREFIX) or _found(description, _PREFIX)
+    return _parse_credentials(description, _LOCKED_PREFIX) or _parse_credentials(description, _PREFIX)
 
 
 def unlocked_credentials_of(description: NodeDescription) -> Credentials | None:
     """Returns the credentials that a node last reported while it was not the host of a locked manager, or None."""
-    return _found(description, _PREFIX)
+    return _parse_credentials(description, _PREFIX)
 
 
 def is_locked(description: NodeDescription) -> bool:
     """Returns whether a node's stored description shows that it is the host of a locked manager."""
-    return any(_has(plugin, _LOCKED_PREFIX) for plugin in description.engine.plugins)
+    return any(_has_prefix(plugin, _LOCKED_PREFIX) for plugin in description.engine.plugins)
 
 
 def is_credentials(plugin: PluginDescription) -> bool:
     """Returns whether an entry in a node's list of plugins reports its credentials."""
-    return _has(plugin, _PREFIX) or _has(plugin, _LOCKED_PREFIX)
+    return _has_prefix(plugin, _PREFIX) or _has_prefix(plugin, _LOCKED_PREFIX)
 
 
-def _has(plugin: PluginDescription, prefix: str) -> bool:
+def _has_prefix(plugin: PluginDescription, prefix: str) -> bool:
     return plugin.type == PLUGIN_TYPE and plugin.name.startswith(prefix)
 
 
-def _renamed(plugin: PluginDescription) -> PluginDescription:
+def _marked_as_locked(plugin: PluginDescription) -> PluginDescription:
     return replace(plugin, name=_LOCKED_PREFIX + plugin.name.removeprefix(_PREFIX))
 
 
-def _found(description: NodeDescription, prefix: str) -> Credentials | None:
+def _parse_credentials(description: NodeDescription, prefix: str) -> Credentials | None:
     for plugin in description.engine.plugins:
-        if _has(plugin, prefix):
+        if _has_prefix(plugin, prefix):
             parts = plugin.name.removeprefix(prefix).split("/")
             if len(parts) == 4 and is_number(parts[3]):
                 return Credentials(parts[0], parts[1], tuple(parts[2].split("+")), int(parts[3]))

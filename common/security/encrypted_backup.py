@@ -42,9 +42,9 @@ def encrypt_backup(content: bytes, passphrase: str, opened_by: OpenedBy, made_at
     """Encrypts the content of a plain backup file with a passphrase, and returns the encrypted file with its
     header.
     """
-    lock = EncryptionHeader(opened_by, made_at_s, os.urandom(SALT_BYTES))
-    head = msgspec.msgpack.encode(lock)
-    encrypted = _cipher(lock, passphrase).encrypt(content, head)
+    header = EncryptionHeader(opened_by, made_at_s, os.urandom(SALT_BYTES))
+    head = msgspec.msgpack.encode(header)
+    encrypted = _cipher(header, passphrase).encrypt(content, head)
     return b"".join((ENCRYPTED_MAGIC, _LENGTH.pack(len(head)), head, encrypted))
 
 
@@ -66,14 +66,16 @@ def decrypt_backup(content: bytes, passphrase: str, name: str = "this") -> bytes
     """Decrypts a backup file, or returns it unchanged if it is not encrypted. Raises InvalidArgument for a wrong
     passphrase or a damaged file.
     """
-    lock = lock_of(content, name)
-    if lock is None:
+    header = lock_of(content, name)
+    if header is None:
         return content
     head, encrypted = _parts(content)
     try:
-        return _cipher(lock, passphrase).decrypt(encrypted, head)
+        return _cipher(header, passphrase).decrypt(encrypted, head)
     except WrongKeyError as exc:
-        raise InvalidArgument(f"{name} does not open: that is not its {lock.opened_by}, or it is corrupt") from exc
+        raise InvalidArgument(
+            f"{name} does not open: that is not its {header.opened_by}, or it is corrupt"
+        ) from exc
 
 
 def _parts(content: bytes) -> tuple[bytes, bytes]:
@@ -82,6 +84,6 @@ def _parts(content: bytes) -> tuple[bytes, bytes]:
     return content[begin:end], content[end:]
 
 
-def _cipher(lock: EncryptionHeader, passphrase: str) -> FileCipher:
-    key = Scrypt(lock.salt, KEY_BYTES, n=_SCRYPT_COST, r=8, p=1).derive(passphrase.encode())
-    return FileCipher(key, lock.salt, "backup")
+def _cipher(header: EncryptionHeader, passphrase: str) -> FileCipher:
+    key = Scrypt(header.salt, KEY_BYTES, n=_SCRYPT_COST, r=8, p=1).derive(passphrase.encode())
+    return FileCipher(key, header.salt, "backup")

@@ -88,4 +88,4 @@ def succeeds(
     for successor in successors:
         if any(is_issued_by(successor, issuer) for issuer in known):
             known.append(successor)
-    return any((key_id(each), each.subject) == (key_id(root), root.subject) for each in known)
+    return any((key_id(certificate), certificate.subject) == (key_id(root), root.subject) for certificate in known)

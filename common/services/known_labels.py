@@ -85,7 +85,8 @@ def similar_label(key: str, known: Iterable[str]) -> str:
     """Returns the label among ``known`` that equals ``key`` or is spelled nearly like it, or ""."""
     if not key.lower().startswith("py"):
         return ""
-    return "".join(get_close_matches(key.lower(), known, 1, _MISSPELT_RATIO))
+    matches = get_close_matches(key.lower(), known, 1, _MISSPELT_RATIO)
+    return matches[0] if matches else ""
 
 
 def _advice(key: str, kind: str) -> str:
@@ -98,8 +99,8 @@ def _advice(key: str, kind: str) -> str:
             return ""
         return f"pyswarm reads {', '.join(KNOWN_LABELS[kind]) or 'no label'} of a {kind}"
     if meant not in KNOWN_LABELS[kind]:
-        where = "deploy.labels, or --label" if (kind, _KIND_OF[meant]) == ("container", "service") else ""
-        return f"{meant} belongs on a {_KIND_OF[meant]}{where and f' ({where})'}, not on a {kind}"
+        where = " (deploy.labels, or --label)" if (kind, _KIND_OF[meant]) == ("container", "service") else ""
+        return f"{meant} belongs on a {_KIND_OF[meant]}{where}, not on a {kind}"
     if meant == DOMAIN_LABEL and key.startswith(f"{DOMAIN_LABEL}."):
         return f"there are {', '.join(DOMAIN_LABELS)}"
     return f"did you mean {meant}?"

@@ -48,7 +48,9 @@ def allowed_by(spec: ServiceSpec) -> tuple[str, ...]:
     chooses its number.
     """
     allow = allowed_networks(labels_of(spec))
-    for port in spec.endpoint_spec.ports if allow and spec.endpoint_spec is not None else ():
+    if not allow or spec.endpoint_spec is None:
+        return allow
+    for port in spec.endpoint_spec.ports:
         if port.publish_mode == "host" and not port.published_port:
             raise InvalidArgument(
                 f"{PORTS_ALLOW_LABEL} cannot protect port {port.target_port} in mode host while the engine "
@@ -108,7 +110,9 @@ def open_databases(endpoint: Endpoint) -> Iterator[tuple[PortConfig, str]]:
     """Yields each published port that everybody may reach and whose target is the default port of a database
     server, with the name of that server.
     """
-    for port in () if endpoint.ports_allow else endpoint.ports:
+    if endpoint.ports_allow:
+        return
+    for port in endpoint.ports:
         addr = ip_address(port.host_ip) if port.host_ip else None
         is_open = addr is None or addr.is_unspecified or addr.is_global
         if is_open and port.protocol == "tcp" and port.target_port in _DATABASES:

@@ -44,7 +44,8 @@ class Schedule(NamedTuple):
 
         local = CronSim(self.expression, moment.astimezone(ZoneInfo(self.timezone)))
         # During the repeated hour, the library begins with the times of its first pass.
-        return next(at for at in (each.astimezone(UTC) for each in local) if at > moment)
+        utc_times = (local_time.astimezone(UTC) for local_time in local)
+        return next(at for at in utc_times if at > moment)
 
 
 def read_schedule(labels: Mapping[str, str]) -> Schedule | None:

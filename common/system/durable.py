@@ -36,9 +36,9 @@ def write_durably(path: Path, data: bytes, mode: int = 0o600) -> None:
     """Writes a file atomically and syncs it to disk. After a crash, ``path`` has the old content or the new
     content, never a part.
     """
-    aside = path.with_name(path.name + ".new")
+    temporary = path.with_name(path.name + ".new")
     try:
-        fd = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode)
+        fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode)
         try:
             left = memoryview(data)
             while left:
@@ -47,21 +47,21 @@ def write_durably(path: Path, data: bytes, mode: int = 0o600) -> None:
             os.fsync(fd)
         finally:
             os.close(fd)
-        aside.rename(path)
+        temporary.rename(path)
     except OSError:
         # The partial file would take the room that a full disk lacks.
         with suppress(OSError):
-            aside.unlink()
+            temporary.unlink()
         raise
     sync_folder(path.parent)
 
 
 def link_durably(path: Path, target: str) -> None:
     """Makes ``path`` a symbolic link to ``target``, replacing what it was in one step, and syncs that to disk."""
-    aside = path.with_name(path.name + ".new")
-    aside.unlink(missing_ok=True)
-    aside.symlink_to(target)
-    aside.rename(path)
+    temporary = path.with_name(path.name + ".new")
+    temporary.unlink(missing_ok=True)
+    temporary.symlink_to(target)
+    temporary.rename(path)
     sync_folder(path.parent)
 
 

@@ -36,7 +36,7 @@ def start_holder(script: Path, held: Sequence[socket.socket], control_path: Path
     then ``arguments``.
     """
     with bind_socket(control_path, group="") as listener:
-        fds = tuple(each.fileno() for each in (*held, listener))
+        fds = tuple(sock.fileno() for sock in (*held, listener))
         return start_detached([sys.executable, "-I", "-S", str(script), *map(str, fds), *arguments], fds).pid
 
 

@@ -17,18 +17,18 @@ def bind_socket(path: Path, group: str = DOCKER_GROUP) -> socket.socket:
 
     The socket appears at ``path`` only once its owner and mode are right.
     """
-    aside = path.with_name(f"{path.name}.{os.getpid()}")
-    aside.unlink(missing_ok=True)
+    temporary = path.with_name(f"{path.name}.{os.getpid()}")
+    temporary.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     old_mask = os.umask(0o177)
     try:
-        listener.bind(str(aside))
+        listener.bind(str(temporary))
     finally:
         os.umask(old_mask)
-    admit_group(aside, group)
+    admit_group(temporary, group)
     listener.listen(BACKLOG)
     listener.setblocking(False)
-    aside.rename(path)
+    temporary.rename(path)
     return listener
 
 

@@ -48,11 +48,15 @@ def read_fstab(table: Path = FSTAB) -> list[MountEntry]:
         rows = [[_unescaped(field) for field in line.split()] for line in table.read_bytes().splitlines()]
     except FileNotFoundError:
         return []
-    return [
-        MountEntry(posixpath.normpath(row[1]), row[2], row[0], tuple("".join(row[3:4]).split(",")))
-        for row in rows
-        if len(row) >= 3 and not row[0].startswith("#") and row[1].startswith("/") and row[2] != "swap"
-    ]
+    entries = []
+    for row in rows:
+        if len(row) < 3:
+            continue
+        source, point, kind = row[:3]
+        if not source.startswith("#") and point.startswith("/") and kind != "swap":
+            options = row[3] if len(row) > 3 else ""
+            entries.append(MountEntry(posixpath.normpath(point), kind, source, tuple(options.split(","))))
+    return entries
 
 
 def _unescaped(field: bytes) -> str:

@@ -17,8 +17,12 @@ def without_priority(root: Path = Path("/")) -> list[str]:
     its children stays behind.
     """
     cgroups = list(_jobs_cgroups(root))
-    files = [*cgroups, root / "proc/self/oom_score_adj"] if cgroups else []
-    return [word for file in files for word in ("sh", "-c", _WRITE_ZERO, str(file))]
+    if not cgroups:
+        return []
+    words = []
+    for file in (*cgroups, root / "proc/self/oom_score_adj"):
+        words += ["sh", "-c", _WRITE_ZERO, str(file)]
+    return words
 
 
 def _jobs_cgroups(root: Path) -> Iterator[Path]:

@@ -90,7 +90,9 @@ class Confinement:
         line = [require_program("setpriv"), "--pdeathsig", "KILL"]
         if self.drops_mknod:
             line += ["--bounding-set", "-mknod"]
-        line += ["--", *(without_priority() if self.is_isolated else ())]
+        line.append("--")
+        if self.is_isolated:
+            line += without_priority()
         if self.capabilities:
             line += ["unshare", "--net", "--", "setpriv", "--no-new-privs", "--inh-caps=-all"]
             line += [f"--bounding-set={self.capabilities}", "--"]
@@ -239,11 +241,11 @@ async def run_program(program: str, *args: str | Path, confinement: Confinement 
         async with started([require_program(program), *args], confinement) as running:
             return (await running.stdout.read()).decode(errors="replace")
     except ProgramFailed as exc:
-        message = _complaint(program, exc.stderr) or f"{program} ended with exit code {exc.exit_code}"
+        message = _first_error_line(program, exc.stderr) or f"{program} ended with exit code {exc.exit_code}"
         raise ProgramFailed(message, exc.exit_code, exc.stderr) from None
 
 
-def _complaint(program: str, stderr: str) -> str:
+def _first_error_line(program: str, stderr: str) -> str:
     """Returns the first line of a program's standard error, with the program's name before it. Returns "" if the
     program wrote nothing.
     """

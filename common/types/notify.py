@@ -114,57 +114,62 @@ class Notifications(Object, frozen=True):
     @property
     def receivers(self) -> tuple[NotifyTarget, ...]:
         """The targets that get messages, which are all but the heartbeat."""
-        return tuple(each for each in self.targets if each.name != HEARTBEAT)
+        return tuple(target for target in self.targets if target.name != HEARTBEAT)
 
     def is_silent(self, now: datetime) -> bool:
         """Returns whether a silence holds back all problems at this time."""
-        return _lasts(self.silent_until, now)
+        return _is_in_effect(self.silent_until, now)
 
     def silenced_reboots(self, now: datetime) -> frozenset[str]:
         """Returns the IDs of the nodes whose reboots are silenced."""
-        return frozenset(silence.node_id for silence in self.reboot_silences if _lasts(silence.silent_until, now))
+        return frozenset(
+            silence.node_id for silence in self.reboot_silences if _is_in_effect(silence.silent_until, now)
+        )
 
     def with_reboot_silence(self, new: RebootSilence, now: datetime) -> Self:
         """Returns a copy in which ``new`` replaces the silence of its node's reboot, without the silences that
         have ended.
         """
         others = [silence for silence in self.reboot_silences if silence.node_id != new.node_id]
-        lasting = tuple(silence for silence in (*others, new) if _lasts(silence.silent_until, now))
+        lasting = tuple(silence for silence in (*others, new) if _is_in_effect(silence.silent_until, now))
         return replace(self, reboot_silences=lasting)
 
     def with_queued(self, notifications: Iterable[Notification]) -> Self:
         """Returns a copy with the notifications queued for all receivers. No target is told of its own failure,
         and the oldest entries beyond ``MAX_QUEUED`` are dropped.
         """
-        added = (
-            Queued(new, tuple(each.name for each in self.receivers if new.id != failure_id(each.name)))
-            for new in notifications
-        )
-        return replace(self, queue=(*self.queue, *(each for each in added if each.targets))[-MAX_QUEUED:])
+        queue = list(self.queue)
+        for notification in notifications:
+            names = tuple(target.name for target in self.receivers if notification.id != failure_id(target.name))
+            if names:
+                queue.append(Queued(notification, names))
+        return replace(self, queue=tuple(queue[-MAX_QUEUED:]))
 
     def queued_for(self, name: str) -> list[Notification]:
         """Returns the notifications that the target with this name has yet to get, the oldest first."""
-        return [each.notification for each in self.queue if name in each.targets]
+        return [entry.notification for entry in self.queue if name in entry.targets]
 
     def without_queued(self, name: str, notifications: Iterable[Notification]) -> Self:
         """Returns a copy in which these notifications are no longer queued for the target with this name."""
         done = set(notifications)
-        left = (
-            replace(each, targets=tuple(t for t in each.targets if t != name or each.notification not in done))
-            for each in self.queue
-        )
-        return replace(self, queue=tuple(each for each in left if each.targets))
+        queue = []
+        for entry in self.queue:
+            waiting = tuple(target for target in entry.targets if target != name or entry.notification not in done)
+            if waiting:
+                queue.append(replace(entry, targets=waiting))
+        return replace(self, queue=tuple(queue))
 
     def with_result(self, target: NotifyTarget, error: str, now: datetime) -> Self:
         """Returns a copy that records that a target fails with ``error``, or that it works if ``error`` is empty.
         Nothing changes if the target has another URL by now.
         """
-        targets = (
-            replace(each, error=error, failing_since=(each.failing_since or now) if error else None)
-            if (each.name, each.url) == (target.name, target.url)
-            else each
-            for each in self.targets
-        )
+        targets = []
+        for stored in self.targets:
+            if (stored.name, stored.url) == (target.name, target.url):
+                failing_since = (stored.failing_since or now) if error else None
+                targets.append(replace(stored, error=error, failing_since=failing_since))
+            else:
+                targets.append(stored)
         return replace(self, targets=tuple(targets))
 
     def with_lost_message(self, target: NotifyTarget, reason: str, now: datetime) -> Self:
@@ -180,7 +185,7 @@ class Notifications(Object, frozen=True):
         return changed
 
 
-def _lasts(silent_until: datetime, now: datetime) -> bool:
+def _is_in_effect(silent_until: datetime, now: datetime) -> bool:
     """Returns whether a silence that ends at ``silent_until`` is in effect now."""
     # An end that is much further away than any silence lasts was set by a clock that has been corrected since.
     return now < silent_until <= now + timedelta(seconds=MAX_SILENCE_S, hours=1)

@@ -23,7 +23,7 @@ class Limit(Object, frozen=True):
     pids: int = 0
 
 
-def _names_things(reserved: Resources) -> bool:
+def _reserves_named_resource(reserved: Resources) -> bool:
     """Returns whether a reservation asks for a generic resource by name. The first release would give any resource
     of that kind.
     """
@@ -34,7 +34,7 @@ class ResourceRequirements(Object, frozen=True):
     """A task's resources: ``reservations`` decide which nodes it fits on, and ``limits`` how much it may use."""
 
     limits: Limit = Limit()
-    reservations: Annotated[Resources, Since(2, when=_names_things)] = Resources()
+    reservations: Annotated[Resources, Since(2, when=_reserves_named_resource)] = Resources()
     #: Swap in addition to memory; -1 means unlimited, None the engine's default.
     swap_bytes: int | None = None
     memory_swappiness: int | None = None
