@@ -12,7 +12,7 @@ from pyswarm.common.docker.log_frames import lines
 
 
 class Chunk(NamedTuple):
-    """Whole frames of one task's log, in order."""
+    """A piece of one task's log, which consists of whole frames in order."""
 
     task_id: str
     frames: bytes

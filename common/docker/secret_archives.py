@@ -34,8 +34,12 @@ _TAR_TYPES = {file_type: tar_type for tar_type, file_type in _FILE_TYPES.items()
 
 @dataclass(frozen=True)
 class FileInMemory:
-    """A file, directory or symbolic link. ``mode`` includes the file type, as ``st_mode`` does; without one it is
-    a regular file. A link has its target in ``data``."""
+    """A file, directory or symbolic link with its content, as an entry of a secret archive or as a file for a
+    task.
+
+    ``mode`` includes the file type, as ``st_mode`` does; without a type it is a regular file. A link has its
+    target in ``data``.
+    """
 
     path: str
     uid: int

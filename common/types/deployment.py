@@ -16,7 +16,7 @@ LOCK_TIMEOUT_S = 15.0
 
 
 class DeploymentState(enum.Enum):
-    """How far a deployment has got."""
+    """The state of a Compose project's deployment, from applying its changes to being healthy or failed."""
 
     #: The client is changing the project, or was interrupted. The deployment has no specs yet.
     APPLYING = "applying"

@@ -20,7 +20,7 @@ class NetworkTransport(StrEnum):
 
 
 class IPAMConfig(Object, frozen=True):
-    """A subnet the user asked for."""
+    """The subnet and addresses that the user has asked for a network to have."""
 
     subnet: str = ""
     ip_range: str = ""

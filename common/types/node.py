@@ -78,7 +78,9 @@ class DiscreteGenericResource(Object, frozen=True):
 
 
 class GenericResource(Object, frozen=True):
-    """A resource of a host, as its engine's configuration names it. Exactly one field is set."""
+    """A user-defined resource of a host, such as a GPU, as its engine's configuration names it. Exactly one field
+    is set.
+    """
 
     named_resource_spec: NamedGenericResource | None = None
     discrete_resource_spec: DiscreteGenericResource | None = None
@@ -106,17 +108,20 @@ class PluginDescription(Object, frozen=True):
 
 
 class EngineDescription(Object, frozen=True):
-    """The Docker Engine of a node. ``live_restore``: its containers go on while the engine is stopped."""
+    """What a node reports about its Docker Engine."""
 
     engine_version: str = ""
     labels: dict[str, str] = {}
     plugins: tuple[PluginDescription, ...] = ()
     api_version: str = ""
+    #: Whether the engine's containers keep running while the engine is stopped.
     live_restore: bool = False
 
 
 class HostRoute(Object, frozen=True):
-    """Addresses that a host reaches by a route of its own, through ``device``."""
+    """A route of a host's own to a subnet, through ``device``. No network of the swarm may overlap that subnet on
+    this host.
+    """
 
     subnet: str = ""
     device: str = ""

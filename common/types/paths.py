@@ -34,7 +34,7 @@ class HostNetwork(Object, frozen=True):
 
     @property
     def has_fault(self) -> bool:
-        """Whether anything needs attention."""
+        """Whether the host has found any fault, or its connection tracking table is nearly full."""
         faults = (self.has_addrs_of, self.rival_mac, self.ipv6_faults, self.diverting_device)
         return self.conntrack.is_nearly_full or any(faults)
 

@@ -198,9 +198,10 @@ class UpdateConfig(Object, frozen=True):
 
 
 class PortConfig(Object, frozen=True):
-    """A published port. ``publish_mode``: ``ingress`` on every node, ``host`` where a task runs.
+    """A port that a service publishes.
 
-    ``published_port`` 0 in a spec means any; in ``Endpoint.ports`` it is the one chosen.
+    With the ``publish_mode`` ``ingress`` it answers on every node, and with ``host`` only where a task runs. A
+    ``published_port`` of 0 in a spec lets the swarm or the engine choose the number.
     """
 
     name: str = ""
@@ -247,7 +248,7 @@ class Endpoint(Object, frozen=True):
 
     @property
     def has_domain_options(self) -> bool:
-        """Whether its domains use anything that release 0.3 does not know."""
+        """Whether the service's domains have any option, own port or protocol, none of which release 0.3 knows."""
         return self.domain_options != DomainOptions() or self.domain_target != DomainTarget()
 
 

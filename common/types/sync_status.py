@@ -21,8 +21,8 @@ class Condition(enum.Enum):
     DEGRADED = "degraded"
     STANDBY_ERROR = "standby-error"
 
-    # In the rest, the volume is out of order, or its primary is lost.
-    #: The primary's host reports an error.
+    # In the remaining conditions, the volume has no primary that is known to write. In the first of them, the
+    # primary's host reports an error.
     PRIMARY_ERROR = "primary-error"
     #: The primary is lost, and the standby is current, but the group cannot run there.
     BLOCKED = "blocked"

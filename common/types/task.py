@@ -51,7 +51,7 @@ SHORT_ID_CHARS = 12
 
 
 class ContainerStatus(Object, frozen=True):
-    """The container behind a task, once there is one."""
+    """The ID, process ID and exit code of a task's container, once there is a container."""
 
     container_id: str = ""
     pid: int = 0

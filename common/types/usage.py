@@ -95,7 +95,7 @@ class SamplePage(msgspec.Struct, Generic[T], frozen=True):
 
 
 class ServiceUsage(Object, frozen=True):
-    """What a service has used in the latest step; ``cpu`` is in cores."""
+    """The CPU, memory and requests of a service in the latest sample; ``cpu`` is in cores."""
 
     cpu: float = msgspec.field(name="CPU")
     memory_bytes: int
@@ -103,7 +103,7 @@ class ServiceUsage(Object, frozen=True):
 
 
 class NodeUsage(Object, frozen=True):
-    """What a whole host has used in the latest step; ``cpu`` is in cores."""
+    """The CPU, memory and disk space that a whole host uses in the latest sample; ``cpu`` is in cores."""
 
     cpu: float = msgspec.field(name="CPU")
     memory_bytes: int

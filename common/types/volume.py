@@ -79,7 +79,9 @@ class VolumeSettings(Object, frozen=True):
 
     @property
     def reserved_bytes(self) -> int:
-        """The disk space of the volume and its standby."""
+        """The disk space that the volume's size reserves in the swarm, which is twice the size if it has a
+        standby.
+        """
         return self.size_bytes * (1 + self.standby)
 
 
@@ -95,7 +97,7 @@ class RestoreState(enum.Enum):
 
     @property
     def is_incomplete(self) -> bool:
-        """Whether the volume has at most a part of its data."""
+        """Whether the restore is running or has failed, so that the volume has at most a part of its data."""
         return self in (RestoreState.RUNNING, RestoreState.FAILED)
 
 
@@ -335,16 +337,14 @@ class ForeignUse(Object, frozen=True):
 
 
 class VolumeResize(Object, frozen=True):
-    """An order to grow a volume."""
+    """The order for a node to grow one of its volumes to this size."""
 
     name: str = ""
     size_bytes: int = 0
 
 
 class VolumeQuery(Object, frozen=True):
-    """Asks a node to list, inspect or remove volumes: the volume called ``name``, or all volumes for a list
-    without a name.
-    """
+    """Asks a node to list its volumes, or to list or remove the volume called ``name``."""
 
     name: str = ""
     #: Docker's ``force`` for a removal.
