@@ -1,1 +1,3 @@
-"""Who may do what, who did, and the swarm's credentials for registries."""
+"""Access control: the swarm's policy, its users and their rights, the audit trail, and the swarm's credentials for
+registries.
+"""

@@ -1,4 +1,16 @@
-"""Which permissions of the cluster's policy a task needs. Pure."""
+"""Works out which permissions of the swarm's policy a task needs. Pure.
+
+- ``bind`` is needed for a bind mount, and for a volume whose options may mount a directory or device of the host.
+- ``network-host``, ``network-none`` and ``network-bridge`` are needed for the engine's network of that name.
+- ``cap-add`` is needed for added capabilities, ``device`` for devices, and ``blkio`` for limits on a device's
+  rate.
+- ``security-opt`` is needed for seccomp, AppArmor or SELinux settings, and for every security option but
+  ``no-new-privileges``.
+- An option of ``PLAIN_OPTIONS`` needs the permission that this table gives it.
+
+``manager.control.validate.specs.check_policy`` refuses a spec that needs a permission which the policy does not
+allow.
+"""
 
 from pyswarm.common.docker.volume_drivers import lies_elsewhere
 from pyswarm.common.types.container import Mount, Privileges, SELinuxContext
@@ -8,7 +20,7 @@ from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 #: Options of mount(8) that show a folder of the host at another place.
 _BINDING = frozenset({"bind", "rbind", "move"})
 _NETWORKS = {name: f"network-{name}" for name in ("host", "none", "bridge")}
-#: What users call the things that need each permission.
+#: For each permission, the words by which error messages name the options that need it.
 WORDS = {
     **{o.permission: f"--{o.flag} {o.restricted_value}".rstrip() for o in PLAIN_OPTIONS if o.permission},
     "bind": "a bind mount", "blkio": "--blkio-weight and --device-read-bps and its like", "cap-add": "--cap-add",
@@ -18,7 +30,7 @@ WORDS = {
 
 
 def permissions_of(spec: TaskSpec) -> frozenset[str]:
-    """The permissions without which tasks of ``spec`` may not run."""
+    """Returns the permissions of the swarm's policy that tasks of ``spec`` need in order to run."""
     container, options = spec.container_spec, spec.pyswarm
     found = {_NETWORKS[a.target] for a in spec.networks if a.target in _NETWORKS}
     if any(mount.type == "bind" or _mounts_the_host(mount) for mount in container.mounts):
@@ -41,7 +53,9 @@ def permissions_of(spec: TaskSpec) -> frozenset[str]:
 
 
 def _mounts_the_host(mount: Mount) -> bool:
-    """Whether a volume may be a bind mount: the driver ``local`` passes its options to mount(8)."""
+    """Returns whether a volume mount may in fact mount a directory or device of the host. The driver ``local``
+    passes its options to mount(8).
+    """
     if mount.type != "volume" or mount.volume_options is None or mount.volume_options.driver_config is None:
         return False
     driver = mount.volume_options.driver_config
@@ -53,9 +67,13 @@ def _mounts_the_host(mount: Mount) -> bool:
 
 
 def _loosens(privileges: Privileges) -> bool:
+    """Returns whether the privileges have any seccomp, AppArmor or SELinux setting. Such a setting may weaken the
+    container's confinement.
+    """
     given = (privileges.seccomp, privileges.app_armor)
     return any(part is not None for part in given) or privileges.selinux_context not in (None, SELinuxContext())
 
 
 def _tightens(option: str) -> bool:
+    """Returns whether a security option only restricts the container further."""
     return option in ("no-new-privileges", "no-new-privileges=true", "no-new-privileges:true")

@@ -1,11 +1,13 @@
-"""Keeps room on a gRPC port by closing connections that have shown no certificate.
+"""Keeps a gRPC port below its connection limit by closing unauthenticated connections.
 
-gRPC accepts connections itself, refuses further ones at its limit, and has no way to close one. So:
+gRPC accepts connections itself, refuses further connections at its limit, and has no way to close a connection.
+So:
 
 - A connection counts as authenticated once it has carried a call, which needs a certificate of the swarm.
-- While the process has many open files, its sockets are searched for the port's other connections each second.
-- A few of those stay, as they may be nodes in their TLS handshake. The others are shut down: first the ones that
-  have been silent longest, of the address that has the most.
+- While the process has many open files, its sockets are searched each second for the port's unauthenticated
+  connections.
+- A few unauthenticated connections stay, as they may be nodes in their TLS handshake. The rest is shut down,
+  beginning with the longest silent connections of the address that has the most.
 """
 
 import os
@@ -38,7 +40,7 @@ else:  # generic only in the type stubs
 
 
 class RemoteEnd(NamedTuple):
-    """The other end of a connection."""
+    """The address and port of a TCP connection's peer."""
 
     addr: str
     port: int
@@ -53,9 +55,11 @@ class AcceptedConnection(NamedTuple):
 
 
 class PortRoom(_Interceptor):
-    """An interceptor that notes who has called, and a loop that closes the connections of others.
+    """Keeps a gRPC port below its connection limit. As an interceptor it records which connections have carried a
+    call, and its loop ``run`` closes most other connections.
 
-    The loop acts from three quarters of ``max_connections``, so that gRPC accepts new ones between two rounds.
+    The loop acts from three quarters of ``max_connections``, so that gRPC still accepts new connections between
+    two rounds.
     """
 
     def __init__(self, clock: Clock, max_connections: int = MAX_SERVER_CONNECTIONS) -> None:
@@ -69,7 +73,7 @@ class PortRoom(_Interceptor):
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[Any]],
         handler_call_details: grpc.HandlerCallDetails,
     ) -> Any:
-        """Notes the connection of each call."""
+        """Wraps a call's handler, so that the call's connection is recorded as authenticated."""
         handler = await continuation(handler_call_details)
         return None if handler is None else behind(self._note_caller, handler)
 
@@ -77,7 +81,9 @@ class PortRoom(_Interceptor):
         self._callers.add(context.peer())
 
     async def run(self, port: int) -> None:
-        """Keeps room on the port, until it is cancelled."""
+        """Checks each second whether the port is near its connection limit, and then closes unauthenticated
+        connections. Runs until it is cancelled.
+        """
         crowded = self._max_connections * 3 // 4
         while True:
             await self._clock.sleep(INTERVAL_S)
@@ -99,8 +105,9 @@ class PortRoom(_Interceptor):
 
 
 def connections_to_close(connections: Iterable[AcceptedConnection], keep: int) -> list[AcceptedConnection]:
-    """Returns all but ``keep`` of the connections. Each address keeps the most recently active of its connections
-    before any address keeps a second."""
+    """Returns the connections to close, which are all but ``keep`` of them. Each address keeps its most recently
+    active connection before any address keeps a second.
+    """
     counts: Counter[str] = Counter()
     ranked = []
     for connection in sorted(connections, key=lambda connection: connection.silent_ms):
@@ -117,7 +124,9 @@ def _peer_of(caller: str) -> RemoteEnd:
 
 
 def _peer(addr: str, port: int) -> RemoteEnd:
-    """gRPC serves IPv4 on sockets of IPv6, whose peers have mapped addresses."""
+    """Returns a peer's address and port, without an IPv6 zone and with an IPv4-mapped address written as IPv4.
+    gRPC serves IPv4 on IPv6 sockets, whose peers have mapped addresses.
+    """
     return RemoteEnd(addr.removeprefix("::ffff:").partition("%")[0], port)
 
 
@@ -141,7 +150,8 @@ def _connections_on(port: int) -> list[AcceptedConnection]:
 def _shut_down(connections: Iterable[AcceptedConnection]) -> None:
     """Ends the connections. gRPC then closes their file descriptors."""
     for connection in connections:
-        # gRPC may have closed the descriptor, and its number may be in use again. A copy cannot change.
+        # gRPC may have closed the descriptor, and its number may be in use again. So the peer is checked on a
+        # duplicate of the descriptor, which cannot change.
         with suppress(OSError), socket.fromfd(connection.descriptor, socket.AF_INET6, socket.SOCK_STREAM) as sock:
             name = sock.getpeername()
             if isinstance(name, tuple) and _peer(*name[:2]) == connection.peer:

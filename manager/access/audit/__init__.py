@@ -1,7 +1,8 @@
-"""The audit trail: who changed what, when, from where, and with which result. Never the content of anything.
+"""The audit trail: who changed what, when, from where, and with which result. It never holds an object's content.
 
-A change is noted in its own log entry, so the note is stored if and only if the change is. What was refused, and
-changes that are not of the store, are collected and noted together.
+A record of the trail is called a note. The note of a change is part of that change's Raft log entry, so the note
+is stored if and only if the change is. The notes of refused requests, and of requests that change nothing in the
+store, are collected and then stored together.
 """
 
 from pyswarm.manager.access.audit.auditor import Auditor

@@ -1,4 +1,4 @@
-"""Has each request for a change noted, with its result."""
+"""Authorises requests for changes, and records each request with its result in the audit trail."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
@@ -20,7 +20,11 @@ T = TypeVar("T")
 
 
 class Auditor:
-    """Runs requests on the leader, whose node is ``node_id``."""
+    """Runs requests for changes on the leader: checks the caller's role, and records the result in the audit
+    trail.
+
+    ``node_id`` is this manager's node.
+    """
 
     def __init__(self, trail: AuditTrail, store: Store, node_id: str, clock: Clock) -> None:
         self._trail = trail
@@ -39,8 +43,13 @@ class Auditor:
         role: str = "admin",
         permission: str = "",
     ) -> T:
-        """Runs ``act`` for the request, and raises what it raises. ``entered``: the node of the manager that
-        another one forwarded the request for, if any. A user needs ``role``; an operator also ``permission``."""
+        """Authorises a request, runs ``act`` for it, and records the result in the audit trail. Returns or raises
+        what ``act`` does.
+
+        ``entered`` is the node ID of the manager that forwarded the request, or empty if it was not forwarded. A
+        user needs ``role``, and also ``permission`` if that is given; an admin needs neither. Raises
+        PermissionDenied otherwise.
+        """
         view = self._store.view
         origin = self._origin(context)
         audited = AuditedRequest(method, request, origin, view.nodes.display_name(entered or self._node_id))
@@ -51,7 +60,8 @@ class Auditor:
             with acting_for(audited):
                 reply = await act()
         except PyswarmError as exc:
-            # One that can be repeated was not refused, and of an unknown outcome there is a note if it was stored.
+            # A request that can be retried was not refused. If a request's outcome is unknown, its note was stored
+            # if its change was.
             if not (exc.retryable or isinstance(exc, OutcomeUnknown)):
                 self._trail.add(audited.ended(self._now_ns(), exc.code))
             raise
@@ -60,13 +70,14 @@ class Auditor:
         return reply
 
     def refused(self, event: ClusterEvent, context: Any, *, entered: str) -> None:
-        """Notes a request that a manager's gateway has refused."""
+        """Records in the audit trail a request that a manager's gateway has refused."""
         manager = self._store.view.nodes.display_name(entered or self._node_id)
         event = replace(event, time_ns=self._now_ns())
         result = event.attributes.get("result", PermissionDenied.code)
         self._trail.add(attributed(event, self._origin(context), manager, result))
 
     def _origin(self, context: Any) -> Origin:
+        """Returns who sent the current request. If the request names nobody, that is the calling node."""
         return ORIGIN.get() or Origin(
             f"node {self._store.view.nodes.display_name(peer_identity(context).node_id)}"
         )

@@ -1,4 +1,4 @@
-"""One request for a change: what is noted about it."""
+"""Checks one request against its caller's rights, and builds the request's note for the audit trail."""
 
 import re
 from typing import Any
@@ -14,9 +14,11 @@ from pyswarm.manager.consensus.state import Stored, Transaction
 from pyswarm.manager.consensus.state.entry import KINDS
 from pyswarm.manager.consensus.state.naming import name_of
 
-#: A method that changes something is called by a verb and a kind of object.
+#: Splits the name of a method that changes something, such as ``CreateService``, into its verb and its kind of
+#: object.
 _METHOD = re.compile(r"([A-Z][a-z]+)([A-Z]\w*)")
-#: Users know the cluster object as the swarm, and ask for the removal of several volumes at once.
+#: The kinds of object that the trail spells differently from the methods. Users know the cluster object as the
+#: swarm, and some methods have a plural in their name.
 _KINDS = {
     "cluster": "swarm",
     "volumes": "volume",
@@ -35,7 +37,11 @@ class _Named(msgspec.Struct):
 
 
 class AuditedRequest:
-    """A call of ``method`` by ``origin``, which entered the swarm through ``manager``. Implements ``Behalf``."""
+    """One audited call of the Control service. The store asks it whether a transaction is allowed, and for the
+    note to store with the transaction (``Requester``).
+
+    ``origin`` is the caller, and ``manager`` is the name of the manager at which the call has entered the swarm.
+    """
 
     def __init__(self, method: str, request: Any, origin: Origin, manager: str = "") -> None:
         verb, kind = _parts(method)
@@ -46,20 +52,22 @@ class AuditedRequest:
         self.noted = False
 
     def admit(self, tx: Transaction) -> None:
-        """Raises PermissionDenied for what the origin may not change."""
+        """Raises PermissionDenied if the transaction changes an object that the caller may not change."""
         caller = require_caller(tx.view, self._origin)
         if caller is not None and self._kind in KINDS:
             check_change(caller, tx, self._kind)
 
     def note(self, tx: Transaction) -> bytes:
-        """The note of a change that is stored with it."""
+        """Returns the encoded audit event that is stored in the same log entry as the transaction."""
         changed = _main_object(tx, self._kind)
         name, object_id = (name_of(changed), changed.id) if changed is not None else (self._named(), "")
         time_ns = round(tx.now.timestamp() * 10**9)
         return msgspec.msgpack.encode(self._event(time_ns, name, object_id, "ok"))
 
     def ended(self, time_ns: int, result: str) -> ClusterEvent:
-        """What is noted about a request that stored nothing. ``result`` is ``ok`` or the code of an error."""
+        """Returns the audit event for a request that failed or stored nothing. ``result`` is ``ok`` or the code of
+        an error.
+        """
         return self._event(time_ns, self._named(), "", result)
 
     def _event(self, time_ns: int, name: str, object_id: str, result: str) -> ClusterEvent:
@@ -73,7 +81,7 @@ class AuditedRequest:
         return attributed(event, self._origin, self._manager, result)
 
     def _named(self) -> str:
-        """The object's name as the request has it."""
+        """Returns the name or ID by which the request refers to its object, or an empty string if it has none."""
         for field in ("ref", "name", "exec_id"):
             if given := getattr(self._request, field, ""):
                 return str(given)
@@ -84,18 +92,24 @@ class AuditedRequest:
 
 
 def attributed(event: ClusterEvent, origin: Origin, manager: str, result: str) -> ClusterEvent:
-    """The event with who asked, from where, at which manager and with which result. Empty attributes are
-    dropped."""
+    """Returns the event with attributes for who asked, from where, at which manager and with which result. Empty
+    attributes are dropped.
+    """
     found = {**event.attributes, "who": origin.who, "from": origin.source, "manager": manager, "result": result}
     return msgspec.structs.replace(event, attributes={key: value for key, value in found.items() if value})
 
 
 def _parts(method: str) -> tuple[str, str]:
+    """Splits a method's name into its verb and its kind of object, both in lower case."""
     found = _METHOD.fullmatch(method)
     return (found[1].lower(), found[2].lower()) if found else (method.lower(), "")
 
 
 def _main_object(tx: Transaction, kind: str) -> Stored | None:
-    """The object that the request is about: a service may also get a network, and gives back volumes."""
+    """Returns the first object of ``kind`` that the transaction creates, changes or deletes, or None.
+
+    That is the object which the request is about. The transaction may also change other kinds: a service may get a
+    network, or release volumes.
+    """
     old, new = next(tx.changed(kind), (None, None)) if kind in KINDS else (None, None)
     return new if new is not None else old

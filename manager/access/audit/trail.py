@@ -1,4 +1,4 @@
-"""Reads the notes of changes, and collects those that are not part of a change of the store."""
+"""Reads the audit trail, and stores in batches the notes that belong to no change of the store."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -17,29 +17,35 @@ from pyswarm.manager.consensus.state.notes import is_refusal
 
 log = get_logger("audit")
 
-#: How long a note waits for others, to share a log entry with them.
+#: How long notes are collected, so that they share one log entry.
 COLLECT_S = 1.0
-#: Further different refusals of one caller in that time are only counted, so that a flood neither fills the log
-#: nor hides the refusals of others.
+#: How many different refusals of one caller are kept in that time. Further refusals are only counted, so that a
+#: flood neither fills the log nor hides the refusals of other callers.
 MAX_WAITING = 20
-#: Keeps a log entry small however many callers there are.
+#: The most notes in one log entry. This keeps an entry small however many callers there are.
 _NOTES_PER_ENTRY = 200
 
 
 class AuditTrail:
-    """The leader's side of the trail. A leader that ends loses the refusals of its last second."""
+    """The audit trail on the leader: stores notes in batches, and reads all notes back.
+
+    A leader that stops loses the notes that it has collected in its last second.
+    """
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
         self._clock = clock
         self._owner = TaskGroupOwner("audit")
-        #: Each with its number, under what it has in common with its equals.
+        #: The notes that wait to be stored, each with how often it has occurred. The key is the note without its
+        #: time.
         self._waiting: dict[bytes, tuple[ClusterEvent, int]] = {}
         #: How many different refusals wait, by caller.
         self._refusals: Counter[str] = Counter()
 
     def add(self, event: ClusterEvent) -> None:
-        """Notes what changed nothing in the store. Equal ones within a second become one, with their number."""
+        """Queues the note of a request that changed nothing in the store. Equal notes within a second become one
+        note with a count.
+        """
         if is_refusal(event) and _alike(event) not in self._waiting:
             who = event.attributes.get("who", "")
             self._refusals[who] += 1
@@ -66,8 +72,11 @@ class AuditTrail:
             log.warning("cannot record refused requests in the audit trail", count=len(events), reason=str(exc))
 
     async def read(self, filters: Mapping[str, Sequence[str]]) -> list[bytes]:
-        """The notes, the oldest first, encoded as ``ClusterEvent``. ``since`` and ``until`` are nanoseconds since
-        1970; ``type``, ``event``, ``id`` and attributes can be filtered by their values."""
+        """Returns the notes that pass the filters, the oldest first, each encoded as a ``ClusterEvent``.
+
+        The filters ``since`` and ``until`` are nanoseconds since 1970. ``type``, ``event``, ``id`` and attributes
+        can be filtered by their values.
+        """
         await self._flush()
         wanted = dict(filters)
         since_ns, until_ns = _moment(wanted.pop("since", ())), _moment(wanted.pop("until", ()))
@@ -80,11 +89,12 @@ class AuditTrail:
         return found
 
     async def close(self) -> None:
-        """Stops waiting."""
+        """Stops the background task that stores the queued notes."""
         await self._owner.stop()
 
 
 def _alike(event: ClusterEvent) -> bytes:
+    """Returns a key that is the same for events which differ only in their time."""
     return msgspec.msgpack.encode(replace(event, time_ns=0))
 
 
@@ -98,6 +108,7 @@ def _counted(event: ClusterEvent, count: int) -> ClusterEvent:
 
 
 def _moment(given: Sequence[str]) -> int:
+    """Parses the value of a ``since`` or ``until`` filter as nanoseconds. Returns 0 if the filter is not given."""
     text = given[0] if given else "0"
     if not is_number(text) or len(text) > 20:
         raise InvalidArgument("a time in the filters is not a number of nanoseconds")
@@ -105,7 +116,9 @@ def _moment(given: Sequence[str]) -> int:
 
 
 def _passes(event: ClusterEvent, wanted: Mapping[str, Sequence[str]]) -> bool:
-    """Whether each filter has the event's value among its own. ``who`` also takes one word of it: the name."""
+    """Returns whether the event has one of the wanted values of each filter. The filter ``who`` also matches a
+    single word of that attribute, such as the user's name.
+    """
     fields = {**event.attributes, "type": event.type, "event": event.action, "id": event.id}
     for name, values in wanted.items():
         given = fields.get(name, "")

@@ -1,5 +1,7 @@
-"""The registries that the swarm itself is logged in to. Tasks get these credentials from the dispatcher, and only
-while they need their image: so a new password reaches every task that starts later, and no service has to change.
+"""The swarm's own credentials for registries, and which tasks get them.
+
+The dispatcher adds the credentials to a task, and only while the task may need to pull its image. So a new
+password reaches every task that starts later, and no service has to change.
 """
 
 from pyswarm.manager.access.registries.logins import ANONYMOUS, awaits_image, login_for, with_login

@@ -1,4 +1,4 @@
-"""Which tasks get the swarm's own credentials for a registry. Pure."""
+"""Decides which tasks get the swarm's own credentials for a registry. Pure."""
 
 from msgspec.structs import replace
 
@@ -6,13 +6,15 @@ from pyswarm.common.docker.image import registry_of
 from pyswarm.common.security.registry_auth import encoded_auth
 from pyswarm.common.types import Cluster, RegistryAuth, Task, TaskState
 
-#: What a service has whose tasks must not get the swarm's credentials: none, but said so.
+#: Credentials that are explicitly blank. A service has them if its tasks must not get the swarm's credentials.
 ANONYMOUS = RegistryAuth(value=encoded_auth())
 _NONE = RegistryAuth()
 
 
 def login_for(cluster: Cluster | None, image: str) -> RegistryAuth:
-    """The swarm's credentials for the registry of an image, empty if it has none."""
+    """Returns the swarm's credentials for the registry of an image. They are empty if the swarm is not logged in
+    there.
+    """
     if cluster is None or not cluster.registries:
         return _NONE
     registry = registry_of(image)
@@ -20,12 +22,14 @@ def login_for(cluster: Cluster | None, image: str) -> RegistryAuth:
 
 
 def awaits_image(task: Task) -> bool:
-    """Whether the task's host may still have to pull its image."""
+    """Returns whether the task's host may still have to pull the task's image."""
     return task.status.state.rank < TaskState.READY.rank and not task.is_attachment
 
 
 def with_login(cluster: Cluster | None, task: Task) -> Task:
-    """The task as its host gets it. The credentials of its service, if there are any, go before the swarm's."""
+    """Returns the task with the swarm's credentials for its image's registry. The task is unchanged if it has
+    credentials of its service, or has no image to pull any more.
+    """
     if task.pull_auth.value or not awaits_image(task):
         return task
     auth = login_for(cluster, task.spec.container_spec.image)

@@ -1,7 +1,8 @@
 """The users of the swarm: their certificates, and what they may see and change.
 
-The owner of a host's socket is no user, and may do everything. Limits apply to callers that came over TCP with a
-certificate of the users' own authority.
+A user is a caller who came over TCP with a certificate of the users' CA. A caller on a host's socket is no user,
+and may do everything; functions get None as the user for such a caller. A limited user is a user who is limited to
+some stacks (``User.stacks``).
 """
 
 from pyswarm.manager.access.users.actions import UserActions

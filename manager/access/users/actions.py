@@ -27,23 +27,28 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@-]*")
 MAX_NAME_CHARS = 63
 MAX_STACKS = 100
 USER_LIFE = timedelta(days=365)
-#: Those who serve the API ask for new certificates long before.
+#: How long a certificate of the API's server is valid. Managers ask for a new certificate long before that.
 SERVER_LIFE = timedelta(days=7)
 
 
 class UserActions:
-    """Changes run on the leader only; any manager can answer the rest."""
+    """Manages the swarm's users and their CA, which are stored in the cluster object.
+
+    Changes run on the leader only. Any manager can list users and certify a server.
+    """
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
         self._clock = clock
 
     def list(self) -> Sequence[User]:
-        """All users, by name."""
+        """Returns all users, sorted by name."""
         return sorted(present_cluster(self._store.view).access.users, key=lambda user: user.name)
 
     async def create(self, wanted: User, csr_pem: bytes) -> UserCertificate:
-        """Stores a new user, and certifies the key of the request."""
+        """Stores a new user, and returns a certificate for the key in the signing request ``csr_pem``. The users'
+        CA is created with the first user.
+        """
         check_user(wanted)
         wanted = replace(wanted, domains=parse_patterns(wanted.domains))
 
@@ -65,8 +70,9 @@ class UserActions:
         return await self._change(build, "user create")
 
     async def update(self, wanted: User, csr_pem: bytes = b"") -> UserCertificate:
-        """Changes a user's rights. With a request, its key is certified too, and the former certificate is not
-        valid any more."""
+        """Changes a user's rights. With a signing request ``csr_pem``, the user also gets a new certificate, and
+        the former certificate is revoked.
+        """
         check_user(wanted)
 
         def build(cluster: Cluster) -> tuple[Access, UserCertificate]:
@@ -116,8 +122,9 @@ class UserActions:
         await self._change(build, "user CA rotation")
 
     def certify_server(self, csr_pem: bytes, served_at: Sequence[str]) -> UserCertificate:
-        """Certifies the key with which a manager's host serves the API to users at these names and addresses.
-        Without a request, returns only the CA's certificate."""
+        """Issues the certificate with which a manager serves the API to users at the names and addresses
+        ``served_at``. If the signing request ``csr_pem`` is empty, returns only the CA's certificate.
+        """
         cluster = present_cluster(self._store.view)
         _require_ca(cluster.access)
         if not csr_pem:
@@ -134,7 +141,9 @@ class UserActions:
         return UserCertificate(certificate=certificate.public_bytes(Encoding.PEM), ca=cluster.access.ca_cert)
 
     def _certified(self, cluster_id: str, access: Access, user: User, csr_pem: bytes) -> tuple[User, bytes]:
-        """The user with a new certificate, and that, PEM."""
+        """Issues a certificate for a user. Returns the user with that certificate's fingerprint and expiry, and
+        the certificate in PEM.
+        """
         ca = (access.ca_cert, access.ca_key)
         certificate = certify(ca, csr_pem, user.name, cluster_id, now=self._now(), life=USER_LIFE)
         known_by = certificate.fingerprint(hashes.SHA256()).hex()
@@ -142,6 +151,10 @@ class UserActions:
         return known, certificate.public_bytes(Encoding.PEM)
 
     async def _change(self, build: Callable[[Cluster], tuple[Access, T]], reason: str) -> T:
+        """Stores the access settings that ``build`` returns, and returns its other result. A stack that loses its
+        last limited operator is recorded, so that it stays isolated.
+        """
+
         def change(tx: Transaction) -> T:
             cluster = present_cluster(tx.view)
             access, result = build(cluster)
@@ -159,7 +172,9 @@ class UserActions:
 
 
 def check_user(user: User) -> None:
-    """Raises InvalidArgument for a name, role, stack or permission that is not possible."""
+    """Raises InvalidArgument if a user's name, role, stacks, allowance or permissions are invalid, or do not fit
+    together.
+    """
     if len(user.name) > MAX_NAME_CHARS or not _NAME.fullmatch(user.name):
         raise InvalidArgument(
             f'invalid user name "{excerpt(user.name)}": only [a-zA-Z0-9][a-zA-Z0-9_.@-] are allowed, '
@@ -198,7 +213,7 @@ def _find(access: Access, name: str) -> User:
 
 
 def present_cluster(view: View) -> Cluster:
-    """The cluster object. Raises Unavailable on a manager that has not read its log yet."""
+    """Returns the cluster object. Raises Unavailable on a manager that has not read its log yet."""
     if view.cluster is None:
         raise Unavailable("this manager is still starting; try again in a moment")
     return view.cluster

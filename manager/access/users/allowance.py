@@ -1,6 +1,8 @@
-"""Limits the space that a user who is limited to stacks reserves for volumes with a size. Pure.
+"""Limits the disk space that a limited user reserves for volumes with a size. The limit is the user's allowance.
+Pure.
 
-All volumes of the user's stacks count, whoever made them, and so do those that their services are yet to get.
+All volumes of the user's stacks count, whoever made them. So do the volumes that the stacks' services are yet to
+get.
 """
 
 from collections.abc import Iterable, Iterator
@@ -22,12 +24,15 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.managed import volumes_of_slot
 from pyswarm.manager.resources.volume_records.mounts import follows
 
-#: The names of so many slots' volumes are worked out. Further slots count as if they had volumes of their own.
+#: For how many slots of a service the names of volumes are worked out. Each further slot counts as if it had
+#: volumes of its own.
 _MAX_SLOTS = 64
 
 
 class _Demand(NamedTuple):
-    """Volumes of one name, each on another node."""
+    """The volumes of one name that services may need: their size, and how many copies there may be, each on
+    another node.
+    """
 
     size_bytes: int = 0
     copies: int = 0
@@ -50,27 +55,34 @@ def require_allowance(user: User | None, view: View, more_bytes: int = 0) -> Non
 
 
 def needs_more_space(old: Service | None, new: Service, view: View) -> bool:
-    """Whether a change of a service may lead to more or larger volumes."""
+    """Returns whether changing a service from ``old`` to ``new`` may lead to more or larger volumes with a
+    size.
+    """
     before = _demands([old] if old is not None else [], view)
     pairs = ((demand, before.get(name, _Demand())) for name, demand in _demands([new], view).items())
     return any(now.size_bytes > was.size_bytes or now.copies > was.copies for now, was in pairs)
 
 
 def _as_converted(view: View) -> Iterator[Volume]:
-    """All volumes, with the settings that they have once their conversions are complete."""
+    """Yields all volumes. A volume that is being converted to one with a size has the settings that it will have
+    afterwards.
+    """
     running = (op for op in view.operations.values() if op.spec.kind == CONVERSION and not op.state.ended)
     planned = {op.spec.volumes: msgspec.msgpack.decode(op.data, type=ConversionData).settings for op in running}
     return (replace(v, settings=planned.get((v.id,), v.settings)) for v in view.volumes.values())
 
 
 def _is_of(volume: Volume, user: User) -> bool:
+    """Returns whether a volume belongs to one of the user's stacks, by its label or else by its name."""
     if stack := volume.spec.labels.get(STACK_LABEL):
         return stack in user.stacks
     return volume.spec.name.startswith(tuple(f"{stack}_" for stack in user.stacks))
 
 
 def _demands(services: Iterable[Service], view: View) -> dict[str, _Demand]:
-    """The volumes that the services may come to have, by name."""
+    """Returns the size and the number of copies of each volume with a size that the services may come to have, by
+    the volume's name.
+    """
     found: dict[str, _Demand] = {}
     nodes = max(len(view.nodes), 1)
     for service in (service for service in services if service.managed_volumes):
@@ -96,6 +108,7 @@ def _slots(service: Service) -> int:
 
 
 def _reserved(volumes: Iterable[Volume], demands: dict[str, _Demand]) -> int:
+    """Returns the bytes that the volumes reserve, together with the demanded volumes that do not exist yet."""
     total, missing = 0, {name: demand.copies for name, demand in demands.items()}
     for volume in volumes:
         name, size_bytes = volume.spec.name, volume.settings.reserved_bytes

@@ -1,4 +1,6 @@
-"""Signs the certificates of users, and those that managers show them."""
+"""The users' CA: signs the certificates of users, and the server certificates with which managers serve the API to
+users.
+"""
 
 import ipaddress
 from collections.abc import Sequence
@@ -18,14 +20,14 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from pyswarm.common.security.roots import ROOT_BACKDATE
 from pyswarm.manager.ca.authority import SIGNS_CERTIFICATES, requested_key
 
-#: Hosts whose clocks are a little apart accept new certificates.
+#: How long before its creation a certificate is valid, so that a host whose clock is a little behind accepts it.
 _BACKDATE = timedelta(hours=1)
 _ROOT_LIFE = timedelta(days=20 * 365)
 _ROOT_NAME = "pyswarm users"
 
 
 def create_authority(cluster_id: str, now: datetime) -> tuple[bytes, bytes]:
-    """A new authority's certificate and key, PEM."""
+    """Creates a CA for users, and returns its certificate and its private key in PEM."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = _name(_ROOT_NAME, cluster_id)
     certificate = (
@@ -49,9 +51,11 @@ def certify(
     life: timedelta,
     served_at: Sequence[str] = (),
 ) -> x509.Certificate:
-    """Certifies the key of a request. ``served_at`` are the names and addresses of a server; a user has none.
+    """Returns a certificate for the key in the signing request ``csr_pem``. ``ca`` is the signer's certificate and
+    key in PEM.
 
-    Raises InvalidArgument for a request that cannot be read.
+    With names and addresses in ``served_at`` it is a server's certificate, and otherwise a user's client
+    certificate. Raises InvalidArgument for a request that cannot be read.
     """
     public_key = requested_key(csr_pem)
     root, root_key = x509.load_pem_x509_certificate(ca[0]), load_pem_private_key(ca[1], password=None)

@@ -1,4 +1,11 @@
-"""Which domains the services of a user who is limited to stacks may get. Pure."""
+"""Decides which domains the services of a limited user may get. Pure.
+
+- An admin has to grant the name to the user, as ``NAME`` or by a pattern ``*.NAME``.
+- No service and no closed path outside the user's stacks may have the name, even with another path.
+- A name that another stack's wildcard serves has to be granted as that exact name.
+- A wildcard must not cover a name of which other stacks serve only some paths.
+- A service keeps the domains that it has.
+"""
 
 from collections.abc import Collection, Iterable
 
@@ -16,7 +23,9 @@ MAX_PATTERNS = 100
 
 
 def parse_patterns(texts: tuple[str, ...]) -> tuple[str, ...]:
-    """Normalizes what an admin grants: names, and ``*.NAME`` for all below one. Raises InvalidArgument."""
+    """Normalizes the domains that an admin grants to a user, and drops duplicates. Each is a name, or ``*.NAME``
+    for all names below ``NAME``. Raises InvalidArgument.
+    """
     if len(texts) > MAX_PATTERNS:
         raise InvalidArgument(f"{len(texts)} domains are given, at most {MAX_PATTERNS} are allowed for a user")
     return tuple(dict.fromkeys(map(_pattern, texts)))
@@ -34,10 +43,11 @@ def _is_granted(name: str, patterns: Iterable[str]) -> bool:
 
 
 def require_own_domains(user: User | None, service: Service, view: View) -> None:
-    """Raises PermissionDenied if the service's spec claims a name that was not granted, or that another stack has.
+    """Raises PermissionDenied if a limited user gives the service a domain that was not granted to the user, or
+    that another stack has.
 
-    ``view`` is the whole store, before the change. A service keeps the domains that it has, whoever gave them,
-    but a redirect only as a redirect.
+    ``view`` is the whole store, before the change. A service keeps the domains that it has, whoever gave them.
+    They are checked again only if the service gets another certificate, or a redirect becomes an ordinary domain.
     """
     if user is None or not user.stacks:
         return
@@ -54,7 +64,7 @@ def require_own_domains(user: User | None, service: Service, view: View) -> None
             raise PermissionDenied(
                 f"user {user.name} may not use the domain {name}; {update} by an admin allows it"
             )
-    # Paths of one name share its cookies, and a longer path would take the other's requests.
+    # Paths of one name share its cookies, and a longer path would take the other stack's requests.
     taken = [name for name, other in sharing_names(view, service.id, claimed) if not sees(user, other, view)]
     foreign = [each for each in view.services.values() if not sees(user, each, view)] if claimed else []
     _require_apart_from_wildcards(user, claimed, {each for other in foreign for each in other.endpoint.domains})
@@ -66,7 +76,12 @@ def require_own_domains(user: User | None, service: Service, view: View) -> None
 
 
 def _require_apart_from_wildcards(user: User, claimed: Iterable[str], foreign: Collection[Domain]) -> None:
-    """An exact name takes requests from its wildcard, and a wildcard gets the paths that an exact name leaves."""
+    """Raises PermissionDenied if a claimed name would take requests from the ``foreign`` domains of other stacks,
+    because one of the two is a wildcard.
+
+    An exact name takes requests from the wildcard that covers it, so it needs a grant of that exact name. A
+    wildcard gets the paths that an exact name below it does not serve.
+    """
     names = {domain.name for domain in foreign}
     for name in claimed:
         if wildcard_of(name) in names and name not in user.domains:

@@ -1,4 +1,8 @@
-"""Which stacks are isolated from the others, and which services those can depend on. Pure."""
+"""Says which stacks are isolated, and which services a stack's services can depend on. Pure.
+
+A stack is isolated if it has or had an operator who is limited to stacks. Other stacks share names as they do in
+Docker.
+"""
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Service, ServiceSpec
@@ -6,21 +10,26 @@ from pyswarm.manager.consensus.state import View
 
 
 def isolated_stacks(view: View) -> frozenset[str]:
-    """The stacks that may hold what a limited operator put there."""
+    """Returns the names of the stacks that have or had a limited operator, and so may hold what that operator put
+    there.
+    """
     return view.cluster.access.isolated_stacks if view.cluster is not None else frozenset()
 
 
 def is_named_for_stack(name: str, spec: ServiceSpec) -> bool:
-    """Whether a name begins as ``stack deploy`` begins those of the spec's stack."""
+    """Returns whether ``name`` begins with the name of the spec's stack and ``_``, as the names that ``stack
+    deploy`` gives do.
+    """
     stack = spec.labels.get(STACK_LABEL)
     return bool(stack) and name.startswith(f"{stack}_")
 
 
 def find_dependency(view: View, spec: ServiceSpec, name: str) -> Service | None:
-    """The service that ``spec`` depends on by this name.
+    """Returns the service that ``spec`` depends on by this name, or None if it does not exist or does not count.
 
-    An operator of ``shop`` may depend on any ``shop_*`` before it exists. If the stack ``shop_eu`` has that name,
-    its service does not count, as the waiting tasks would report its state to the operator.
+    An operator of ``shop`` may depend on any ``shop_*`` before it exists. If a service of the stack ``shop_eu``
+    has that name and such an operator does not see it, the service does not count: the waiting tasks would report
+    its state to the operator.
     """
     found = view.services.by_name(name)
     if found is None or not is_named_for_stack(name, spec):

@@ -1,4 +1,7 @@
-"""The names that a template in a service's spec can expand to, on any node and in any task. Pure."""
+"""Works out the names that a template in a service's spec can expand to, on any node and in any task. Pure.
+
+An action is a part of a template between ``{{`` and ``}}``.
+"""
 
 import re
 from collections.abc import Iterable
@@ -12,26 +15,29 @@ from pyswarm.common.gotemplate import StepBudget
 from pyswarm.common.ids import ID_LENGTH
 from pyswarm.common.types import ServiceSpec
 
-#: The fields whose values the spec determines.
+#: The template fields whose values are the same in all tasks of a spec.
 _KNOWN = frozenset({".Service.Name", ".Service.Labels"})
 _ACTION = re.compile(r"\{\{")
 _ID_ACTION = re.compile(r"\{\{\s*\.(?:Task\.Slot|Task\.ID|Node\.ID|Service\.ID)\s*\}\}")
 _MAY_BEGIN_WITH_ID = re.compile(rf"[0-9]|[a-z0-9]{{{ID_LENGTH}}}|[a-z0-9]*$")
 #: How many actions are searched for the end of the fixed part. Each try parses the text again.
 _MAX_ACTIONS = 8
-#: For one spec. Rights are checked in the event loop.
+#: The budget of expansion steps for one spec. It is small, as rights are checked on the event loop.
 _MAX_STEPS = (1 + _MAX_ACTIONS) * MAX_NAME_STEPS
 
 
 class Pattern(NamedTuple):
-    """Names that begin with ``prefix``. ``rest`` is what follows: nothing, a slot or id and then anything, or
-    anything."""
+    """A set of names that begin with ``prefix``.
+
+    ``rest`` says what follows the prefix: nothing (``none``), a slot number or an ID and then anything (``id``),
+    or anything (``any``).
+    """
 
     prefix: str
     rest: Literal["none", "id", "any"] = "none"
 
     def overlaps(self, other: "Pattern") -> bool:
-        """Whether a name may fit both."""
+        """Returns whether some name may match both this pattern and ``other``."""
         short, long = sorted((self, other), key=lambda pattern: len(pattern.prefix))
         if not long.prefix.startswith(short.prefix):
             return False
@@ -40,12 +46,16 @@ class Pattern(NamedTuple):
 
 
 def pattern_of(text: str, spec: ServiceSpec) -> Pattern:
-    """A pattern that fits at least every name that ``text`` can expand to."""
+    """Returns a pattern that matches every name that the template ``text`` can expand to, and possibly more."""
     return patterns_of((text,), spec)[0]
 
 
 def patterns_of(texts: tuple[str, ...], spec: ServiceSpec) -> tuple[Pattern, ...]:
-    """``pattern_of`` for each text, with one budget. Beyond it, only the text before the first action is known."""
+    """Returns for each template a pattern that matches every name that it can expand to.
+
+    The templates share one budget of expansion steps. Once that is spent, a pattern has only the text before the
+    template's first action.
+    """
     return _patterns(texts, _values(spec)) if any(map(has_template, texts)) else tuple(map(Pattern, texts))
 
 
@@ -66,10 +76,12 @@ def _pattern(text: str, values: TemplateValues, budget: StepBudget) -> Pattern:
 
 
 def reads_labels(texts: Iterable[str], spec: ServiceSpec) -> bool:
-    """Whether the service's labels may change what one of the texts expands to. Beyond the budget, they may."""
+    """Returns whether the service's labels may change what one of the templates expands to. A template that cannot
+    be expanded within the budget of steps counts as reading the labels.
+    """
     values, budget = _values(spec), StepBudget(_MAX_STEPS)
     for text in filter(has_template, texts):
-        # The word also finds a branch that only some tasks take.
+        # Searching for the word also finds a branch of the template that only some tasks take.
         found = None if "Labels" in text else try_expand(text, values, budget)
         if found is None or ".Service.Labels" in found.read:
             return True
@@ -77,7 +89,9 @@ def reads_labels(texts: Iterable[str], spec: ServiceSpec) -> bool:
 
 
 def _fixed(text: str, values: TemplateValues, budget: StepBudget) -> str | None:
-    """What the text expands to, if that is the same for all tasks."""
+    """Returns what a template expands to if that is the same for all tasks. Returns None otherwise, or if it
+    cannot be expanded.
+    """
     found = try_expand(text, values, budget)
     return found.text if found is not None and found.read <= _KNOWN else None
 

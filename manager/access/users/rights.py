@@ -1,4 +1,16 @@
-"""What users of the swarm may see and change. Pure."""
+"""Decides what users of the swarm may change. Pure.
+
+- An admin may do everything, and so may a caller on a host's socket, for whom the user is None. A viewer changes
+  nothing.
+- An operator changes services, networks, secrets and configs, and backs up and restores volumes. A limited
+  operator may do that only within the user's stacks.
+- An option that gives access to the host needs a permission in ``User.allowed``.
+- A limited operator's tasks use no secret, config, network or volume of another stack.
+- A service that has more than the operator could give it may still be scaled. The operator may not change its
+  tasks, expose more of its ports, update the secrets and configs that it follows, or start processes in it.
+
+``visibility`` decides what users see.
+"""
 
 from collections.abc import Iterator
 
@@ -34,9 +46,9 @@ from pyswarm.manager.resources.fileversions.following import followed
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.sidecars import sharing_network
 
-#: Lets an operator's services use the swarm's own credentials for registries.
+#: The permission that lets an operator's services use the swarm's own credentials for registries.
 LOGINS = "registry-login"
-#: Lets an operator start processes in containers, and send them signals.
+#: The permission that lets an operator start processes in containers, and send them signals.
 _EXEC = "exec"
 #: What the permission of a call allows, for the error message.
 _ACTIONS = {_EXEC: "start processes in containers"}
@@ -48,13 +60,14 @@ _API_PORTS = frozenset({"tcp/2375", "tcp/2376"})
 _FREE_ULIMITS = {"memlock": 8 * 1024 * 1024, "nice": 0, "rtprio": 0}
 #: Permissions that give no access to the host or to other containers: only shares of its processors and memory.
 _HARMLESS = frozenset({"blkio", "cpu-shares", "cpuset", "memory-reservation", "network-none", "shm-size"})
-#: These log drivers send nothing anywhere.
+#: The log drivers that send nothing over the network.
 _LOCAL_LOGS = frozenset({"", "none", "json-file", "local", "journald"})
 
 
 def require_role(user: User, role: str, permission: str = "") -> None:
-    """Raises PermissionDenied unless the user has the role and the permission that a call needs
-    (``proto.control.calls``)."""
+    """Raises PermissionDenied unless the user is an admin, or has the role and the permission that a call needs
+    (``proto.control.calls``).
+    """
     if user.role == "admin":
         return
     if user.role != role:
@@ -91,12 +104,14 @@ def require_own_group(user: User | None, volume: Volume, view: View) -> None:
 
 
 def may_bind(user: User | None) -> bool:
-    """Whether the user may mount paths of the hosts."""
+    """Returns whether the user may mount paths of the hosts."""
     return user is None or user.role == "admin" or "bind" in user.allowed
 
 
 def may_use_logins(user: User | None) -> bool:
-    """Whether images that somebody chooses may be pulled with the swarm's own credentials."""
+    """Returns whether the images that this user chooses may be pulled with the swarm's own credentials for
+    registries.
+    """
     return user is None or user.role == "admin" or LOGINS in user.allowed
 
 
@@ -114,9 +129,11 @@ def require_owner(user: User | None, obj: Stored, view: View) -> None:
 
 
 def check_change(user: User, tx: Transaction, kind: str) -> None:
-    """Raises PermissionDenied if the transaction stores an object of ``kind`` that the user may not. What it
-    replaces or deletes was found in the user's view. What follows from the request, such as the network for
-    published ports, is no concern of the user."""
+    """Raises PermissionDenied if the transaction changes an object of ``kind`` in a way that the user may not.
+
+    The objects that it replaces or deletes were found in the user's view, so the user sees them. Objects of other
+    kinds are not checked: they follow from the request, as the network for published ports does.
+    """
     for old, new in tx.changed(kind):
         if new is not None:
             check_object(user, old, new, tx.view)
@@ -125,13 +142,20 @@ def check_change(user: User, tx: Transaction, kind: str) -> None:
 
 
 def _require_no_move_record(obj: Stored | None) -> None:
-    """It says which paths of a host the next ``compose up`` mounts."""
+    """Raises PermissionDenied if the object is the config that records how a project has moved in from Docker
+    Compose.
+
+    Only admins may change that config, as it says which paths of a host the next ``compose up`` mounts.
+    """
     if isinstance(obj, Config) and MOVED_IN_LABEL in obj.spec.labels:
         raise PermissionDenied(f"a config with the label {MOVED_IN_LABEL} needs the role admin")
 
 
 def check_object(user: User | None, old: Stored | None, new: Stored, view: View) -> None:
-    """As ``check_change``, for one object that ``view`` has already."""
+    """Raises PermissionDenied unless the user may create the object ``new``, or change ``old`` into it.
+
+    ``old`` is None for a new object. ``view`` is the whole store, and has ``new`` already.
+    """
     if user is None or user.role == "admin":
         return
     require_owner(user, new, view)
@@ -157,6 +181,9 @@ def check_exec(user: User, service: Service, running: ServiceSpec, view: View) -
 
 
 def _check_service(user: User, old: Service | None, spec: ServiceSpec, view: View) -> None:
+    """Raises PermissionDenied unless the user may give ``spec`` to a service, and NotFound if a limited user adds
+    a dependency that the user does not see. ``old`` is None for a new service.
+    """
     before = old.spec if old is not None else None
     # As with the swarm's policy, a service may still be scaled when its user could not create it.
     if before is None or _changes_tasks(before, spec, view) or _ports(spec) - _ports(before):
@@ -179,13 +206,17 @@ def _check_service(user: User, old: Service | None, spec: ServiceSpec, view: Vie
 
 
 def _ports(spec: ServiceSpec) -> set[tuple[str, int]]:
-    """The ports of its containers that a service publishes. A new one may expose what an admin gave it."""
+    """Returns the protocol and container port of each port that a service publishes. A newly published port may
+    expose what an admin gave the service.
+    """
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
     return {(port.protocol or "tcp", port.target_port) for port in ports}
 
 
 def _routes(service: Service | None) -> set[tuple[Domain, int]]:
-    """The domains of a service, each with the port of its containers. They expose it as published ports do."""
+    """Returns the domains that are routed to a service, each with the container port that it reaches. Domains
+    expose a service as published ports do.
+    """
     endpoint = service.endpoint if service is not None else Endpoint()
     ports, redirects = endpoint.domain_target.ports, endpoint.domain_options.redirects
     return {
@@ -196,7 +227,9 @@ def _routes(service: Service | None) -> set[tuple[Domain, int]]:
 
 
 def _check_followers(user: User, new: Secret | Config, view: View) -> None:
-    """Services that follow a secret or config are updated to its new version."""
+    """Raises PermissionDenied if a service follows the secret or config, and the user may not change that
+    service's tasks. A following service is updated to each new version.
+    """
     kind = key_of(new)[0]
     for service in users_of(view, new):
         if (kind, file_of(new.id)) not in followed(service.spec.task_template):
@@ -212,8 +245,11 @@ def _check_followers(user: User, new: Secret | Config, view: View) -> None:
 
 
 def _changes_tasks(before: ServiceSpec, spec: ServiceSpec, view: View) -> bool:
-    """Whether new tasks differ: by their spec, by labels that its templates use, or by the stack whose network
-    namespace they share."""
+    """Returns whether tasks of ``spec`` would differ from tasks of ``before``.
+
+    They differ if the task template does, if changed labels may affect a template, or if the service changes its
+    stack while it shares a network namespace.
+    """
     if spec.task_template != before.task_template:
         return True
     if spec.labels == before.labels:
@@ -234,8 +270,11 @@ def _changes_tasks(before: ServiceSpec, spec: ServiceSpec, view: View) -> bool:
 
 
 def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view: View) -> None:
+    """Raises PermissionDenied unless the user may run tasks of ``spec``: the user has every permission that they
+    need, and they use nothing of another stack.
+    """
     template = spec.task_template
-    # Tasks that share a network namespace reach what the others listen on, also on the loopback.
+    # Tasks that share a network namespace reach each other's listening ports, also on the loopback interface.
     for other in sharing_network(spec, view.services.values()):
         for name in sorted(permissions_of(other.spec.task_template) - _HARMLESS):
             _require_permission(user, name, f"the network of {other.spec.name}, which has {WORDS[name]},")
@@ -256,7 +295,9 @@ def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view
 
 
 def possible_specs(service: Service, view: View) -> Iterator[TaskSpec]:
-    """What the service's tasks have, or may get without a further request: an update may stall, or roll back."""
+    """Yields the task specs that the service's tasks have, or may get without a further request. An update may
+    stall, which keeps old tasks, or roll back to the previous spec.
+    """
     yield service.spec.task_template
     yield from (task.spec for task in view.tasks.by_service(service.id) if not task.status.state.ended)
     status = service.update_status
@@ -273,8 +314,11 @@ def _require_permission(user: User, name: str, what: str) -> None:
 
 
 def _at_the_hosts_cost(spec: ServiceSpec, view: View) -> Iterator[tuple[str, str]]:
-    """Options that take from the host's own processes, each with its permission. Operators of release 0.2 needed
-    none for them, so a service keeps those that it has."""
+    """Yields the spec's options that take resources or ports from the host's own processes, each as its permission
+    and its description.
+
+    Operators of release 0.2 needed no permission for these options, so a service keeps the options that it has.
+    """
     container = spec.task_template.container_spec
     if container.oom_score_adj < 0:
         yield "oom-score-adj", f"--oom-score-adj {container.oom_score_adj}"
@@ -289,8 +333,11 @@ def _at_the_hosts_cost(spec: ServiceSpec, view: View) -> Iterator[tuple[str, str
 
 
 def _done_by_the_host(spec: TaskSpec) -> dict[str, str]:
-    """What a host's engine would reach for a task with the host's own address, which others may trust: by the
-    permission for that."""
+    """Returns the permission that a task needs if the host's engine would connect to another machine for it, as
+    ``{permission: description}``; else an empty dict.
+
+    A remote log driver or a remote volume connects from the host's own address, which other machines may trust.
+    """
     driver = spec.log_driver
     if driver is not None and driver.name not in _LOCAL_LOGS:
         return {"network-host": f"the log driver {driver.name}"}
@@ -304,7 +351,11 @@ def _done_by_the_host(spec: TaskSpec) -> dict[str, str]:
 
 
 def _of_others(user: User, spec: TaskSpec, view: View) -> Iterator[str]:
-    """What an admin gave a service of other stacks: its tasks read their secrets, and reach their services."""
+    """Yields a description of each secret, config and network in the task spec that the user does not see.
+
+    An admin may have given a service such objects of other stacks. Its tasks then read those stacks' secrets, or
+    reach their services.
+    """
     for use in file_uses(spec.container_spec):
         file = file_object(view, use.kind, use.id)
         if file is not None and not sees(user, file, view):

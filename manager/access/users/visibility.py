@@ -1,9 +1,14 @@
-"""The store as a user sees it: for one who is limited to stacks, the objects of other stacks do not exist.
+"""The store as a user sees it. For a user who is limited to stacks, the objects of other stacks do not exist.
 
-Every name or id in a request is resolved in ``callers_view``. The whole store is only for what stacks share, such
-as names, ports and addresses that are taken.
-
-A host's path can have the data of several stacks. It exists only for a user who has all of them.
+- A user without stacks sees everything.
+- A limited user sees the objects of the user's stacks, all nodes, and the networks that belong to no stack, but no
+  DNS zone.
+- A host's path can have the data of several stacks. A limited user sees it only if the user has all of those
+  stacks.
+- A request that changes a service also sees what the service refers to already, as an admin may have given it an
+  object of another stack.
+- Every name or ID in a request is resolved in ``callers_view``. The whole store is only for what stacks share,
+  such as the names, ports and addresses that are taken.
 """
 
 from collections.abc import Callable, Iterable
@@ -50,12 +55,16 @@ T = TypeVar("T", bound=Stored)
 
 
 def require_caller(view: View, origin: Origin | None) -> User | None:
-    """The user who called, as the swarm knows them now; None for a caller without limits. Raises PermissionDenied
-    for a certificate that is not a user's, or was replaced."""
+    """Returns the stored user who has the origin's certificate, or None for a caller without a user's certificate,
+    who has no limits.
+
+    Raises PermissionDenied if the user was removed or has a newer certificate, and Unavailable while this manager
+    is starting.
+    """
     if origin is None or not origin.certificate:
         return None
     if view.cluster is None:
-        # Not a refusal, which would end the user's streams and be audited.
+        # PermissionDenied would end the user's streams, and be audited.
         raise Unavailable("this manager is still starting; try again in a moment")
     found = next((user for user in view.cluster.access.users if user.certificate == origin.certificate), None)
     if found is None:
@@ -66,13 +75,18 @@ def require_caller(view: View, origin: Origin | None) -> User | None:
 
 
 def callers_view(view: View, service: Service | None = None) -> View:
-    """What the sender of the present request sees of ``view``. For a change of ``service`` that includes what it
-    already refers to: an admin may have given it a network or secret of another stack."""
+    """Returns the part of ``view`` that the sender of the current request may see.
+
+    Pass ``service`` for a change of that service. The result then includes what the service already refers to, as
+    an admin may have given it a network or secret of another stack.
+    """
     return view_for(require_caller(view, ORIGIN.get()), view, service)
 
 
 def view_for(user: User | None, view: View, service: Service | None = None) -> View:
-    """As ``callers_view``, for any user."""
+    """Returns the part of ``view`` that ``user`` may see, and the objects that ``service`` refers to, if it is
+    given.
+    """
     if user is None or not user.stacks:
         return view
     specs = (service.spec, service.previous_spec) if service is not None else ()
@@ -81,33 +95,40 @@ def view_for(user: User | None, view: View, service: Service | None = None) -> V
 
 
 def sees(user: User, obj: object, view: View) -> bool:
-    """Whether a user may see an object: with ``stacks`` only what is theirs, the nodes, and networks that are
-    nobody's. ``view`` is the whole store."""
+    """Returns whether a user may see an object. ``view`` is the whole store.
+
+    A limited user sees the objects of the user's stacks, networks without a stack, and the kinds of objects that
+    never belong to a stack, such as nodes.
+    """
     if not user.stacks or not isinstance(
         obj, Service | Task | Network | Secret | Config | Volume | Operation | Backup | Deployment
     ):
         return True
     if isinstance(obj, Config) and obj.spec.labels.get(MOVED_IN_LABEL) in user.stacks:
-        return True  # it has no stack's label, so that it outlasts the stack's removal
+        return True  # Such a config has no stack's label, so that it outlasts the stack's removal.
     return owns(user, obj, view) or (isinstance(obj, Network) and not stack_of(obj, view))
 
 
 def owns(user: User, obj: Stored, view: View) -> bool:
-    """Whether an object belongs to the user's stacks, and to no other stack."""
+    """Returns whether an object belongs to the user's stacks, and to no other stack."""
     if isinstance(obj, Volume | Backup | Operation):
         return _has_all(user, _stacks_of_data(obj, view))
     return stack_of(obj, view) in user.stacks
 
 
 def sees_listed(user: User, volume: VolumeInfo, view: View) -> bool:
-    """As ``sees``, for a volume that a node lists. Its record goes first, as a node could claim any label."""
+    """Returns whether a user may see a volume that a node has listed. If the store has a record of the volume,
+    that record decides, as a node could claim any label.
+    """
     if volume.stored is not None:
         return sees(user, volume.stored, view)
     return not user.stacks or volume.labels.get(STACK_LABEL) in user.stacks
 
 
 def sees_event(user: User, event: ClusterEvent) -> bool:
-    """As ``sees``, by the labels that the object had at the event: it may be gone by now."""
+    """Returns whether a user may see an event. The labels that the object had at the event decide, as the object
+    may be gone by now.
+    """
     if not user.stacks or event.type == "node":
         return True
     if event.type == "operation":
@@ -117,6 +138,7 @@ def sees_event(user: User, event: ClusterEvent) -> bool:
 
 
 def _has_all(user: User, stacks: set[str]) -> bool:
+    """Returns whether ``stacks`` is not empty and all of them are the user's."""
     return bool(stacks) and stacks.issubset(user.stacks)
 
 
@@ -134,8 +156,11 @@ def _stacks_of_data(obj: Volume | Backup | Operation, view: View) -> set[str]:
 
 
 def stack_of(obj: Stored, view: View) -> str:
-    """The stack to which an object belongs; empty for none. Tasks belong to that of their service, and all
-    versions of a secret or config to that of the newest. For volumes, backups and operations, use ``owns``."""
+    """Returns the name of the stack to which an object belongs, or an empty string.
+
+    A task belongs to the stack of its service, and all versions of a secret or config to the stack of the newest
+    version. For volumes, backups and operations, use ``owns``.
+    """
     if isinstance(obj, Task):
         service = view.services.get(obj.service_id)
         return (service.spec.labels if service is not None else obj.service_labels).get(STACK_LABEL, "")
@@ -147,11 +172,12 @@ def stack_of(obj: Stored, view: View) -> str:
 
 
 def stacks_in_words(user: User) -> str:
-    """``the stack shop``, for errors."""
+    """Returns the user's stacks as words for an error message, such as ``the stack shop``."""
     return f"the stack{'s' if len(user.stacks) > 1 else ''} {', '.join(user.stacks)}"
 
 
 def _referred_to(spec: ServiceSpec, view: View) -> Iterable[str]:
+    """Yields the IDs of the networks, secrets, configs and services that a spec refers to."""
     yield from (attachment.target for attachment in spec.task_template.networks)
     yield from (file_of(version) for _, version in file_keys(spec.task_template.container_spec))
     needed = (find_dependency(view, spec, dependency.service) for dependency in spec.pyswarm.depends_on)
@@ -159,6 +185,8 @@ def _referred_to(spec: ServiceSpec, view: View) -> Iterable[str]:
 
 
 class _LimitedTable(Table[T]):
+    """A table of the store that hides the objects for which ``is_visible`` is false."""
+
     def __init__(self, whole: Table[T], is_visible: Callable[[Stored], bool]) -> None:
         super().__init__(whole.kind)
         self._whole = whole
@@ -195,6 +223,8 @@ class _Volumes(_LimitedTable[Volume], VolumeTable):
 
 
 class _LimitedView(View):
+    """A view of the store that hides what a limited user may not see."""
+
     def __init__(self, whole: View, is_visible: Callable[[Stored], bool]) -> None:
         self._whole = whole
         self.nodes, self.clusters = whole.nodes, whole.clusters
@@ -206,14 +236,16 @@ class _LimitedView(View):
         self.volumes = _Volumes(whole.volumes, is_visible)
         self.operations = _LimitedTable(whole.operations, is_visible)
         self.backups = _LimitedTable(whole.backups, is_visible)
-        # No request names one: they are found by the domains of the services that the user sees.
+        # Certificates need no filter. No request names one: they are found by the domains of the services that the
+        # user sees.
         self.domain_certificates = whole.domain_certificates
-        # Likewise by the volumes.
+        # Baselines need no filter, as they are found by the volumes that the user sees.
         self.baselines = whole.baselines
         # A zone has the names of all stacks.
         self.zones = _LimitedTable[Zone](whole.zones, lambda _zone: False)
         self.deployments = _LimitedTable(whole.deployments, is_visible)
-        # Likewise by the deployments, and by the name of a project that the user may change.
+        # These need no filter. Files are found by the deployments that the user sees, and locks by the name of a
+        # project that the user may change.
         self.deployment_files, self.project_locks = whole.deployment_files, whole.project_locks
 
     @property

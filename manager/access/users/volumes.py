@@ -1,7 +1,11 @@
-"""Which stack a volume belongs to. Pure.
+"""Decides which stack a volume belongs to, and keeps stacks from mounting each other's volumes. Pure.
 
-``stack deploy`` begins a volume's name with the stack's and ``_``, but ``shop_eu_data`` may be of ``shop`` or of
-``shop_eu``. It belongs to the one that has it: in a service, or by the label of a volume that remains.
+- ``stack deploy`` begins a volume's name with the stack's name and ``_``. But ``shop_eu_data`` may be a volume of
+  ``shop`` or of ``shop_eu``.
+- So a volume belongs to the stack that has it: one of the stack's services mounts it, or the volume has the
+  stack's label.
+- If several stacks have a volume, the owner is the stack with the longest name that begins the volume's name.
+- A limited user may mount only volumes of the user's stacks.
 """
 
 from collections.abc import Iterator, Sequence
@@ -20,19 +24,25 @@ from pyswarm.manager.resources.volume_records.paths import paths_on
 
 
 class _Use(NamedTuple):
-    """A stack has volumes of these names. It is empty for a service without one."""
+    """The fact that a stack has the volumes whose names match ``names``. ``stack`` is empty for a service without
+    a stack.
+    """
 
     stack: str
     names: Pattern
 
     @property
     def rank(self) -> int:
-        """Of the stacks that have a volume, that with the highest rank owns it; 0 owns nothing."""
+        """The strength of the stack's claim to the volumes: the length of the stack's name if their names begin
+        with it and ``_``, and else 0. The stack with the highest rank owns a volume, and rank 0 owns nothing.
+        """
         return len(self.stack) if self.names.prefix.startswith(f"{self.stack}_") else 0
 
 
 def mounted_volumes(spec: ServiceSpec) -> list[tuple[Mount, Pattern]]:
-    """The mounts of named volumes, each with the names that it can expand to."""
+    """Returns the spec's mounts of named volumes, each with the pattern of the names that its source can expand
+    to.
+    """
     mounts = [
         mount for mount in spec.task_template.container_spec.mounts if mount.type == "volume" and mount.source
     ]
@@ -42,8 +52,12 @@ def mounted_volumes(spec: ServiceSpec) -> list[tuple[Mount, Pattern]]:
 def require_own_volumes(
     user: User, spec: ServiceSpec, before: ServiceSpec | None, view: View, on_nodes: Sequence[VolumeInfo] = ()
 ) -> None:
-    """Raises PermissionDenied if a task of ``spec`` could mount a volume that is not of the user's stacks.
-    ``on_nodes`` are volumes that engines have, of which the store knows only those that keep data on a host."""
+    """Raises PermissionDenied if the user is limited to stacks, and a task of ``spec`` could mount a volume that
+    does not belong to them.
+
+    ``before`` is the service's spec before the change. ``on_nodes`` are the volumes that the engines have listed;
+    the store knows only the volumes that keep data on a host.
+    """
     mounts = mounted_volumes(spec)
     if not user.stacks or not mounts:
         return
@@ -67,7 +81,9 @@ def require_own_volumes(
 
 
 def require_own_path(user: User | None, node_id: str, path: str, view: View) -> None:
-    """Raises PermissionDenied if a path of the node is, contains or lies in one that the user does not see."""
+    """Raises PermissionDenied if a path on the node is, contains or lies in a recorded path that the user does not
+    see.
+    """
     if user is None:
         return
     for recorded, record in paths_on(view, node_id).items():
@@ -79,9 +95,13 @@ def require_own_path(user: User | None, node_id: str, path: str, view: View) -> 
 
 
 def bound_mount(spec: ServiceSpec, before: ServiceSpec | None, view: View, on_nodes: Sequence[VolumeInfo]) -> str:
-    """Returns the source of a new mount that can name a volume with ``o: bind``; empty if there is none. An engine
-    mounts an existing volume with the options that it has, whatever the mount says. Other services count too, as
-    their tasks create such a volume on further nodes."""
+    """Returns the source of the first new mount in ``spec`` that may name a volume with the option ``o: bind``, or
+    an empty string.
+
+    Such a mount is in fact a bind mount, as an engine mounts an existing volume with the options that it has,
+    whatever the mount says. The mounts of other services count too, as their tasks create such a volume on further
+    nodes.
+    """
     bound = {Pattern(volume.name) for volume in on_nodes if bound_path(volume.options)}
     bound.update(Pattern(record.spec.name) for record in view.volumes.values() if bound_path(record.spec.options))
     for service in view.services.values():
@@ -94,10 +114,11 @@ def bound_mount(spec: ServiceSpec, before: ServiceSpec | None, view: View, on_no
 
 
 def contested_volumes(view: View, spec: ServiceSpec, before: ServiceSpec | None) -> list[tuple[Mount, Pattern]]:
-    """The new mounts with which a stack claims a volume by its name, where that matters for an isolated stack.
+    """Returns the new mounts in ``spec`` whose volumes are named for the spec's stack and concern an isolated
+    stack: either the spec's stack is isolated, or the name could also be an isolated stack's.
 
-    An admin who names a volume ``shop_data`` in the stack ``backup`` asks for that of ``shop``. But
-    ``shop_eu_data`` is also what ``stack deploy`` calls the volume ``data`` of ``shop_eu``.
+    An admin who names a volume ``shop_data`` in the stack ``backup`` asks for the volume of ``shop``. But
+    ``shop_eu_data`` is ambiguous, as it is also what ``stack deploy`` calls the volume ``data`` of ``shop_eu``.
     """
     isolated = isolated_stacks(view)
     if not isolated:
@@ -114,9 +135,12 @@ def contested_volumes(view: View, spec: ServiceSpec, before: ServiceSpec | None)
 def require_no_adoption(
     view: View, spec: ServiceSpec, before: ServiceSpec | None, on_nodes: Sequence[VolumeInfo] = ()
 ) -> None:
-    """Raises AlreadyExists if a service newly mounts as its stack's own a volume that another stack owns, and the
-    operators of either could reach the other's data. An external volume is what the admin asked for, unless the
-    mount would make it this stack's."""
+    """Raises AlreadyExists if a service newly mounts, as its own stack's, a volume that another stack owns, and
+    one of the two stacks is isolated. The operators of one stack could then reach the other stack's data.
+
+    A mount of an external volume is allowed, as the admin has asked for that volume, unless the mount would make
+    this stack its owner.
+    """
     contested = contested_volumes(view, spec, before)
     if not contested:
         return
@@ -145,7 +169,11 @@ def require_no_adoption(
 def _uses(
     view: View, spec: ServiceSpec, before: ServiceSpec | None, on_nodes: Sequence[VolumeInfo]
 ) -> Iterator[_Use]:
-    """What all stacks have before a service gets ``spec``. The view may already show the change."""
+    """Yields which stack has which volumes, before a service gets ``spec``. The sources are the specs of services
+    and of their tasks, and the labels of volumes.
+
+    ``view`` may already show the change, so ``before`` stands in for that service's spec.
+    """
     others = [service.spec for service in view.services.values() if service.spec.name != spec.name]
     # An automatic rollback restores the previous spec without any check.
     previous = [service.previous_spec for service in view.services.values()]
@@ -158,21 +186,26 @@ def _uses(
 
 
 def _running_specs(view: View) -> Iterator[ServiceSpec]:
-    """The specs of tasks with mounts that have not ended. An update that stalls keeps them for any length of
-    time."""
+    """Yields service specs that describe the tasks which have mounts and have not ended. An update that stalls
+    keeps old tasks for any length of time.
+    """
     last: dict[str, tuple[TaskSpec, dict[str, str]]] = {}
     for task in view.tasks.values():
         if not task.spec.container_spec.mounts or task.status.state.ended:
             continue
-        # Most tasks have the same spec as their service's last one.
+        # Most tasks have the same spec as the previous task of their service.
         if last.get(task.service_id) != (task.spec, task.service_labels):
             last[task.service_id] = task.spec, task.service_labels
             yield ServiceSpec(name=task.service_name, labels=task.service_labels, task_template=task.spec)
 
 
 def _suspected(view: View, on_nodes: Sequence[VolumeInfo], own_stacks: Sequence[str]) -> set[_Use]:
-    """Volumes without a stack's label that the operator of another stack could have filled. They count only
-    against mounts with the label, whose own volumes would have it: an admin creates external ones without."""
+    """Returns the claims that other isolated stacks may have to volumes without a stack's label, because of the
+    volumes' names. An operator of such a stack could have filled the volume.
+
+    These claims count only against mounts that have a stack's label, as such a mount's own volume would have the
+    label too. An admin creates external volumes without it.
+    """
     others = isolated_stacks(view).difference(own_stacks)
     unlabelled = {volume.name for volume in on_nodes if not volume.labels.get(STACK_LABEL)}
     heads = ((name[:at], name) for name in unlabelled for at, char in enumerate(name) if char == "_")
@@ -180,4 +213,5 @@ def _suspected(view: View, on_nodes: Sequence[VolumeInfo], own_stacks: Sequence[
 
 
 def _label_of(mount: Mount) -> str:
+    """Returns the stack that the mount's volume labels name, or an empty string."""
     return mount.volume_options.labels.get(STACK_LABEL, "") if mount.volume_options is not None else ""
