@@ -1,4 +1,4 @@
-"""Which nodes a user asks about, and what to say of those that did not answer."""
+"""Finds the nodes that a user asks about, and words the warnings about nodes that did not answer."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -9,7 +9,9 @@ from pyswarm.manager.nodes.queries import Answers
 
 
 def asked_nodes(view: View, ref: str) -> dict[str, Node]:
-    """The node with this id or host name, or all of them; by id. Raises NotFound."""
+    """Returns, by ID, the nodes that have ``ref`` as their ID or host name, or all nodes if ``ref`` is empty.
+    Raises NotFound.
+    """
     nodes = view.nodes
     if not ref:
         return {node.id: node for node in nodes.values()}
@@ -18,6 +20,6 @@ def asked_nodes(view: View, ref: str) -> dict[str, Node]:
 
 
 def left_out(nodes: Mapping[str, Node], answers: Answers[Any]) -> list[str]:
-    """A warning for each node that refused or did not answer."""
+    """Returns a warning for each node that refused a query or did not answer it."""
     failed = ((nodes[node_id].display_name, exc) for node_id, exc in answers.failed.items())
     return [f"node {hostname} is left out: {exc}" for hostname, exc in sorted(failed, key=lambda f: f[0])]

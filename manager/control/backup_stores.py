@@ -1,4 +1,4 @@
-"""Adds, lists and removes S3 stores."""
+"""Adds, lists and removes the S3 stores for backups."""
 
 import asyncio
 import re
@@ -38,7 +38,11 @@ _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 
 
 class BackupStoreControl:
-    """Runs on the leader only. ``statuses`` is that of ``StoreSync``."""
+    """Handles the calls that add, list and remove backup stores, and that read the recovery key. Runs on the
+    leader only.
+
+    ``statuses`` returns the state of each store, as ``StoreSync`` knows it.
+    """
 
     def __init__(
         self,
@@ -54,19 +58,21 @@ class BackupStoreControl:
 
     @handles(calls.LIST_BACKUP_STORES)
     async def list(self, _request: pb.Empty, _context: HandlerContext) -> pb.ListReply:
-        """The stores, the default one first."""
+        """Returns the status of each backup store, the default store first."""
         await self._raft.read_barrier()
         return list_reply(self._statuses())
 
     @handles(calls.READ_RECOVERY_KEY)
     async def recovery_key(self, _request: pb.Empty, _context: HandlerContext) -> pb.RecoveryKey:
-        """The key that opens every backup of this swarm."""
+        """Returns the key that decrypts every backup of this swarm, and creates that key if there is none."""
         await self._raft.read_barrier()
         return pb.RecoveryKey(key=await ensure_recovery_key(self._store))
 
     @handles(calls.ADD_BACKUP_STORE)
     async def add(self, request: pb.AddBackupStoreRequest, _context: HandlerContext) -> pb.RecoveryKey:
-        """Tests a store and adds it, or gives an existing one another key or URL. Returns the recovery key."""
+        """Tests a backup store and adds it, or gives an existing store other credentials or another URL. Returns
+        the recovery key.
+        """
         name, url = request.name, request.url
         if not _NAME.fullmatch(name):
             raise InvalidArgument(
@@ -92,6 +98,9 @@ class BackupStoreControl:
         return pb.RecoveryKey(key=key)
 
     async def _probe(self, new: BackupStore) -> None:
+        """Tests that the store's bucket can be used. If an existing store gets another location, that location
+        must have its backups.
+        """
         known = stores_of(self._store.view)
         moves = any(old.name == new.name and not _same_location(old, new) for old in known.stores)
 
@@ -110,12 +119,14 @@ class BackupStoreControl:
         except TimeoutError as exc:
             raise FailedPrecondition(f"{new.url} has not answered for {PROBE_TIMEOUT_S:g} s") from exc
         except PyswarmError as exc:
-            # The client would take a retryable error for one of the managers, and try again.
+            # The client would take a retryable error for a failure of the managers, and retry.
             raise (FailedPrecondition(str(exc)) if exc.retryable else exc) from None
 
     @handles(calls.REMOVE_BACKUP_STORE)
     async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.Empty:
-        """Makes the swarm forget a store. Nothing in the bucket is deleted."""
+        """Removes a backup store and the records of its backups from the swarm. Nothing in the bucket is
+        deleted.
+        """
         name = request.ref
 
         def build(tx: Transaction) -> None:
@@ -140,6 +151,9 @@ def _remove_backups(name: str, tx: Transaction) -> None:
 
 
 def _refuse_used(view: View, name: str, *, force: bool) -> None:
+    """Raises InUse if a volume names the store for its backups or, unless ``force`` is set, if the store has
+    backups.
+    """
     for volume in view.volumes.values():
         if volume.settings.backup_to == name:
             raise InUse(
@@ -165,7 +179,9 @@ def _same_location(one: BackupStore, other: BackupStore) -> bool:
 
 
 def _use_every_right(bucket: ObjectStore) -> None:
-    """A missing right would otherwise show only in the first backup, or when old ones are removed."""
+    """Lists, writes, reads and deletes a test object, to check the credentials' rights on the bucket. A missing
+    right would otherwise show only in the first backup, or when old backups are removed.
+    """
     key, content = f"probes/{new_id()}", b"pyswarm tests whether it can use this store\n"
     bucket.sizes("probes")
     bucket.put(key, content)

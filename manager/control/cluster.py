@@ -28,7 +28,7 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class ClusterControl:
-    """Runs on the leader only, and may raise NotLeader."""
+    """Handles the call that updates the swarm's settings. Runs on the leader only."""
 
     def __init__(self, store: Store, raft: RaftLeadership, ca: CAChanges) -> None:
         self._store = store
@@ -37,14 +37,18 @@ class ClusterControl:
 
     @handles(calls.UPDATE_CLUSTER)
     async def update(self, request: pb.UpdateClusterRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Changes settings and, if asked, makes new join tokens and a new unlock key, which replace the old ones
-        at once, or begins to replace the root certificate."""
+        """Changes the swarm's settings, and returns the cluster object.
+
+        If the request asks for it, this also replaces the join tokens and the unlock key, which takes effect at
+        once, or begins to rotate the root certificate.
+        """
         spec = decoded(request.spec, ClusterSpec) if request.spec else None
         if spec is not None:
             await run_check(specs.check_cluster, spec)
         await self._raft.read_barrier()
         present = cluster_of(self._store.view)
-        if spec is not None and spec.log_driver != present.spec.log_driver:  # the first release had no limit
+        # Only a changed log driver is checked, as the first release had no limit.
+        if spec is not None and spec.log_driver != present.spec.log_driver:
             check_log_driver(spec)
         if spec is not None and spec.pyswarm.policy.nodes != present.spec.pyswarm.policy.nodes:
             check_policy_size(spec.pyswarm.policy)
@@ -81,8 +85,12 @@ class ClusterControl:
 
 
 def encrypt_swarm(tx: Transaction, ingress_id: str) -> None:
-    """Completes a transaction that has turned on the swarm's encryption: an unused ingress network is replaced by
-    an encrypted one. Raises FailedPrecondition if a node is too old, or would lose its published ports."""
+    """Completes a transaction that has turned on the swarm's encryption: replaces an unused ingress network by an
+    encrypted network.
+
+    Raises FailedPrecondition if a node's release is too old, or if a node that is up cannot use WireGuard and so
+    would lose its published ports.
+    """
     view = tx.view
     require_support(view, NetworkTransport.ENCRYPTED, "--encrypted")
     for node in view.nodes.values():
@@ -103,7 +111,7 @@ def encrypt_swarm(tx: Transaction, ingress_id: str) -> None:
 
 
 def _require_no_nat(view: View) -> None:
-    """Raises FailedPrecondition if a node can be reached only in an encrypted swarm."""
+    """Raises FailedPrecondition if a node is behind NAT, and so can be reached only in an encrypted swarm."""
     for node in view.nodes.values():
         if public_addr(node.description) and not node.data_path_addr:
             raise FailedPrecondition(

@@ -1,4 +1,7 @@
-"""Shows the state of domains and the swarm's CA for them, has certificates renewed, and releases closed paths."""
+"""Shows the state of domains and the swarm's CA for domains, renews certificates, and releases closed paths.
+
+A closed path is a protected path that has lost its service, and answers 403.
+"""
 
 from msgspec.structs import replace
 
@@ -30,12 +33,15 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.queries import CONTAINER_LISTENERS
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: A slow host must not hold up the rest of ``service why``.
+#: How long a host may take to list a container's listening ports. A slow host must not hold up the rest of
+#: ``service why``.
 _LISTENERS_TIMEOUT_S = 2.0
 
 
 class DomainControl:
-    """Users who are limited to stacks see the domains of their services."""
+    """Handles the calls about domains and their certificates. A user who is limited to stacks sees only the
+    domains of those stacks.
+    """
 
     def __init__(
         self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker, observer: DomainObserver
@@ -48,8 +54,10 @@ class DomainControl:
 
     @handles(calls.LIST_DOMAINS, local=lambda request: request.stale)
     async def statuses(self, request: pb.ListDomainsRequest, _context: HandlerContext) -> pb.ListReply:
-        """All domains, by name and path, as this manager's store has them. Only the leader
-        knows of failing requests."""
+        """Returns the status of each domain and closed path that the caller sees, sorted by name and path.
+
+        A stale read is answered from this manager's own store. Only the leader knows of failing requests.
+        """
         await wait_until_readable(self._store, self._raft, request.stale)
         view, slices = callers_view(self._store.view), Slices(self._clock)
         statuses = DomainStatuses(view, timestamp(self._clock.now()), self._observer.availability)
@@ -60,7 +68,9 @@ class DomainControl:
         return list_reply(sorted(found, key=lambda status: (status.name, status.path)))
 
     async def diagnose(self, service: Service) -> tuple[DomainStatus, ...]:
-        """The domains of one service. This also asks a host whether a task listens on their ports."""
+        """Returns the status of each domain of one service. This also asks the host of the newest serving task
+        whether that task listens on the domains' ports.
+        """
         if not service.endpoint.domains:
             return ()
         view = self._store.view
@@ -76,7 +86,9 @@ class DomainControl:
         return tuple(statuses.of(service, problems))
 
     async def _ask_listeners(self, task: Task) -> list[ListeningPort] | None:
-        """Returns None without an answer, as the rest of the explanation is still of use."""
+        """Asks the task's host which ports its container listens on. Returns None if there is no container or no
+        answer, as the rest of the diagnosis is still of use.
+        """
         if task.status.container_status is None:
             return None
         container_id = task.status.container_status.container_id
@@ -89,8 +101,11 @@ class DomainControl:
 
     @handles(calls.GET_DOMAIN_CA)
     async def root_certificate(self, _request: pb.Empty, _context: HandlerContext) -> pb.DomainCA:
-        """The root of the swarm's CA for domains, in PEM. It is created if need be, so that clients can trust it
-        before the first domain; but a viewer changes nothing."""
+        """Returns the root certificate of the swarm's CA for domains, in PEM.
+
+        The CA is created if it does not exist, so that clients can trust it before the first domain. A viewer may
+        change nothing, and gets NotFound instead.
+        """
         await self._raft.read_barrier()
 
         def build(tx: Transaction) -> bytes:
@@ -103,8 +118,9 @@ class DomainControl:
 
     @handles(calls.RENEW_DOMAIN)
     async def renew(self, request: pb.RenewDomainRequest, _context: HandlerContext) -> pb.WarningsReply:
-        """Has a name's certificate replaced without waiting for its renewal time or a backoff. Returns
-        warnings."""
+        """Requests a new certificate for a domain name, without waiting for its renewal time or a backoff. The
+        swarm's own CA signs at once. Returns warnings.
+        """
         name = parse_name(request.name.removeprefix("https://").partition("/")[0])
 
         def build(tx: Transaction) -> list[str]:
@@ -131,7 +147,7 @@ class DomainControl:
 
     @handles(calls.RELEASE_DOMAIN)
     async def release(self, request: pb.ReleaseDomainRequest, _context: HandlerContext) -> pb.Empty:
-        """Opens a closed path."""
+        """Releases a closed path: a protected path that has lost its service, and has answered 403 since then."""
         domain, _ = parse_domain(request.name.removeprefix("https://"))
         await self._store.update(
             lambda tx: release_path(tx, domain, require_caller(tx.view, ORIGIN.get())), reason=f"release {domain}"

@@ -1,5 +1,6 @@
-"""What users ask of a node whose containers they enter: that it listens to their manager, so that they reach its
-engine, and to pass signals on. And whether an operator may enter one."""
+"""The calls behind ``exec`` and other uses of a node's engine: connects a manager with that engine, checks whether
+an operator may enter a container, and passes signals on.
+"""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -26,8 +27,12 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class EngineReach:
-    """``reach`` begins on the manager whose users need a node. The rest runs on the leader only, which all
-    nodes listen to, and may raise NotLeader."""
+    """Handles the calls that connect a manager with a node's engine, authorise an exec, and signal an exec's
+    process.
+
+    ``reach`` begins on the manager whose users need the node. The rest runs on the leader only, as every node
+    listens to the leader's queries.
+    """
 
     def __init__(
         self, store: Store, queries: QueryBroker, engines: EngineSockets, leader: LeaderCalls, node_id: str
@@ -41,7 +46,12 @@ class EngineReach:
 
     @handles(calls.REACH_ENGINE, local=lambda request: not request.manager_id)
     async def reach(self, request: pb.ReachEngineRequest, context: HandlerContext) -> pb.ReachEngineReply:
-        """Connects a manager, at first this one, with a node's engine. The leader has the node listen to it."""
+        """Connects this manager with a node's engine, and returns the path of a local socket that leads to that
+        engine.
+
+        If there is no link yet, this manager sends the same call to the leader, with its own ID as ``manager_id``.
+        The leader then tells the node to connect to that manager, and returns no socket.
+        """
         if request.manager_id:
             await self._link(request.node_id, request.manager_id)
             return pb.ReachEngineReply()
@@ -57,8 +67,11 @@ class EngineReach:
         return pb.ReachEngineReply(socket=await self._socket(request.node_id, ask_leader))
 
     async def _socket(self, node_id: str, ask_leader: Callable[[], Coroutine[Any, Any, Any]]) -> str:
-        """The socket on this host that leads to the node's engine. ``ask_leader`` has the node listen here; all
-        who need that at the same time wait for one answer."""
+        """Returns the path of the socket on this host that leads to the node's engine.
+
+        If the node has no link to this manager, ``ask_leader`` is called to have it connect. Concurrent callers
+        share that one request.
+        """
         if not self._engines.is_linked(node_id):
             linking = self._linking.get(node_id)
             if linking is None:
@@ -69,7 +82,9 @@ class EngineReach:
         return self._engines.open(node_id, for_user=origin is not None and bool(origin.certificate))
 
     async def _link(self, node_id: str, manager_id: str) -> None:
-        """Returns when the node listens to the manager. Raises NotFound for an unknown node, and Unavailable."""
+        """Tells a node to link its engine to a manager, and waits until it has. Raises NotFound for an unknown
+        node, and Unavailable if the node cannot be reached or the manager's address is not known.
+        """
         nodes = self._store.view.nodes
         node, manager = nodes.find(node_id), nodes.find(manager_id)
         if manager.manager_status is None:
@@ -84,8 +99,11 @@ class EngineReach:
 
     @handles(calls.CREATE_EXEC)
     async def authorise_exec(self, request: pb.CreateExecRequest, _context: HandlerContext) -> pb.Empty:
-        """Raises NotFound for a task that the caller does not see, and PermissionDenied for one with rights that
-        they could not grant."""
+        """Checks that the caller may start a process in a task's container.
+
+        Raises NotFound for a task that the caller does not see, and PermissionDenied for a task with privileges
+        that the caller could not give to a service.
+        """
         view = self._store.view
         user = require_caller(view, ORIGIN.get())
         if user is None or user.role == "admin":
@@ -101,7 +119,7 @@ class EngineReach:
 
     @handles(calls.SIGNAL_EXEC)
     async def signal(self, request: pb.SignalExecRequest, _context: HandlerContext) -> pb.Empty:
-        """Sends a signal to a process in a container. Raises the node's error, or Unavailable."""
+        """Sends a signal to the process of an exec in a container. Raises the node's error, or Unavailable."""
         query = ExecSignal(exec_id=request.exec_id, signal=request.signal)
         await self._queries.ask(self._store.view.nodes.find(request.node_id).id, SIGNAL_EXEC, query)
         return pb.Empty()

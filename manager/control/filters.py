@@ -1,5 +1,8 @@
-"""Docker's list filters. An object has to match one value of each filter, but all values of the filter for labels.
-An unknown filter is refused, as a typing error would otherwise list everything."""
+"""Applies Docker's list filters to the objects in the store.
+
+An object has to match one value of each filter, but all values of a filter for labels. An unknown filter is
+refused, as a typing error would otherwise list everything.
+"""
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -19,13 +22,17 @@ Filters = Mapping[str, Sequence[str]]
 _Predicate = Callable[[T], bool]
 _Build = Callable[[View, Sequence[str]], _Predicate[T]]
 
-#: Some clients name every service of the swarm.
+#: The most values of one filter. It is high, as some clients name every service of the swarm.
 MAX_VALUES: Final = 10_000
 
 
 def select(view: View, kind: str, filters: Filters) -> list[Stored]:
-    """The objects of ``kind`` that pass all filters, oldest first. Raises InvalidArgument, or NotFound for a
-    service or node that does not exist."""
+    """Returns the objects of ``kind`` that pass all filters, oldest first. Backups take no filters, and each is
+    followed by its other copies.
+
+    Raises InvalidArgument for an unknown kind or filter, and NotFound if a filter names a service or node that
+    does not exist.
+    """
     if kind == "service":
         return [*_passing(view, view.services.values(), _SERVICE, filters)]
     if kind == "task":
@@ -50,7 +57,7 @@ def select(view: View, kind: str, filters: Filters) -> list[Stored]:
             for each in (best, *(copy for copy in copies[best.original_id] if copy is not best))
         ]
     if kind == "volume":
-        # Only volumes in which services keep data; claims of removed services do not count.
+        # Only volumes in which services keep data are listed. Claims of removed services do not count.
         kept = (v for v in view.volumes.values() if any(claim.service_id in view.services for claim in v.claims))
         return [*_passing(view, kept, _VOLUME, filters)]
     raise InvalidArgument(f'objects of kind "{kind}" cannot be listed')
@@ -62,8 +69,9 @@ def _files(view: View, kind: FileKind, filters: Filters) -> list[Stored]:
 
 
 def _candidates(view: View, filters: Filters) -> Iterator[Task]:
-    """All tasks that can pass the filters, and as few others as the indexes allow. Clients that wait for a service
-    ask for its tasks again and again."""
+    """Yields all tasks that can pass the filters, and as few other tasks as the store's indexes allow. This has to
+    be fast, as clients that wait for a service poll its tasks.
+    """
     ids = dict.fromkeys(filters.get("id", ()))
     if ids and all(len(value) == ID_LENGTH for value in ids):
         yield from (task for task in map(view.tasks.get, ids) if task is not None)
@@ -81,6 +89,9 @@ def _candidates(view: View, filters: Filters) -> Iterator[Task]:
 
 
 def _passing(view: View, objects: Iterable[T], known: Mapping[str, _Build[T]], filters: Filters) -> list[T]:
+    """Returns the objects that pass all filters, oldest first. ``known`` has, for each valid filter, the function
+    that builds its predicate.
+    """
     predicates: list[_Predicate[T]] = []
     for name, values in filters.items():
         if name not in known:
@@ -95,12 +106,15 @@ def _passing(view: View, objects: Iterable[T], known: Mapping[str, _Build[T]], f
 
 
 def _prefix(read: Callable[[T], str]) -> _Build[T]:
+    """Returns a filter that passes an object if the text from ``read`` begins with one of the filter's values."""
+
     def build(_view: View, values: Sequence[str]) -> _Predicate[T]:
         prefixes = _shortest(values)
 
         def passes(obj: T) -> bool:
             text = read(obj)
-            # Only the last prefix that is not greater can match, as none of them begins with another one.
+            # Only the last prefix that sorts before or equal to the text can match, as no prefix begins with
+            # another.
             position = bisect_right(prefixes, text)
             return position > 0 and text.startswith(prefixes[position - 1])
 
@@ -110,7 +124,7 @@ def _prefix(read: Callable[[T], str]) -> _Build[T]:
 
 
 def _shortest(prefixes: Iterable[str]) -> list[str]:
-    """The prefixes in order, without those that begin with another one and thus change nothing."""
+    """Returns the prefixes sorted, without each prefix that begins with another prefix and so is redundant."""
     found: list[str] = []
     for prefix in sorted(prefixes):
         if not found or not prefix.startswith(found[-1]):
@@ -119,6 +133,8 @@ def _shortest(prefixes: Iterable[str]) -> list[str]:
 
 
 def _equal(read: Callable[[T], str]) -> _Build[T]:
+    """Returns a filter that passes an object if the text from ``read`` is one of the filter's values."""
+
     def build(_view: View, values: Sequence[str]) -> _Predicate[T]:
         wanted = frozenset(values)
         return lambda obj: read(obj) in wanted
@@ -127,12 +143,13 @@ def _equal(read: Callable[[T], str]) -> _Build[T]:
 
 
 def _part(read: Callable[[T], str]) -> _Build[T]:
-    """Matches any part of the text, as Docker does with the names of networks; ``^`` and ``$`` stand for its
-    ends."""
+    """Returns a filter that passes an object if the text from ``read`` contains one of the filter's values, as
+    Docker matches the names of networks. In a value, ``^`` and ``$`` stand for the text's start and end.
+    """
 
     def build(_view: View, values: Sequence[str]) -> _Predicate[T]:
-        # With its ends marked, a text has each matching value as a part. Looking up its parts takes no longer for
-        # thousands of values than for a few.
+        # A value matches if it is a substring of the text with its ends marked. Looking up the text's substrings
+        # takes no longer for thousands of values than for a few.
         wanted = frozenset(values)
         lengths = sorted({len(value) for value in wanted})
 
@@ -150,6 +167,10 @@ def _part(read: Callable[[T], str]) -> _Build[T]:
 
 
 def _labels(read: Callable[[T], Mapping[str, str]]) -> _Build[T]:
+    """Returns a filter that passes an object if it has all of the filter's labels, each given as ``KEY`` or
+    ``KEY=VALUE``.
+    """
+
     def build(_view: View, values: Sequence[str]) -> _Predicate[T]:
         wanted = [value.partition("=") for value in dict.fromkeys(values)]
 
@@ -163,6 +184,9 @@ def _labels(read: Callable[[T], Mapping[str, str]]) -> _Build[T]:
 
 
 def _choice(name: str, allowed: Iterable[str], read: Callable[[T], str]) -> _Build[T]:
+    """Returns a filter that passes an object if the text from ``read`` is one of the filter's values, and refuses
+    values that are not ``allowed``.
+    """
     known = frozenset(allowed)
 
     def build(_view: View, values: Sequence[str]) -> _Predicate[T]:
@@ -186,7 +210,7 @@ def _node_of_task(view: View, values: Sequence[str]) -> _Predicate[Task]:
 
 
 def _nodes_named(view: View, value: str) -> list[Node]:
-    """The nodes with this name, of which there may be several, or the node with this id."""
+    """Returns the node with this ID, or else all nodes with this host name. Raises NotFound if no node matches."""
     if view.nodes.get(value) is None:
         named = [node for node in view.nodes.named(value) if node.description.hostname == value]
         if named:
@@ -195,7 +219,9 @@ def _nodes_named(view: View, value: str) -> list[Node]:
 
 
 def _up_to_date(view: View, values: Sequence[str]) -> _Predicate[Task]:
-    """Passes tasks that are as their service's present spec wants them. Clients follow an update with it."""
+    """Returns a predicate that passes the tasks which match their service's current spec, or all tasks unless the
+    filter's value is true. Clients follow a rolling update with this filter.
+    """
     if not any(value.lower() in ("1", "true") for value in values):
         return lambda _task: True
 
@@ -207,7 +233,9 @@ def _up_to_date(view: View, values: Sequence[str]) -> _Predicate[Task]:
 
 
 def _network_of_task(_view: View, values: Sequence[str]) -> _Predicate[Task]:
-    """Passes tasks with an address on one of the networks, including containers that users attached."""
+    """Returns a predicate that passes the tasks with an address on one of the networks, including standalone
+    containers that users attached.
+    """
     wanted = frozenset(values)
     return lambda task: any(attached.network_id in wanted for attached in task.networks)
 
@@ -220,7 +248,9 @@ def _network_type(_view: View, values: Sequence[str]) -> _Predicate[Network]:
 
 
 def _runtime(_view: View, values: Sequence[str]) -> Callable[[object], bool]:
-    """All services and tasks run containers, so the filter passes all or none."""
+    """Returns the predicate for the filter ``runtime``. All services and tasks run containers, so it passes all
+    objects if ``container`` is among the values, and else none.
+    """
     return lambda _obj: "container" in values
 
 
@@ -236,7 +266,7 @@ _SERVICE: dict[str, _Build[Service]] = {
 _TASK: dict[str, _Build[Task]] = {
     "id": _prefix(lambda t: t.id),
     "name": _prefix(lambda t: t.container_name),
-    # The labels of the service: tools that deploy stacks rely on it.
+    # This filter reads the labels of the task's service. Tools that deploy stacks rely on that.
     "label": _labels(lambda t: t.service_labels),
     "service": _service_of_task,
     "node": _node_of_task,
@@ -274,5 +304,5 @@ _VOLUME: dict[str, _Build[Volume]] = {
 
 
 def decode_filters(message: Any) -> dict[str, list[str]]:
-    """The filters of a ListRequest."""
+    """Converts the filters of a protobuf list request to a dict with the values of each filter."""
     return {name: list(values.values) for name, values in message.items()}

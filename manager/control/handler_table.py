@@ -1,4 +1,6 @@
-"""Which method answers each call of the Control service."""
+"""The table that says which method handles each call of the Control service. The decorator ``handles`` fills
+it.
+"""
 
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
@@ -27,14 +29,17 @@ _Method = Callable[[Any, Request, HandlerContext], Awaitable[Reply]]
 
 @dataclass(frozen=True)
 class Handler(Generic[Request, Reply]):
-    """Answers a call on the leader, or on any manager if ``local`` is true of the request. A local call is not
-    audited."""
+    """The method that handles one call, and the rule for where it runs.
+
+    The method runs on the leader, unless ``local`` returns true for the request. Then it runs on the manager that
+    received the call, and is not audited.
+    """
 
     method: _Method[Request, Reply]
     local: Callable[[Request], bool]
 
     def owner_among(self, controls: Iterable[object]) -> object:
-        """The one object whose method this is."""
+        """Returns the one object among ``controls`` whose class defines this handler's method."""
         (owner,) = (control for control in controls if self.method in vars(type(control)).values())
         return owner
 
@@ -45,7 +50,11 @@ HANDLERS: dict[Call[Any, Any], Handler[Any, Any]] = {}
 def handles(
     call: Call[Request, Reply], local: Callable[[Request], bool] = lambda _request: False
 ) -> Callable[[_Method[Request, Reply]], _Method[Request, Reply]]:
-    """Registers a method as the handler of ``call``. The type checker compares its request and reply."""
+    """Returns a decorator that registers a method as the handler of ``call``. The type checker compares the
+    method's request and reply types with the call's.
+
+    ``local`` says which requests any manager answers itself, instead of forwarding them to the leader.
+    """
 
     def register(method: _Method[Request, Reply]) -> _Method[Request, Reply]:
         HANDLERS[call] = Handler(method, local)

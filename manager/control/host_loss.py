@@ -14,7 +14,7 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class HostLossControl:
-    """Runs on the leader only."""
+    """Handles the call that plans what would happen if a host were lost. Runs on the leader only."""
 
     def __init__(self, store: Store, raft: RaftLeadership, losses: HostLosses, stores_read: StoresRead) -> None:
         self._store = store
@@ -24,7 +24,9 @@ class HostLossControl:
 
     @handles(calls.PLAN_HOST_LOSS)
     async def plan(self, request: pb.HostLossRequest, _context: HandlerContext) -> pb.ListReply:
-        """Returns the plans, with what the caller may see of each."""
+        """Returns the plan for the loss of the node that the request names, or else the plans for all hosts. Each
+        plan has only the part that the caller may see.
+        """
         await self._raft.read_barrier()
         view = callers_view(self._store.view)
         if request.node:
@@ -38,7 +40,9 @@ class HostLossControl:
 
 
 def find_node_id(view: View, ref: str) -> str:
-    """The node of the swarm that ``ref`` names, or else one that was removed while it had volumes."""
+    """Returns the ID of the node that ``ref`` names. That may be a removed node, if it still has recorded volumes.
+    Raises NotFound.
+    """
     try:
         return view.nodes.find(ref).id
     except NotFound:

@@ -1,4 +1,6 @@
-"""The images of all nodes: lists them, removes those that nobody needs, and gives one to all."""
+"""The calls about the images on all nodes: lists images, prunes unused images, and copies an image to other
+nodes.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeVar
@@ -35,17 +37,18 @@ from pyswarm.proto.queries import LIST_IMAGES, PRUNE_IMAGES, PUSH_IMAGE, Query, 
 from pyswarm.proto.v1 import control_pb2 as pb
 
 Filters = Mapping[str, Sequence[str]]
-#: What nodes say in their answers; each has the fields ``node_id`` and ``hostname``.
+#: The types of the nodes' answers about images. Each has the fields ``node_id`` and ``hostname``.
 SaidT = TypeVar("SaidT", ImageInfo, ImagesPruned, ImageArrival)
 
 _LISTED = frozenset({"before", "dangling", "label", "reference", "since", "until"})
 _PRUNED = frozenset({"dangling", "label", "label!", "until"})
-#: Engines take long to look at many images for the first time, and to remove large ones. Callers wait longer.
+#: The time that a node gets in addition to a query's usual timeout. Engines take long to look at many images for
+#: the first time, and to remove large images. Callers wait longer.
 LIST_EXTRA_S, PRUNE_EXTRA_S = 5.0, 15.0
 
 
 class ImageControl:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles the calls that list, prune, find and copy the nodes' images. Runs on the leader only."""
 
     def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker, copies: ImageCopies) -> None:
         self._store = store
@@ -56,7 +59,9 @@ class ImageControl:
 
     @handles(calls.LIST_IMAGES)
     async def listed(self, request: pb.ImagesRequest, _context: HandlerContext) -> pb.ListReply:
-        """The images that pass Docker's filters, and a warning for each node that did not answer."""
+        """Returns the nodes' images that pass Docker's filters, and a warning for each node that did not
+        answer.
+        """
         wanted = decode_filters(request.filters)
         _check_names(wanted, _LISTED)
         query = ImageFilter(filters=_tuples(wanted))
@@ -72,8 +77,11 @@ class ImageControl:
 
     @handles(calls.PRUNE_IMAGES)
     async def prune(self, request: pb.ImagesRequest, _context: HandlerContext) -> pb.ListReply:
-        """Removes images that no container uses; those without a name, unless the filter ``dangling`` says
-        otherwise. Images of services that no registry may have stay, as they might be the last ones."""
+        """Has the nodes remove images that no container uses, and returns what each node has removed.
+
+        Only images without a name are removed, unless the filter ``dangling`` says otherwise. A service's image
+        that has no registry digest stays, as the nodes may have its last copies.
+        """
         wanted = decode_filters(request.filters)
         _check_names(wanted, _PRUNED)
         order = ImageFilter(filters=_tuples(wanted), keep=tuple(sorted(_only_here(self._store.view))))
@@ -84,6 +92,9 @@ class ImageControl:
     async def _ask(
         self, query: Query[ImageFilter, Reply], request: ImageFilter, node_ref: str, extra_s: float
     ) -> tuple[Mapping[str, Node], Answers[Reply]]:
+        """Sends a query to the nodes that ``node_ref`` names, or to all, and returns those nodes and their
+        answers. If no node has replied, raises the first error that is not retryable.
+        """
         await self._raft.read_barrier()
         nodes = asked_nodes(self._store.view, node_ref)
         answers = await self._queries.ask_all(query, dict.fromkeys(nodes, request), extra_s)
@@ -95,8 +106,12 @@ class ImageControl:
 
     @handles(calls.PUSH_IMAGE)
     async def push(self, request: pb.PushImageRequest, context: HandlerContext) -> pb.PushImageReply:
-        """Has nodes get an image. That of the manager at which it was typed counts first. Raises NotFound if
-        nobody has it."""
+        """Starts copying an image to all nodes, or to the node that the request names, and returns each node's
+        progress.
+
+        If nodes have different builds, the build on the manager that the user talks to is preferred. Raises
+        NotFound if no node has the image.
+        """
         name = request.name
         if not is_image_reference(name) or "@" in name:
             raise InvalidArgument(f'"{excerpt(name)}" is no name of an image, such as shop:1')
@@ -115,19 +130,21 @@ class ImageControl:
 
     @handles(calls.FOLLOW_IMAGE)
     async def follow(self, request: pb.PushImageRequest, _context: HandlerContext) -> pb.PushImageReply:
-        """Says how far nodes are that were told to get an image."""
+        """Returns each node's progress in getting the image of an earlier ``push``."""
         push = ImagePush(key=request.key, push_id=request.push_id)
         return _pushed(await self._progress(push, request.name, request.node))
 
     @handles(calls.COPY_IMAGES)
     async def copy(self, request: pb.CopyImagesRequest, _context: HandlerContext) -> pb.ListReply:
-        """Orders the copies of images that these services lack, and says how far they are."""
+        """Orders the missing copies of these services' images, and returns the transfers that are under way or
+        have failed.
+        """
         await self._raft.read_barrier()
         return list_reply(await self._upkeep.copy_for(set(request.services)))
 
     @handles(calls.FIND_IMAGE)
     async def find(self, request: pb.FindImageRequest, _context: HandlerContext) -> pb.ListReply:
-        """Says which nodes have an image."""
+        """Returns the copies of an image that the nodes have."""
         return list_reply(await self._copies.find(request.name, request.key))
 
     @handles(calls.GIVE_IMAGE)
@@ -138,7 +155,7 @@ class ImageControl:
         return pb.Empty()
 
     async def _progress(self, push: ImagePush, name: str, node_ref: str) -> ImagePush:
-        """The same push, with how far each node is."""
+        """Asks the nodes to get the image of a push, and returns the push with each node's progress."""
         nodes = asked_nodes(self._store.view, node_ref)
         request = ImageQuery(name=name, key=push.key, push_id=push.push_id)
         answers = await self._queries.ask_all(PUSH_IMAGE, dict.fromkeys(nodes, request))
@@ -150,12 +167,16 @@ class ImageControl:
 
 
 def _on(node: Node, said: SaidT) -> SaidT:
-    """A node cannot report in another one's name."""
+    """Returns a node's answer with that node's own ID and host name in it, so that a node cannot report in another
+    node's name.
+    """
     return replace(said, node_id=node.id, hostname=node.display_name)
 
 
 def _only_here(view: View) -> Iterable[str]:
-    """The images of services that are not known by a registry's digest."""
+    """Returns the images in the services' current and previous specs that have no registry digest. They may exist
+    only on the nodes.
+    """
     specs = (spec for service in view.services.values() for spec in (service.spec, service.previous_spec))
     images = {spec.image for spec in specs if spec is not None}
     return (with_tag(image) for image in images if "@" not in image)

@@ -24,15 +24,17 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.queries import CHECK_NETWORKS
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: The time for a check in addition to that of a question: two passes over everything, and probes without an
-#: answer.
+#: The time that a node gets in addition to a query's usual timeout. It covers two passes over all checks, and
+#: probes that get no answer.
 EXTRA_S = 5.0
 #: How many containers that do not answer are named for each host.
 MAX_NAMED = 20
 
 
 class NetworkCheckControl:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles ``network check``: has every host check its networks, and merges the reports. Runs on the leader
+    only.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
         self._store = store
@@ -41,8 +43,10 @@ class NetworkCheckControl:
 
     @handles(calls.CHECK_NETWORKS)
     async def check(self, request: pb.CheckNetworksRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """The findings of every host about these networks, or about all. Hosts that do not answer have an error.
-        Raises NotFound for a network that does not exist."""
+        """Has every host check the named networks, or all networks, and returns each host's findings.
+
+        The entry of a host that does not answer has an error. Raises NotFound for a network that does not exist.
+        """
         await self._raft.read_barrier()
         view = self._store.view
         ids = tuple(view.networks.find(ref).id for ref in request.networks)
@@ -56,14 +60,19 @@ class NetworkCheckControl:
 
 
 def _without_ingress_mtu(report: NodeReport, ingress: Container[str]) -> NodeReport:
-    """The ingress network may have too large an MTU, as the mesh limits the segments of its connections."""
+    """Returns the report without its findings about the MTU of the ingress network. That MTU may be too large, as
+    the routing mesh limits the segment size of its connections.
+    """
     findings = tuple(each for each in report.findings if each.kind != "mtu" or each.network not in ingress)
     return msgspec.structs.replace(report, findings=findings)
 
 
 def with_paths(report: NodeReport, reports: Mapping[str, NodeReport]) -> NodeCheck:
-    """A host's report, with a finding for each container that did not answer it. Containers that do not run,
-    according to their own hosts, are left out."""
+    """Returns a host's report with a finding for each container that did not answer the host's probes.
+
+    ``reports`` are those of all hosts, by node ID. A container is left out if its own host reports that it does
+    not run. Findings beyond ``MAX_NAMED`` are only counted.
+    """
     findings = [_unanswered(each, reports) for each in report.unanswered if not _may_be_idle(each, reports)]
     given = {name: getattr(report, name) for name in NodeCheck.__struct_fields__}
     more = report.more + max(0, len(findings) - MAX_NAMED)
@@ -71,8 +80,11 @@ def with_paths(report: NodeReport, reports: Mapping[str, NodeReport]) -> NodeChe
 
 
 def _may_be_idle(silent: UnreachableContainer, reports: Mapping[str, NodeReport]) -> bool:
-    """Whether the container may not run. If its host did not report that, only a container that a user attached
-    may be idle; a service's task should run."""
+    """Returns whether a container that did not answer may simply not be running.
+
+    The report of the container's own host decides. Without such a report, a standalone container may be stopped,
+    whereas a service's task should run.
+    """
     there = reports.get(silent.node_id)
     if there is None or there.idle is None:
         return silent.own
@@ -87,6 +99,7 @@ def _unanswered(silent: UnreachableContainer, reports: Mapping[str, NodeReport])
 
 
 def _of(node: Node, answers: Answers[NodeReport]) -> NodeReport:
+    """Returns a node's report from the answers, or a report with only an error if the node failed to answer."""
     hostname = node.display_name
     failed: PyswarmError | None = answers.failed.get(node.id)
     if failed is not None:
@@ -99,5 +112,5 @@ def _of(node: Node, answers: Answers[NodeReport]) -> NodeReport:
         else each
         for each in check.reached
     )
-    # A host cannot report in another one's name.
+    # The ID and name are overwritten, so that a host cannot report in another host's name.
     return msgspec.structs.replace(check, node_id=node.id, hostname=hostname, reached=reached)

@@ -24,12 +24,15 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.queries import NETWORK_PATHS
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: All callers within this time share one query to each node. Hosts probe a third as often.
+#: How long the hosts' answers are cached, so that all callers share one query to each node. Hosts probe a third as
+#: often.
 CACHE_S = 10.0
 
 
 class NetworkPaths:
-    """Runs on the leader only; ``get`` may raise NotLeader."""
+    """Handles the call that shows the state of the network paths between hosts, and caches the hosts' answers.
+    Runs on the leader only.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker, clock: Clock) -> None:
         self._store = store
@@ -42,7 +45,9 @@ class NetworkPaths:
 
     @handles(calls.GET_NETWORK_PATHS)
     async def get(self, _request: pb.Empty, _context: HandlerContext) -> pb.ObjectReply:
-        """The paths between all hosts."""
+        """Returns what the hosts' regular probes have found about the network path from each host to each other
+        host.
+        """
         await self._raft.read_barrier()
         async with self._lock:
             if self._clock.monotonic() >= self._expires_s:
@@ -54,7 +59,10 @@ class NetworkPaths:
 
 
 def merged(nodes: Iterable[Node], answers: Answers[ProbedPaths]) -> SwarmPaths:
-    """Puts the hosts' answers into one order, with one list of kinds."""
+    """Merges the hosts' probe results into one matrix, whose rows and columns are the nodes sorted by host name.
+
+    Each host numbers the kinds of path in its own way, so they are renumbered for one common list of kinds.
+    """
     ordered = sorted(nodes, key=lambda node: (node.description.hostname, node.id))
     indexes = [node.mesh_index for node in ordered]
     size = max(indexes, default=0) + 1

@@ -22,7 +22,7 @@ from pyswarm.manager.resources.allocator.transports import require_support
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: How long the removal of a network waits for tasks that are stopping; Docker's grace period is half of it.
+#: How long the removal of a network waits for tasks that are stopping. It is twice Docker's grace period.
 STOPPING_TIMEOUT_S = 20.0
 STOPPING_POLL_S = 0.25
 #: How many services or containers an error names.
@@ -30,7 +30,9 @@ _NAMED = 5
 
 
 def add_network(tx: Transaction, spec: NetworkSpec, network_id: str) -> Network:
-    """Puts a new network into a transaction, with its subnet and VNI."""
+    """Creates a network in a transaction, with its subnet and VNI allocated, and returns it. Raises AlreadyExists
+    for a name that is taken, or for a second ingress network.
+    """
     if tx.view.networks.by_name(spec.name) is not None:
         raise AlreadyExists(f"network with name {spec.name} already exists")
     if spec.ingress and (present := ingress_network(tx.view)) is not None:
@@ -42,7 +44,7 @@ def add_network(tx: Transaction, spec: NetworkSpec, network_id: str) -> Network:
 
 
 class NetworkControl:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles the calls that create and remove networks. Runs on the leader only."""
 
     def __init__(self, store: Store, raft: RaftLeadership, clock: Clock) -> None:
         self._store = store
@@ -90,7 +92,9 @@ class NetworkControl:
 
 
 def _removable(view: View, ref: str) -> Network:
-    """The network, if it is the caller's to remove and no service uses it."""
+    """Returns the network that ``ref`` names. Raises an error unless the caller may remove it and no service uses
+    it.
+    """
     visible = callers_view(view)
     network = visible.networks.find(ref)
     require_owner(require_caller(view, ORIGIN.get()), network, view)
@@ -112,7 +116,9 @@ def _task_in(view: View, network: Network) -> Task | None:
 
 
 def _containers_in(view: View, network: Network) -> str:
-    """The containers that users attached to the network, with their hosts."""
+    """Returns words for an error message that name the standalone containers on the network, each with its
+    host.
+    """
     found = []
     for task in view.tasks.by_network(network.id):
         node = view.nodes.get(task.node_id)
@@ -123,12 +129,15 @@ def _containers_in(view: View, network: Network) -> str:
 
 
 def _named(noun: str, names: Sequence[str]) -> str:
-    """``services api, db and 7 more``."""
+    """Returns a noun and its first few names for an error message, such as ``services a, b, c, d, e and 7
+    more``.
+    """
     more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
     return f"{noun}{'s' if len(names) > 1 else ''} {', '.join(sorted(names)[:_NAMED])}{more}"
 
 
 def _doing(view: View, task: Task) -> str:
+    """Returns words for the state of a task that still uses a network, such as ``still stopping``."""
     node = view.nodes.get(task.node_id)
     if node is not None and node.status.state is NodeState.DOWN:
         return f"its node {node.description.hostname} is down"

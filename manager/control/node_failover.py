@@ -19,13 +19,14 @@ from pyswarm.proto.queries import INSPECT_BINDS
 from pyswarm.proto.v1 import control_pb2 as pb
 
 _ANSWER_TIMEOUT_S = 1.0
-#: A node is down after a few missed heartbeats, and a new leader allows for more.
+#: How long a failover waits for a silent node to count as down. A node is down after a few missed heartbeats, and
+#: a new leader allows for more.
 _MAX_SILENT_S = 45.0
 _POLL_S = 0.2
 
 
 class NodeFailoverControl:
-    """Runs on the leader only."""
+    """Handles the call that starts the failover of a lost node. Runs on the leader only."""
 
     def __init__(
         self,
@@ -45,8 +46,11 @@ class NodeFailoverControl:
 
     @handles(calls.FAILOVER_NODE)
     async def fail_over(self, request: pb.FailoverRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Starts the failover, or returns the one in progress. With the ``token`` of a plan, only if that is still
-        what it does."""
+        """Starts the failover of a node and returns its operation, or returns the failover that is in progress.
+
+        If the request has the ``token`` of a plan that the user has seen, the failover starts only if that plan
+        still holds.
+        """
         await self._raft.read_barrier()
         node_id = find_node_id(self._store.view, request.ref)
         await self._wait_until_down_or_answering(node_id)
@@ -60,7 +64,11 @@ class NodeFailoverControl:
         return object_reply(await self._store.update(build, reason="node failover"))
 
     async def _wait_until_down_or_answering(self, node_id: str) -> None:
-        """A host that was switched off a moment ago still counts as up, but must not be told to drain."""
+        """Waits until the node either counts as down or answers a query. Raises FailedPrecondition if neither
+        happens in time.
+
+        A host that was switched off a moment ago still counts as up, and the user must not be advised to drain it.
+        """
         until_s = self._clock.monotonic() + _MAX_SILENT_S
         while not is_gone(self._store.view, node_id):
             answers = await self._queries.ask_all(INSPECT_BINDS, {node_id: []}, at_most_s=_ANSWER_TIMEOUT_S)

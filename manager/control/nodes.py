@@ -1,4 +1,6 @@
-"""Updates, removes, promotes and demotes nodes, on the leader, and fills in how they are shown."""
+"""Updates, removes, readmits, promotes and demotes nodes, and adds a manager's leadership and reachability for
+clients.
+"""
 
 from collections.abc import Callable
 from datetime import datetime, timedelta
@@ -39,34 +41,40 @@ from pyswarm.manager.volume_data.recovery.loss_wording import advice_for
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: At least so many removals are remembered, however old they are. They take some 30 KB in the cluster object.
+#: How many of the latest removals of nodes are remembered, however old they are. They take some 30 KB in the
+#: cluster object.
 REMOVALS_KEPT = 1000
-#: The default. The probe of a host that will use another port is refused, which also shows that it is reachable.
+#: The managers' default port, on which a node is probed before its promotion. A host that will use another port
+#: refuses the probe, which also shows that it is reachable.
 _MANAGER_PORT = 2377
 
 
 class RaftMembers(Protocol):
-    """Raft's members, as ``manager.cluster.membership.group.ManagerGroup`` knows them."""
+    """The interface to Raft's membership that the calls about nodes need.
+    ``manager.cluster.membership.group.ManagerGroup`` implements it.
+    """
 
     def is_reachable(self, node_id: str) -> bool:
-        """Whether this manager reaches that one."""
+        """Returns whether this manager can reach the manager ``node_id``."""
         ...
 
     def require_spare(self, node_id: str) -> None:
-        """Raises FailedPrecondition when the other managers would have no majority without it."""
+        """Raises FailedPrecondition if the other managers would have no quorum without the manager ``node_id``."""
         ...
 
     async def remove(self, node_id: str) -> None:
-        """Removes a manager from Raft's members. The leader itself hands over first and raises NotLeader."""
+        """Removes a manager from Raft's members. If that is the leader itself, it hands its leadership over
+        instead and raises NotLeader.
+        """
         ...
 
     def no_leader(self) -> str:
-        """Why there is no leader now."""
+        """Returns a message that says why there is no leader now."""
         ...
 
 
 class NodeHandlers:
-    """Runs on the leader only, except for ``shown``; the other methods may raise NotLeader."""
+    """Handles the calls that update, remove and readmit nodes. Runs on the leader only, except for ``shown``."""
 
     def __init__(
         self,
@@ -83,7 +91,9 @@ class NodeHandlers:
         self._managers = managers
 
     def shown(self, node: Node) -> Node:
-        """The node with whether it leads and can be reached, which is not stored."""
+        """Returns the node as clients see it. A manager's status then says whether it leads and is reachable,
+        which is not stored.
+        """
         if node.manager_status is None:
             return node
         leader = self._raft.leader
@@ -151,9 +161,12 @@ class NodeHandlers:
             )
 
     async def _prepare_demotion(self, ref: str, version: int, spec: NodeSpec) -> str:
-        """The id of the manager that ``spec`` demotes, or an empty text. Refuses a demotion that would cost the
-        quorum. A leader that is itself demoted hands over and raises NotLeader, so that its successor goes on with
-        the call."""
+        """Prepares an update that demotes a manager, and returns that manager's ID. Returns an empty string if
+        ``spec`` demotes none.
+
+        Raises FailedPrecondition if the demotion would cost the quorum. A leader that is itself demoted hands its
+        leadership over and raises NotLeader, so that its successor goes on with the call.
+        """
         await self._raft.read_barrier()
         node = self._store.view.nodes.find(ref)
         if self._managers is None or spec.role is NodeRole.MANAGER or node.spec.role is not NodeRole.MANAGER:
@@ -167,15 +180,14 @@ class NodeHandlers:
 
     @handles(calls.REMOVE_NODE)
     async def _remove_node(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.WarningsReply:
-        """Removes a node."""
         return pb.WarningsReply(warnings=await self.remove(request.ref, force=request.force))
 
     async def remove(self, ref: str, *, force: bool) -> list[str]:
-        """Removes a node. Its certificate is refused from then on. Returns warnings for the user.
+        """Removes a node, whose certificate is refused from then on. Returns warnings for the user.
 
-        The leader's loops give up the node's tasks and replace them, as they may be too many for one change. A
-        node that is not down, or that has the data of services or the only copy of a backup, is removed only with
-        ``force``. The slots that have data there keep waiting for it.
+        Without ``force``, this refuses a node that is not down, or that has the data of services, the last copy of
+        a lost volume, or the only copy of a backup. The slots that have data there keep waiting for the node. The
+        leader's loops give up the node's tasks and replace them later, as they may be too many for one change.
         """
         now = timestamp(self._clock.now())
         counted_out = await self._count_out_lost_manager(ref, force=force)
@@ -204,7 +216,8 @@ class NodeHandlers:
             seen_at = down_since(tx.view, node) if node.status.is_away else now
             forget_node(tx, node.id, RemovedNode(node.description.hostname, seen_at) if keeps_data else None)
             tx.delete(node)
-            # Worded for the swarm without the node. An error discards the changes.
+            # The remedies have to be worded for the swarm without the node, so these checks come last. An error
+            # discards the changes.
             has_data, remedies = f"node {node.id} has the data of {slots}", remedies_of_node(tx.view, node.id)
             has_copies = f"node {node.id} has the last standby or backup of"
             if slots and not force:
@@ -231,7 +244,9 @@ class NodeHandlers:
         return await self._store.update(build, reason="node remove")
 
     def _failover_advice(self, view: View, node: Node) -> str:
-        """A further sentence for a refusal, if the node is down and there are copies of its data."""
+        """Returns a sentence to append to a refusal, which advises a failover. It is empty unless the node is down
+        and its data has copies.
+        """
         if not node.status.is_away:
             return ""
         advice = advice_for(view, LossPlanner(view, timestamp(self._clock.now()), self._facts()).plan(node.id))
@@ -239,7 +254,9 @@ class NodeHandlers:
 
     @handles(calls.READMIT_NODE)
     async def readmit(self, request: pb.ReadmitRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Lets a node that is away back in for a while, although its certificate is no longer accepted."""
+        """Allows a node that is down to return to the swarm for a limited time, although its certificate is no
+        longer accepted.
+        """
 
         def build(tx: Transaction) -> Node:
             node = tx.view.nodes.find(request.ref)
@@ -253,11 +270,11 @@ class NodeHandlers:
         return object_reply(self.shown(await self._store.update(build, reason="node readmit")))
 
     async def _count_out_lost_manager(self, ref: str, *, force: bool) -> str:
-        """Removes a manager that is down from Raft's members before its node is removed. Returns its id, or an
-        empty text if there is nothing to do.
+        """Removes a manager that is down from Raft's members, if ``force`` is set. Returns its ID, or an empty
+        string if nothing was removed.
 
-        In this order an interrupted removal can be repeated. The other way round, a member without a node could be
-        left in the quorum.
+        This comes before the removal of its node, so that an interrupted removal can be retried. In the other
+        order, a member without a node could be left in the quorum.
         """
         await self._raft.read_barrier()
         node = self._store.view.nodes.find(ref)
@@ -270,8 +287,12 @@ class NodeHandlers:
 
 
 def removals_to_keep(cluster: Cluster, now: datetime) -> dict[str, datetime]:
-    """The removed nodes whose certificates may still be valid. The last ones are always kept, as this manager's
-    clock may be wrong, and a certificate that is forgotten too early would be accepted again."""
+    """Returns the removed nodes that the swarm still has to remember, with the times of their removal: those whose
+    certificates may still be valid.
+
+    The last ``REMOVALS_KEPT`` are always kept, as this manager's clock may be wrong, and a certificate that is
+    forgotten too early would be accepted again.
+    """
     longest_ns = max(cluster.longest_cert_expiry_ns, cluster.spec.node_cert_expiry_ns)
     oldest = now - timedelta(seconds=2 * longest_ns / SECOND_NS)
     removed = list(cluster.removed_nodes.items())
@@ -286,7 +307,7 @@ def _still_a_manager(node: Node) -> str:
 
 
 def _outlook(keeps_data: bool) -> str:
-    """What becomes of the slots that have data on a node that is removed."""
+    """Returns words for a message that say what becomes of the slots with data on a removed node."""
     if not keeps_data:
         return "these slots start on other nodes without their data, as not all managers are known to be upgraded"
     return "these slots wait until its host joins again"
@@ -297,7 +318,7 @@ def _is_manager(node: Node) -> bool:
 
 
 def cluster_of(view: View) -> Cluster:
-    """The one cluster object; raises NotFound before there is one."""
+    """Returns the cluster object. Raises NotFound if the swarm is not initialised yet."""
     if view.cluster is None:
         raise NotFound("the swarm is not initialised yet")
     return view.cluster

@@ -33,7 +33,9 @@ MAX_TARGETS = 10
 
 
 class NotifyControl:
-    """Runs on the leader only, whose id is ``node_id``."""
+    """Handles the calls about notification targets and silences. Runs on the leader, except for stale reads.
+    ``node_id`` is this manager's node.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, node_id: str) -> None:
         self._store = store
@@ -43,7 +45,9 @@ class NotifyControl:
 
     @handles(calls.LIST_NOTIFIERS, local=lambda request: request.stale)
     async def list(self, request: pb.ListNotifiersRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """The targets with only the schemes of their URLs, and the end of a silence that lasts."""
+        """Returns the notification targets, with each URL cut down to its scheme. If notifications are silenced,
+        the reply also says until when.
+        """
         await wait_until_readable(self._store, self._raft, request.stale)
         stored = stored_in(self._store.view)
         shown = Notifications(targets=tuple(replace(each, url=f"{each.scheme}://") for each in stored.targets))
@@ -52,7 +56,9 @@ class NotifyControl:
 
     @handles(calls.ADD_NOTIFIER)
     async def add(self, request: pb.NotifierRequest, _context: HandlerContext) -> pb.Empty:
-        """Adds a target, or gives one another URL. Nothing is sent to check it."""
+        """Adds a notification target, or gives an existing target another URL. The URL is validated, but no
+        message is sent to it.
+        """
         new = NotifyTarget(name=check_name(request.name), url=request.url)
         check_url(new.name, new.url)
         await self._store.require_readers(features.NOTIFICATIONS)
@@ -70,7 +76,11 @@ class NotifyControl:
 
     @handles(calls.REMOVE_NOTIFIER)
     async def remove(self, request: pb.NotifierRequest, _context: HandlerContext) -> pb.Empty:
-        """Removes a target with its queue. After the last one, the next is told of all problems again."""
+        """Removes a notification target and its queued messages.
+
+        If no target for messages is left, the announced problems are forgotten, so that the next target is told of
+        all problems again.
+        """
 
         def removed(stored: Notifications) -> Notifications:
             target = _find(stored, request.name)
@@ -96,7 +106,9 @@ class NotifyControl:
 
     @handles(calls.SILENCE_NOTIFIERS)
     async def silence(self, request: pb.SilenceRequest, _context: HandlerContext) -> pb.Empty:
-        """Holds back all problems, or those of a node's reboot, for some time from now."""
+        """Silences notifications for some time from now: all of them, or only those that the reboot of one node
+        causes. A duration of 0 ends the silence.
+        """
         if request.duration_s > MAX_SILENCE_S:
             raise InvalidArgument("a silence lasts at most 24h")
         now = timestamp(self._clock.now())

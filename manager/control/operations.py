@@ -22,12 +22,14 @@ from pyswarm.manager.volume_data.operations import failover, move, standby_chang
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: Only admins begin these kinds of operations, and so only they cancel them.
+#: The kinds of operations that only admins begin, and so only admins cancel.
 _FOR_ADMINS = frozenset({"move", "drain", "failover", "node-failover"})
 
 
 class OperationControl:
-    """Changes run on the leader only, and may raise NotLeader."""
+    """Handles the calls that list and cancel operations, and that begin moves, drains and failovers of volumes.
+    Runs on the leader, except for stale reads.
+    """
 
     def __init__(
         self,
@@ -45,7 +47,9 @@ class OperationControl:
 
     @handles(calls.LIST_OPERATIONS, local=lambda request: request.stale)
     async def find(self, request: pb.OperationRequest, _context: HandlerContext) -> pb.ListReply:
-        """The operation that ``ref`` names or, without one, all that the caller sees, the newest first."""
+        """Returns the status of the operation that the request names, or else of all operations that the caller
+        sees, the newest first.
+        """
         await wait_until_readable(self._store, self._raft, request.stale)
         view = callers_view(self._store.view)
         found = [view.operations.find(request.ref)] if request.ref else list(view.operations.values())
@@ -54,7 +58,9 @@ class OperationControl:
         )
 
     def _status(self, view: View, op: Operation) -> OperationStatus:
-        """An operation that waits for a part of its own shows that part's progress."""
+        """Returns an operation with its progress, for clients. While the operation waits for child operations, the
+        step and the progress of one child are shown.
+        """
         parts = _parts(view, op) if not op.state.ended else []
         shown = min(parts, key=lambda part: bool(self._progress(part.id).waits_for), default=op)
         step = op.step if shown is op else f"{steps.title(shown)}: {shown.step}"
@@ -62,7 +68,9 @@ class OperationControl:
 
     @handles(calls.CANCEL_OPERATION)
     async def cancel(self, request: pb.OperationRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Cancels an operation, and those of its parts for which that is not too late."""
+        """Cancels an operation, and each of its running child operations that can still be cancelled. Returns the
+        operation.
+        """
 
         def build(tx: Transaction) -> Operation:
             op, caller = callers_view(tx.view).operations.find(request.ref), require_caller(tx.view, ORIGIN.get())
@@ -80,7 +88,9 @@ class OperationControl:
 
     @handles(calls.MOVE_VOLUME)
     async def move(self, request: pb.MoveVolumeRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Begins to move a volume, and those that belong with it, to another node."""
+        """Begins to move a volume to another node, together with the volumes that must stay on one node with it.
+        Returns the operation.
+        """
         if not request.target:
             raise InvalidArgument("the node to move the volume to is missing")
         volume = await self._volumes.resolve(request.ref)
@@ -93,20 +103,22 @@ class OperationControl:
 
     @handles(calls.DRAIN_NODE)
     async def drain(self, request: pb.OperationRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Begins to move the volumes of a node's slots and its backups away, and then to drain it."""
+        """Begins an operation that moves a node's volumes and backups to other nodes, and then drains the node."""
         return object_reply(
             await self._store.update(lambda tx: drain.begin(tx, tx.view.nodes.find(request.ref)), reason="drain")
         )
 
     @handles(calls.PLAN_FAILOVER)
     async def plan_failover(self, request: pb.FailoverRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """What a failover of ``NAME`` or ``HOST/NAME`` would do."""
+        """Returns the plan for a failover of the volume ``NAME`` or ``HOST/NAME``, and starts nothing."""
         volume = await self._resolve_with_group(request.ref)
         return object_reply(failover.plan(self._store.view, volume, timestamp(self._clock.now())))
 
     @handles(calls.FAILOVER_VOLUME)
     async def fail_over(self, request: pb.FailoverRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Starts the failover. With the ``token`` of a plan, only if that is still what it does."""
+        """Starts the failover of a volume, and returns its operation. If the request has the ``token`` of a plan
+        that the user has seen, the failover starts only if that plan still holds.
+        """
         volume = await self._resolve_with_group(request.ref)
         return object_reply(
             await self._store.update(
@@ -115,7 +127,9 @@ class OperationControl:
         )
 
     async def _resolve_with_group(self, ref: str) -> Volume:
-        """Returns the volume that ``ref`` names, if the caller also has all volumes that fail over with it."""
+        """Returns the volume that ``ref`` names. Raises PermissionDenied unless the caller sees all volumes that
+        fail over with it.
+        """
         volume = await self._volumes.resolve(ref)
         view = self._store.view
         require_own_group(require_caller(view, ORIGIN.get()), volume, view)
@@ -123,4 +137,5 @@ class OperationControl:
 
 
 def _parts(view: View, op: Operation) -> list[Operation]:
+    """Returns the running child operations of an operation."""
     return [o for o in view.operations.values() if o.spec.parent == op.id and o.state is OperationState.RUNNING]

@@ -21,11 +21,13 @@ _UNORDERED: tuple[tuple[str, Callable[[Any], Any]], ...] = (
 
 
 def in_order_of(present: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
-    """``spec`` with every list that differs only in its order as it is in the ``present`` spec.
+    """Returns ``spec`` with the order of the ``present`` spec restored in each list whose order has no effect and
+    whose items are unchanged.
 
-    The stock client sorts a service's mounts and ulimits whenever it updates anything, and a changed template
-    replaces all tasks. Because this is done when a spec is stored, code that compares thousands of templates can
-    do so simply. Networks keep the order of ``spec``, as ports are published on the first one.
+    Docker's client sorts a service's mounts and ulimits whenever it updates anything, and a changed template
+    replaces all tasks. Because the order is restored when a spec is stored, code that compares thousands of
+    templates can use plain equality. Networks keep the order of ``spec``, as ports are published on the first
+    network.
     """
     template = spec.task_template
     container = _container(present.task_template.container_spec, template.container_spec)
@@ -47,6 +49,7 @@ def _container(present: ContainerSpec, spec: ContainerSpec) -> ContainerSpec:
 
 
 def _same(one: tuple[Any, ...], other: tuple[Any, ...], key: Callable[[Any], Any]) -> bool:
+    """Returns whether two tuples have the same items, in any order."""
     return sorted(one, key=key) == sorted(other, key=key)
 
 

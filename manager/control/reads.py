@@ -1,6 +1,6 @@
-"""What users read: one object, or all of a kind that pass filters, without those that the caller may not see.
+"""The calls that get one object, or list the objects of a kind. Objects that the caller may not see are left out.
 
-Reads wait at Raft's read barrier first, so that they see everything that was acknowledged before. Those that may
+Reads wait at Raft's read barrier first, so that they see everything that was acknowledged before. Reads that may
 be stale do not wait, and any manager answers them.
 """
 
@@ -27,7 +27,8 @@ from pyswarm.manager.resources.fileversions.present import find_file, history_of
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: Each finds an object by id, name (of a task: ``web.3``) or id prefix.
+#: For each kind, the function that finds an object by its ID, its name (for a task: ``web.3``) or a prefix of its
+#: ID.
 _FIND: Mapping[str, Callable[[View, str], Object]] = {
     "service": lambda view, ref: view.services.find(ref),
     "task": find_task,
@@ -42,7 +43,7 @@ _FIND: Mapping[str, Callable[[View, str], Object]] = {
 
 
 class Reads:
-    """Runs on the leader only, except for stale reads, and may raise NotLeader."""
+    """Handles the calls that get and list objects. Runs on the leader, except for stale reads."""
 
     def __init__(
         self,
@@ -57,7 +58,8 @@ class Reads:
         self._raft = raft
         self._nodes = nodes
         self._trail = trail
-        #: What is kept in the cluster object. These lists are short, and have no filters.
+        #: The functions that list the kinds which are kept in the cluster object. These lists are short, and have
+        #: no filters.
         self._in_cluster: Mapping[str, Callable[[], Sequence[Object]]] = {
             "user": users.list,
             "registry": registries.list,
@@ -65,7 +67,11 @@ class Reads:
 
     @handles(calls.GET, local=lambda request: request.stale)
     async def get(self, request: pb.GetRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """One object."""
+        """Returns the object of the request's kind that ``ref`` names.
+
+        The kind ``caller`` is the calling user. ``registry_auth`` is the swarm's credentials for the image
+        ``ref``, which are empty unless the caller may use them.
+        """
         kind = request.kind
         caller = require_caller(self._store.view, ORIGIN.get())
         if kind == "caller" and caller is not None:
@@ -81,8 +87,11 @@ class Reads:
 
     @handles(calls.LIST, local=lambda request: request.stale)
     async def list(self, request: pb.ListRequest, _context: HandlerContext) -> pb.ListReply:
-        """The objects that pass the filters, oldest first and encoded for clients: one page, and the ``after`` of
-        the next. ``service_status`` lists services as the numbers of their tasks."""
+        """Returns one page of the objects of a kind that pass the filters, oldest first, and the cursor for the
+        next page.
+
+        The kind ``service_status`` lists the numbers of each service's tasks, and ``audit`` lists the audit trail.
+        """
         kind = request.kind
         wanted = decode_filters(request.filters)
         require_caller(self._store.view, ORIGIN.get())
@@ -106,7 +115,9 @@ class Reads:
 
 
 async def wait_until_readable(store: Store, raft: RaftLeadership, stale: bool) -> None:
-    """Returns once the store has every committed change or, with ``stale``, has any state."""
+    """Waits until this manager's store has every committed change. With ``stale`` it does not wait, but raises
+    Unavailable if the store has no state yet.
+    """
     if not stale:
         await raft.read_barrier()
     elif store.view.cluster is None:

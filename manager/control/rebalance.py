@@ -13,7 +13,7 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class RebalanceControl:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles the calls that plan a rebalancing of tasks and move one task. Runs on the leader only."""
 
     def __init__(self, store: Store, raft: RaftLeadership, clock: Clock) -> None:
         self._store = store
@@ -22,13 +22,13 @@ class RebalanceControl:
 
     @handles(calls.PLAN_REBALANCE)
     async def plan(self, _request: pb.Empty, _context: HandlerContext) -> pb.ListReply:
-        """Returns the moves that even out the nodes, in their order."""
+        """Returns the moves of tasks that would even out the nodes, in the order in which to make them."""
         await self._raft.read_barrier()
         return list_reply([move async for move in planned_moves(self._store.view, Slices(self._clock))])
 
     @handles(calls.MOVE_TASK)
     async def move(self, request: pb.MoveTaskRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Starts one move, and returns its new task."""
+        """Starts moving one slot of a service to another node, and returns the slot's new task."""
 
         def build(tx: Transaction) -> Task:
             return start_move(tx, tx.view.services.find(request.ref), request.slot, request.node)

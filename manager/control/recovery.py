@@ -21,7 +21,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class RecoveryControl:
-    """Runs on the leader only."""
+    """Handles the calls that plan and begin the recovery of lost nodes' volumes from backups. Runs on the leader
+    only.
+    """
 
     def __init__(
         self, store: Store, raft: RaftLeadership, nodes: NodeHandlers, losses: HostLosses, stores_read: StoresRead
@@ -34,7 +36,7 @@ class RecoveryControl:
 
     @handles(calls.PLAN_RECOVERY)
     async def plan(self, request: pb.RecoveryRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """What ``recover`` would do."""
+        """Returns which nodes a recovery would remove and which volumes it would restore, and changes nothing."""
         return object_reply(await self._plan(request))
 
     async def _plan(self, request: pb.RecoveryRequest) -> RecoveryPlan:
@@ -52,11 +54,13 @@ class RecoveryControl:
 
     @handles(calls.RECOVER_VOLUMES)
     async def recover(self, request: pb.RecoveryRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Begins the restores. It can be repeated for those that had a problem."""
+        """Removes the lost nodes, and begins to restore their volumes from backups. Returns the plan, with an
+        operation or a problem for each volume. The call can be retried for the volumes that had a problem.
+        """
         plan = await self._plan(request)
         # Removing a node deletes the records of volumes that no slot waits for.
         lost = {volume.id: volume for volume in self._store.view.volumes.values()}
-        # First, so that a host that returns cannot go on writing to its copy.
+        # The nodes are removed first, so that a host that returns cannot go on writing to its copy.
         for node in plan.nodes:
             if not node.is_removed:
                 await self._nodes.remove(node.id, force=True)
@@ -64,6 +68,9 @@ class RecoveryControl:
         return object_reply(replace(plan, volumes=tuple(begun)))
 
     async def _begin(self, planned: PlannedRestore, lost: Volume) -> PlannedRestore:
+        """Begins one planned restore, and returns it with its operation's ID, or with the problem that prevents
+        it.
+        """
         if planned.problem:
             return planned
         try:

@@ -12,20 +12,24 @@ from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: All credentials together have to fit into one change of the cluster object.
+#: The limits on the swarm's logins. All credentials together have to fit into one change of the cluster object.
 MAX_REGISTRIES = 30
 MAX_AUTH_CHARS = 16 * 1024
 MAX_NAME_CHARS = 256
 
 
 class RegistryControl:
-    """Changes run on the leader only. The credentials were checked with the registry before."""
+    """Stores, lists and removes the swarm's own credentials for registries.
+
+    Changes run on the leader only. The credentials are not checked with the registry here, as that was done before
+    the call.
+    """
 
     def __init__(self, store: Store) -> None:
         self._store = store
 
     def list(self) -> Sequence[RegistryLogin]:
-        """The registries by name, without credentials."""
+        """Returns the swarm's logins, sorted by registry and without their passwords or tokens."""
         return [replace(login, auth=RegistryAuth()) for login in present_cluster(self._store.view).registries]
 
     @handles(calls.LOGIN_REGISTRY)

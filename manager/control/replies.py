@@ -20,7 +20,9 @@ PAGE_BYTES = 8 * 1024 * 1024
 
 
 def encoded(obj: Object) -> bytes:
-    """An object as clients get it: without a secret's payload, credentials and the keys of CAs and backups."""
+    """Encodes an object as MessagePack for clients. Secrets' payloads, credentials, the keys of CAs and backups,
+    and the internal parts of the cluster object are left out.
+    """
     if isinstance(obj, Secret):
         obj = replace(obj, spec=replace(obj.spec, data=b""), deployed_digest=b"")
     elif isinstance(obj, Cluster):
@@ -37,21 +39,26 @@ def encoded(obj: Object) -> bytes:
 
 
 def object_reply(obj: Object, warnings: Iterable[str] = ()) -> pb.ObjectReply:
-    """The reply with one object."""
+    """Returns a reply with one object, encoded for clients, and with the warnings."""
     return pb.ObjectReply(object=encoded(obj), warnings=warnings)
 
 
 def list_reply(objects: Iterable[Object], warnings: Iterable[str] = ()) -> pb.ListReply:
-    """The reply with a list that needs no pages."""
+    """Returns a reply with all objects, encoded for clients, and with the warnings. Use it for lists that need no
+    pages.
+    """
     return pb.ListReply(objects=map(encoded, objects), warnings=warnings)
 
 
 def page(
     objects: Sequence[Stored], after: str, encode: Callable[[Stored], bytes] | None = None
 ) -> tuple[list[bytes], str]:
-    """As many of ``objects``, sorted from the oldest on, as fit into one reply, starting behind ``after``. Also
-    returns the ``after`` of the next page, empty if this is the last one. Objects may come and go between two
-    pages."""
+    """Returns as many encoded objects after the cursor ``after`` as fit into one reply, and the cursor for the
+    next page, which is empty on the last page.
+
+    ``objects`` are sorted oldest first. The cursor is a creation time and an ID, so objects may come and go
+    between two pages.
+    """
     start = bisect_right(objects, _position(after), key=_key) if after else 0
     found: list[bytes] = []
     size = 0
@@ -70,6 +77,7 @@ def _key(obj: Stored) -> tuple[datetime, str]:
 
 
 def _position(after: str) -> tuple[datetime, str]:
+    """Parses a page's cursor into a creation time and an ID. Raises InvalidArgument."""
     text, _, object_id = after.partition(" ")
     try:
         created_at = datetime.fromisoformat(text)

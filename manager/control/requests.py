@@ -13,7 +13,9 @@ S = TypeVar("S", bound=Object)
 
 
 def decoded(data: bytes, kind: type[S]) -> S:
-    """Raises InvalidArgument for data that this release cannot read."""
+    """Decodes an object of the type ``kind`` from the bytes in a request. Raises InvalidArgument for data that
+    this release cannot read.
+    """
     try:
         return decode_spec(data, kind, SCHEMA)
     except UNREADABLE_DATA as exc:

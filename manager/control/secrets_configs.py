@@ -1,4 +1,4 @@
-"""Creates, changes and removes secrets and configs, on the leader."""
+"""Creates, changes and removes secrets and configs, on the leader. Here a file means a secret or a config."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -42,7 +42,7 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 _UNTIL_UPDATED = "; a rollback needs it until the update is complete"
-#: How long a removal waits for an update of which only the monitor period is left.
+#: How long a removal waits for a rolling update of which only the monitor period is left.
 MONITOR_WAIT_S = 20.0
 _POLL_S = 0.25
 
@@ -58,7 +58,9 @@ def require_files(view: View, spec: ServiceSpec) -> None:
 
 
 def _require_unused(view: View, obj: Secret | Config, users: list[Service], why: str = "") -> None:
-    """Raises InUse, with the names of the services that the caller sees, while any service uses the object."""
+    """Raises InUse if ``users``, the services that use the secret or config, is not empty. The message names only
+    the services that the caller sees, and ends with ``why``.
+    """
     in_use = f"{key_of(obj)[0]} '{obj.spec.name}' is in use"
     visible = callers_view(view).services
     if names := sorted(service.spec.name for service in users if service.id in visible):
@@ -69,7 +71,9 @@ def _require_unused(view: View, obj: Secret | Config, users: list[Service], why:
 
 
 def _needing_for_domains(view: View, file: Secret | Config) -> list[Service]:
-    """The services whose update may still be rolled back to a spec that names this secret for its domains."""
+    """Returns the services whose update may still be rolled back to a spec that names this secret for its
+    domains.
+    """
     return [
         service
         for service in (view.services.values() if isinstance(file, Secret) else ())
@@ -81,7 +85,11 @@ def _needing_for_domains(view: View, file: Secret | Config) -> list[Service]:
 
 def _check_for_domains(view: View, file: Secret | Config, data: bytes, stack: str) -> None:
     """Raises InvalidArgument if domains have their certificate, passwords or DNS credentials from the secret, and
-    ``data`` cannot serve them. A deployment changes its services' names only afterwards."""
+    its new content ``data`` is not valid for that use.
+
+    In a deployment of ``stack``, a certificate is not checked against the domains' names, as the deployment
+    changes its services' domains only afterwards.
+    """
     check_new_credentials(view, file, data, require_caller(view, ORIGIN.get()))
     if protected_by(view, file):
         check_passwords(file.spec.name, data)
@@ -92,10 +100,11 @@ def _check_for_domains(view: View, file: Secret | Config, data: bytes, stack: st
 
 
 def _deployed_labels(view: View, found: Secret | Config, labels: dict[str, str], stack: str) -> dict[str, str]:
-    """The labels of a secret or config after a deployment of ``stack`` has sent ``labels``.
+    """Returns the labels that a secret or config gets when a deployment of ``stack`` sends ``labels`` for it.
 
-    Raises AlreadyExists if it is another isolated stack's: its operator may have created it to get this
-    deployment's content. That of any other stack is shared by name, as in Docker.
+    Raises AlreadyExists if the secret or config belongs to another stack that is isolated: that stack's operator
+    may have created it to get this deployment's content. A secret or config of any other stack is shared by name,
+    as in Docker.
     """
     owner, isolated = stack_of(found, view), isolated_stacks(view)
     if not stack or owner in ("", stack):
@@ -110,7 +119,7 @@ def _deployed_labels(view: View, found: Secret | Config, labels: dict[str, str],
 
 
 class FileControl:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles the calls that create, update and remove secrets and configs. Runs on the leader only."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
@@ -118,12 +127,10 @@ class FileControl:
 
     @handles(calls.CREATE_SECRET)
     async def _create_secret(self, request: pb.CreateRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Creates a secret."""
         return object_reply(await self.create(decoded(request.spec, SecretSpec)))
 
     @handles(calls.CREATE_CONFIG)
     async def _create_config(self, request: pb.CreateRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Creates a config."""
         return object_reply(await self.create(decoded(request.spec, ConfigSpec)))
 
     @handles(calls.UPDATE_SECRET)
@@ -142,12 +149,10 @@ class FileControl:
 
     @handles(calls.REMOVE_SECRET)
     async def _remove_secret(self, request: pb.RemoveRequest, context: HandlerContext) -> pb.Empty:
-        """Removes a secret."""
         return await self._remove_file("secret", request.ref, context.timeout_s)
 
     @handles(calls.REMOVE_CONFIG)
     async def _remove_config(self, request: pb.RemoveRequest, context: HandlerContext) -> pb.Empty:
-        """Removes a config."""
         return await self._remove_file("config", request.ref, context.timeout_s)
 
     async def _remove_file(self, kind: FileKind, ref: str, timeout_s: float) -> pb.Empty:
@@ -172,9 +177,12 @@ class FileControl:
     async def update(
         self, kind: FileKind, ref: str, version: int, spec: SecretSpec | ConfigSpec, stack: str = ""
     ) -> Secret | Config:
-        """Changes labels, and makes a new version if the content differs. A spec without content keeps it.
-        ``stack`` is the one whose deployment this is part of (``Secret.deployed_with``). A deployment keeps
-        the content as well if its file has not changed since the last one."""
+        """Changes the labels of a secret or config, and stores a new version if the content differs. A spec
+        without content keeps the current content.
+
+        ``stack`` names the stack whose deployment this update is part of (``Secret.deployed_with``). A deployment
+        also keeps the current content if the stack's file has not changed since its last deployment.
+        """
 
         def build(tx: Transaction) -> str:
             found = find_file(callers_view(tx.view), kind, ref)
@@ -215,7 +223,9 @@ class FileControl:
         return find_file(self._store.view, kind, file_id)
 
     async def remove(self, kind: FileKind, ref: str) -> None:
-        """Removes a secret or config that no service needs, or one of its older versions."""
+        """Removes a secret or config with all its versions, or only the older version that ``ref`` names. Raises
+        InUse while a service needs it.
+        """
 
         def build(tx: Transaction) -> None:
             found = find_file(callers_view(tx.view), kind, ref)
@@ -248,7 +258,9 @@ class FileControl:
 
     @contextmanager
     def _keeping_deployed(self, tx: Transaction, kind: FileKind, file_id: str) -> Iterator[None]:
-        """Surrounds the removal of versions, so that it stays known which content a stack last deployed."""
+        """Wraps the removal of versions of a secret or config, so that it stays known which content a stack last
+        deployed. If the removal loses that content's digest, the digest is stored in the newest version.
+        """
         digest = last_deployed(tx.view, kind, file_id)
         yield
         if last_deployed(tx.view, kind, file_id) != digest and self._store.can_store(features.DEPLOYED_DIGESTS):
@@ -256,6 +268,9 @@ class FileControl:
 
 
 def _is_almost_free(view: View, kind: FileKind, ref: str) -> bool:
+    """Returns whether a secret or config is needed only for the rollback of updates that have replaced all their
+    tasks.
+    """
     try:
         file = find_file(callers_view(view), kind, ref)
     except NotFound:
@@ -277,7 +292,7 @@ def _remove_version(tx: Transaction, file: Secret | Config, number: int) -> None
     if versions[-1].number == number:
         name = split_name(file.spec.name)[0]
         raise InUse(f"{file.spec.name} is the newest version, without which there is no {kind} {name}")
-    # As it is stored, since users know the first version by another name.
+    # The stored version is dropped and not ``file``, since users know the first version by another name.
     drop(tx, next(version for version in versions if version.number == number))
 
 

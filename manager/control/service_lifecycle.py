@@ -30,7 +30,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class ServiceLifecycle:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles the calls that stop, start and signal a service, and that record a pulled image. Runs on the leader
+    only.
+    """
 
     def __init__(self, store: Store, queries: QueryBroker) -> None:
         self._store = store
@@ -51,13 +53,15 @@ class ServiceLifecycle:
             return tasks
 
         tasks = await self._store.update(build, reason="service stop")
-        # The agents of tasks that were stopping already are waiting for their engines.
+        # A kill has to signal the tasks that were stopping already, as their agents are waiting for their engines.
         stopping = [task for task in tasks if grace_ns == 0 and not task.is_wanted]
         return pb.WarningsReply(warnings=await self._send(stopping, signal.SIGKILL))
 
     @handles(calls.START_SERVICE)
     async def start(self, request: pb.StartServiceRequest, _context: HandlerContext) -> pb.Empty:
-        """Gives a task to each slot that has none. A job continues its present run, or waits for its schedule."""
+        """Starts a stopped service, and gives a task to each slot that has none. A job continues its current run,
+        or waits for its schedule.
+        """
 
         def build(tx: Transaction) -> Service:
             service = _own_service(tx.view, request.ref)
@@ -72,7 +76,7 @@ class ServiceLifecycle:
 
     @handles(calls.SIGNAL_SERVICE)
     async def signal(self, request: pb.SignalServiceRequest, _context: HandlerContext) -> pb.Empty:
-        """Sends a signal to the service's containers. Raises Unavailable if one did not get it."""
+        """Sends a signal to the service's containers. Raises Unavailable if a container did not get the signal."""
         if not 0 < request.signal <= signal.SIGRTMAX:
             raise InvalidArgument(f"invalid signal: {request.signal}")
         view = self._store.view
@@ -86,7 +90,9 @@ class ServiceLifecycle:
 
     @handles(calls.PULL_SERVICE)
     async def pull(self, request: pb.PullServiceRequest, _context: HandlerContext) -> pb.Empty:
-        """Records another digest of the service's image. Only an update makes tasks use it."""
+        """Records the digest that a pull has found for the service's image. Tasks use that digest only after a
+        later update of the service.
+        """
 
         def build(tx: Transaction) -> None:
             service = _own_service(tx.view, request.ref)
@@ -95,7 +101,7 @@ class ServiceLifecycle:
                 raise InvalidArgument(f'"{excerpt(request.image)}" is not the service\'s image with a digest')
             pulled = "" if request.image == service.spec.image else request.image
             if pulled != service.pulled_image:
-                # Whoever runs the next "up" deploys it, so the caller must be one who could.
+                # Whoever runs the next "up" deploys this image, so the caller needs the rights to deploy it.
                 template = service.spec.task_template
                 template = replace(template, container_spec=replace(template.container_spec, image=request.image))
                 deployed = replace(service, spec=replace(service.spec, task_template=template))
@@ -106,7 +112,9 @@ class ServiceLifecycle:
         return pb.Empty()
 
     async def _send(self, tasks: Iterable[Task], number: int) -> list[str]:
-        """Returns a line for each task that did not get the signal."""
+        """Sends the signal ``number`` to the tasks' containers, one at a time on each node. Returns an error
+        message for each task that did not get the signal.
+        """
         by_node: dict[str, list[Task]] = defaultdict(list)
         for task in tasks:
             by_node[task.node_id].append(task)
@@ -120,7 +128,9 @@ class ServiceLifecycle:
 
 
 def _own_service(view: View, ref: str) -> Service:
-    """The service as it is stored. Raises NotFound or PermissionDenied unless the caller may change it."""
+    """Returns the stored service that ``ref`` names. Raises NotFound or PermissionDenied unless the caller may
+    change it.
+    """
     service = view.services.find(callers_view(view).services.find(ref).id)
     require_owner(require_caller(view, ORIGIN.get()), service, view)
     return service

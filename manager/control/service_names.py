@@ -1,4 +1,4 @@
-"""Names for the services that are created without one, as in Docker."""
+"""Generates random names for services that are created without a name, as Docker does."""
 
 import secrets
 from collections.abc import Callable
@@ -17,7 +17,9 @@ _NAME_TRIES = 20
 
 
 def new_name(is_taken: Callable[[str], bool]) -> str:
-    """A name like ``keen_hopper``. It gets a number if several tries find no free one."""
+    """Returns a random name like ``keen_hopper`` that is not taken. If several tries find no free name, a random
+    number is appended.
+    """
     name = ""
     for _ in range(_NAME_TRIES):
         name = f"{secrets.choice(_MOODS)}_{secrets.choice(_NAMES)}"

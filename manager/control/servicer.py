@@ -79,15 +79,19 @@ from pyswarm.proto.multiplex import STREAM_METHOD
 from pyswarm.proto.multiplex.server import Admit, CallServer, Method
 from pyswarm.proto.v1 import calls_pb2
 
-#: For callers that set no deadline.
+#: The timeout of a call whose caller has set no deadline.
 DEFAULT_TIMEOUT_S = 30.0
-#: For this long after its start, a manager expects to hear from a leader. Later it gives up waiting.
+#: How long after its start a manager makes local calls wait for the replay of its log, which needs a leader.
 REPLAY_TIMEOUT_S = 10.0
 
 
 class ControlServicer:
-    """Every manager serves it, and forwards calls if it does not lead. Only managers may call (``proto.roles``);
-    ``admit`` checks that for calls that come on a stream."""
+    """The gRPC server side of the Control service. It passes each call to its handler, or forwards the call to the
+    leader.
+
+    Every manager runs this servicer. Only managers may call it (``proto.roles``); ``admit`` checks that for calls
+    that come on a stream.
+    """
 
     def __init__(
         self,
@@ -189,7 +193,7 @@ class ControlServicer:
         )
 
     def add_to(self, server: grpc.aio.Server) -> None:
-        """Registers all calls, and the stream that carries many of them (``proto.multiplex``)."""
+        """Registers all calls with a gRPC server, and the stream that multiplexes calls (``proto.multiplex``)."""
         handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {
             call.name: grpc.unary_unary_rpc_method_handler(method.run, method.parse, method.serialize)
             for call, method in self._methods.items()
@@ -217,6 +221,9 @@ class ControlServicer:
     async def _serve(
         self, call: Call[Request, Reply], handler: Handler[Request, Reply], request: Request, grpc_context: Any
     ) -> Reply:
+        """Answers one call, on this manager or through the leader, and records its metrics. Any exception becomes
+        a gRPC error.
+        """
         start_s = self._clock.monotonic()
         remaining_s = grpc_context.time_remaining()
         timeout_s = DEFAULT_TIMEOUT_S if remaining_s is None else float(remaining_s)
@@ -253,8 +260,12 @@ class ControlServicer:
         return reply
 
     async def _wait_for_replay(self, timeout_s: float) -> None:
-        """Waits while a restarted manager has only its last snapshot, as after each new certificate. Raises
-        Unavailable for a user if that lasts: the snapshot does not know who was removed since."""
+        """Waits a limited time until a restarted manager has replayed its log. Until then it has only its last
+        snapshot, as after each new certificate.
+
+        If the wait ends first, this raises Unavailable for a user with a certificate, as the snapshot does not
+        know which users were removed since. Other callers go on.
+        """
         deadline_s = min(self._replay_deadline_s, self._clock.monotonic() + timeout_s * ELECTION_TIMEOUT_SHARE)
         while not self._has_replayed() and self._clock.monotonic() < deadline_s:
             await self._clock.sleep(POLL_S)
@@ -265,6 +276,8 @@ class ControlServicer:
             )
 
     def _count(self, method: str, code: str, start_s: float) -> None:
-        """Counts a call. This is done before the caller gets the answer, so that it finds the call counted."""
+        """Records a call's result and duration in the metrics. This is done before the caller gets the answer, so
+        that the caller finds the call counted.
+        """
         self._requests.labels(method, code).inc()
         self._latency.labels(method).observe(self._clock.monotonic() - start_s)

@@ -83,9 +83,11 @@ from pyswarm.manager.volume_data.synchronous.warnings import kept_standbys
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: Most credentials for a registry have a few hundred bytes, but some contain long tokens.
+#: The longest credentials in a request. Most credentials for a registry have a few hundred bytes, but some contain
+#: long tokens.
 MAX_AUTH_CHARS = 64 * 1024
-#: How long a new service waits for names of containers, which users may just have removed.
+#: How long a service waits for a name that a standalone container has, as the user may just have removed that
+#: container.
 REMOVED_TIMEOUT_S = 1.5
 REMOVED_POLL_S = 0.25
 
@@ -98,7 +100,10 @@ class StoredService(NamedTuple):
 
 
 class ServiceControl:
-    """Asks the nodes about a service's image and volumes, and then has it stored. Runs on the leader only."""
+    """Handles the calls that create, update and remove services. Runs on the leader only.
+
+    It asks the nodes about a service's image and volumes, and then has ``ServiceChanges`` store the service.
+    """
 
     def __init__(
         self, store: Store, clock: Clock, queries: QueryBroker, mounted: MountedVolumes, copies: ImageCopies
@@ -112,7 +117,7 @@ class ServiceControl:
 
     @handles(calls.CREATE_SERVICE)
     async def create(self, request: pb.CreateRequest, context: HandlerContext) -> pb.ObjectReply:
-        """Creates a service."""
+        """Creates a service, and returns it with warnings."""
         spec = decoded(request.spec, ServiceSpec)
         await self._mounted.require(spec, None)
         spec, warnings = await self._copies.settle(spec, None, context.entry_node_id)
@@ -122,7 +127,9 @@ class ServiceControl:
 
     @handles(calls.UPDATE_SERVICE)
     async def update(self, request: pb.UpdateRequest, context: HandlerContext) -> pb.ObjectReply:
-        """Gives a service a new spec, or its previous one."""
+        """Gives a service a new spec, rolls it back to its previous spec, or restarts its tasks, as the request
+        says. Returns the service with warnings.
+        """
         target, auth = (request.ref, request.version), (request.registry_auth, request.registry_auth_from)
         if request.rollback:
             stored = await self._changes.rollback(*target, *auth)
@@ -145,12 +152,12 @@ class ServiceControl:
 
     @handles(calls.REMOVE_SERVICE)
     async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.WarningsReply:
-        """Removes a service."""
+        """Removes a service, and returns warnings."""
         return pb.WarningsReply(warnings=await self._changes.remove(request.ref))
 
 
 class ServiceChanges:
-    """The transactions that store services. Every method may raise NotLeader."""
+    """Validates changes of services and commits them to the store. Every method may raise NotLeader."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
@@ -161,7 +168,9 @@ class ServiceChanges:
         return self._store.can_store(features.MANAGED_VOLUMES)
 
     async def create(self, spec: ServiceSpec, registry_auth: str = "", *, starts: bool = True) -> StoredService:
-        """Stores a new service. One without a name gets one. Unless it ``starts``, a job does not run."""
+        """Validates and stores a new service. A service without a name gets a random name. If ``starts`` is false,
+        a job does not run now.
+        """
         if not spec.name:
             services = self._store.view.services
             spec = replace(spec, name=new_name(lambda name: services.by_name(name) is not None))
@@ -189,8 +198,10 @@ class ServiceChanges:
         *,
         starts: bool = True,
     ) -> StoredService:
-        """Gives a service a new spec. Its present one becomes the previous one. Unless it ``starts``, a job does
-        not run and a stopped service stays so."""
+        """Validates a new spec and gives it to a service, whose current spec becomes its previous spec.
+
+        If ``starts`` is false, a job does not run now and a stopped service stays stopped.
+        """
         present = callers_view(self._store.view).services.find(ref)
         await run_check(specs.check_service, spec, present.spec)
 
@@ -199,7 +210,9 @@ class ServiceChanges:
         )
 
     async def restart(self, ref: str, version: int) -> StoredService:
-        """Replaces the tasks as a forced update does, but keeps the build of the image, and the previous spec."""
+        """Replaces a service's tasks as a forced update does, but keeps the build of the image. The previous spec
+        stays too, unless a failed restart would be rolled back to it.
+        """
 
         def change(view: View, service: Service) -> ServiceSpec:
             template = service.spec.task_template
@@ -211,7 +224,9 @@ class ServiceChanges:
     async def rollback(
         self, ref: str, version: int, registry_auth: str = "", auth_from: str = ""
     ) -> StoredService:
-        """Swaps the present and the previous spec, and with them the credentials."""
+        """Rolls a service back: swaps its current and its previous spec, and with them the registry credentials.
+        Labels that protect the service's domains or ports are kept.
+        """
         warnings: list[str] = []
 
         def change(view: View, service: Service) -> ServiceSpec:
@@ -246,6 +261,12 @@ class ServiceChanges:
         is_restart: bool = False,
         starts: bool = True,
     ) -> StoredService:
+        """Gives a service the spec that ``change`` returns, in one transaction. Updates, restarts and rollbacks
+        share this.
+
+        ``auth`` is the registry credentials in the request. If it is None, ``auth_from`` says whether the service
+        keeps the credentials of its current or of its previous spec.
+        """
         if auth_from not in ("", "spec", "previous-spec"):
             raise InvalidArgument(f"invalid registryAuthFrom '{excerpt(auth_from)}'")
         ingress_id = new_id()
@@ -263,7 +284,7 @@ class ServiceChanges:
                 service, spec, tasks, now
             )
             if is_restart and not _rolls_back_on_failure(spec):
-                on_trial = True  # which keeps the previous spec
+                on_trial = True  # A service that is on trial keeps its previous spec.
             changed = replace(
                 replaced_spec(service, spec) if is_rollback else updated(service, spec, on_trial=on_trial),
                 job_status=_next_run(service, spec, now, is_rollback) if spec.mode.is_job else None,
@@ -272,7 +293,8 @@ class ServiceChanges:
                 ),
                 pulled_image=service.pulled_image if spec.image == service.spec.image else "",
             )
-            # Clients wait for the tasks of an update, and Docker's has no other way to start a service.
+            # An update starts a stopped service: clients wait for its tasks, and Docker's client has no other way
+            # to start a service.
             changed = started(changed, tx.view.services.by_name) if starts else not_started(changed, service, now)
             if is_rollback and not spec.mode.is_job:
                 leave(tx, service, spec.task_template)
@@ -288,8 +310,11 @@ class ServiceChanges:
         return await self._store_service(build, "service update")
 
     async def _store_service(self, build: Callable[[Transaction], Service], reason: str) -> StoredService:
-        """Stores a service, and waits if a container still has one of its names. A script may just have removed
-        the container to replace it by the service."""
+        """Commits the service that ``build`` puts into a transaction, and returns it with warnings.
+
+        This retries briefly while a standalone container has one of the service's names, as a script may just have
+        removed the container to replace it by the service.
+        """
 
         def checked(tx: Transaction) -> tuple[Service, Service | None]:
             service = build(tx)
@@ -331,13 +356,19 @@ class ServiceChanges:
 
 
 def _rolls_back_on_failure(spec: ServiceSpec) -> bool:
-    """Whether a restart that fails is rolled back. That must not lead to an earlier release."""
+    """Returns whether a failed update to this spec is rolled back automatically. The rollback of a failed restart
+    must not lead to an earlier release of the application.
+    """
     return spec.update_config is not None and spec.update_config.failure_action == "rollback"
 
 
 def _own_auth(view: View, auth: str) -> GivenAuth:
-    """The credentials of a service whose image the caller has chosen. Without any, its tasks get the swarm's, so
-    it has ANONYMOUS if those are not for the caller."""
+    """Returns the registry credentials for a service whose image the caller has chosen: ``auth``, with the name of
+    the user who gave it.
+
+    The tasks of a service without credentials get the swarm's. So if ``auth`` is empty and the caller may not use
+    the swarm's credentials, the result is ``ANONYMOUS``.
+    """
     caller = require_caller(view, ORIGIN.get())
     if auth:
         return GivenAuth(value=auth, given_by=caller.name if caller is not None else "")
@@ -345,9 +376,12 @@ def _own_auth(view: View, auth: str) -> GivenAuth:
 
 
 def _kept_auth(view: View, service: Service, spec: ServiceSpec, auth_from: str) -> GivenAuth:
-    """The credentials that the service has, if its image stays. Another image is pulled with them only if it is in
-    the registry that they are for, as another one would learn them, and if the caller gave them or may use those
-    of others."""
+    """Returns the registry credentials for a service that is updated to ``spec`` by a request without credentials.
+
+    ``auth_from`` chooses between the credentials of the current and of the previous spec. The service keeps them
+    if that spec has the same image. For another image it keeps them only if the registry is the same, as another
+    registry would learn them, and if the caller gave them or may use the swarm's logins.
+    """
     if auth_from == "previous-spec":
         former, auth = service.previous_spec, service.previous_pull_auth
     else:
@@ -365,8 +399,9 @@ def _kept_auth(view: View, service: Service, spec: ServiceSpec, auth_from: str) 
 
 
 class NewService(NamedTuple):
-    """What a new service gets in addition to its spec. ``ingress_id`` is the id for the ingress network, if that
-    has to be made too."""
+    """The values that a new service needs in addition to its spec. ``ingress_id`` is the ID for the ingress
+    network, in case that has to be created too.
+    """
 
     service_id: str
     ingress_id: str
@@ -377,7 +412,9 @@ class NewService(NamedTuple):
 
 
 def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
-    """Puts a new service into a transaction, with its ports and virtual IPs."""
+    """Checks a new service against the cluster, creates it in a transaction with its ports and virtual IPs
+    allocated, and returns it.
+    """
     if tx.view.services.by_name(spec.name) is not None:
         raise AlreadyExists(
             "rpc error: code = AlreadyExists desc = name conflicts with an existing object: "
@@ -405,8 +442,9 @@ def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
 
 
 def with_endpoint(view: View, service: Service) -> Service:
-    """The service with the ports, domains and virtual IPs that the caller asks for. ``view`` is the whole store,
-    before the change."""
+    """Returns the service with the ports, domains and virtual IPs of its spec allocated. Raises an error if the
+    caller may not have them, or if they are taken. ``view`` is the whole store, before the change.
+    """
     visible = callers_view(view)
     # This comes first, as the other errors would tell which names are in use.
     require_own_domains(require_caller(view, ORIGIN.get()), service, view)
@@ -416,7 +454,11 @@ def with_endpoint(view: View, service: Service) -> Service:
 
 
 def require_free_names(view: View, spec: ServiceSpec, before: ServiceSpec | None = None) -> None:
-    """Raises AlreadyExists if a name that a stored spec newly has on a network, or for a volume, is taken."""
+    """Raises AlreadyExists if ``spec`` newly uses a name that a standalone container has on one of its networks,
+    or a volume that another stack owns.
+
+    ``spec`` is in its stored form, with the IDs of networks. ``before`` is None for a new service.
+    """
     caller = require_caller(view, ORIGIN.get())
     require_no_container(view, spec, before, callers_view(view))
     # The error names the other stack. For a limited user, the check of rights refuses such a volume.
@@ -425,10 +467,11 @@ def require_free_names(view: View, spec: ServiceSpec, before: ServiceSpec | None
 
 
 def changed_spec(spec: ServiceSpec, view: View, service: Service) -> ServiceSpec:
-    """The spec that is stored when a user gives a service another one.
+    """Returns the spec to store when a user updates ``service`` to ``spec``. Raises an error if that update is not
+    allowed, such as a change of name or mode.
 
-    It has the newest versions of secrets and configs. But scaling or relabelling a service does not bring back
-    those from which it went back.
+    The result has the newest versions of the secrets and configs that the service follows. But if the update only
+    scales or relabels the service, it does not bring back a version from which the service was rolled back.
     """
     if spec.name != service.spec.name:
         raise InvalidArgument("renaming services is not supported")
@@ -444,7 +487,9 @@ def changed_spec(spec: ServiceSpec, view: View, service: Service) -> ServiceSpec
 
 
 def _auth(text: str) -> str | None:
-    """The credentials in a request, which may be empty; None if it has none."""
+    """Returns the registry credentials in a request: None if it has none, and an empty string if they are blank.
+    Raises InvalidArgument if they are too long.
+    """
     if len(text) > MAX_AUTH_CHARS:
         raise InvalidArgument(
             f"registry credentials have {len(text)} characters, at most {MAX_AUTH_CHARS} are allowed"
@@ -468,13 +513,17 @@ def _removing_options(labels: Iterable[str]) -> list[Option]:
 
 
 def _require_allowed(view: View, spec: ServiceSpec) -> None:
+    """Raises PermissionDenied if the spec needs a permission that the swarm's policy does not allow."""
     cluster = view.cluster
     specs.check_policy(spec, (cluster.spec if cluster is not None else ClusterSpec()).pyswarm.policy)
 
 
 def _next_run(service: Service, spec: ServiceSpec, now: datetime, is_rollback: bool) -> JobStatus:
-    """The status of a job's next run. Each update makes a job without a schedule run again, unless no user has
-    asked for it."""
+    """Returns the status that a job has after an update to ``spec``.
+
+    Each update makes a job without a schedule run again. The exception is an update that no user has asked for,
+    which only removes the constraint that pinned the job to a host, or names the job's host paths in a label.
+    """
     is_forced = not is_rollback and spec.task_template.force_update > service.spec.task_template.force_update
     if (scheduled := updated_status(service, spec, now, is_forced=is_forced)) is not None:
         return scheduled
@@ -485,8 +534,9 @@ def _next_run(service: Service, spec: ServiceSpec, now: datetime, is_rollback: b
 
 
 def _stored_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """The spec as it is stored, with the ids of networks and the mode's numbers filled in. Raises PyswarmError if
-    a secret, config or network does not exist."""
+    """Returns the spec as it is stored, with the IDs of networks and the mode's numbers filled in. Raises
+    PyswarmError if a secret, config or network does not exist.
+    """
     require_files(view, spec)
     targets: dict[str, NetworkAttachmentConfig] = {}
     for attachment in spec.task_template.networks:

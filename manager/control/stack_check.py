@@ -1,4 +1,4 @@
-"""Checks all parts of a stack before the first of them is made."""
+"""Checks all networks and services of a stack before the first of them is created or updated."""
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
@@ -69,7 +69,9 @@ class StackRefusal(NamedTuple):
 
 
 class StackCheck:
-    """Runs on the leader only. It makes all parts in a transaction that is never proposed."""
+    """Finds out whether the deployment of a stack would be refused, by making all its changes in a transaction
+    that is never committed. Runs on the leader only.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, mounted: MountedVolumes) -> None:
         self._store = store
@@ -79,7 +81,7 @@ class StackCheck:
 
     @handles(calls.CHECK_STACK)
     async def _check_stack(self, request: pb.CheckStackRequest, _context: HandlerContext) -> pb.CheckStackReply:
-        """Finds the first part of a stack that would be refused."""
+        """Returns the first network or service of a stack that would be refused, or an empty reply."""
         refusal = await self.check(
             request.removed,
             [decoded(spec, NetworkSpec) for spec in request.networks],
@@ -90,13 +92,15 @@ class StackCheck:
     async def check(
         self, removed: Iterable[str], networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
     ) -> StackRefusal | None:
-        """The first of these parts that would be refused once the services ``removed`` are gone."""
+        """Returns the first network or service that would be refused once the services ``removed`` are gone, or
+        None if all would be accepted.
+        """
         await self._raft.read_barrier()
         if refusal := _unaware_of_move(callers_view(self._store.view), services):
             return refusal
         failure = await first_failure(_spec_checks(callers_view(self._store.view), networks, services))
         tx = Transaction(self._store.view, timestamp(self._clock.now()))
-        # A large stack takes seconds. Others get their turn meanwhile.
+        # A large stack takes seconds, so other tasks of the event loop get their turn meanwhile.
         slices = Slices(self._clock)
         for name in removed:
             await slices.pause()
@@ -136,8 +140,12 @@ class StackCheck:
 
 
 def _unaware_of_move(view: View, services: Sequence[ServiceSpec]) -> StackRefusal | None:
-    """Clients of earlier releases do not read where a project that has moved in has its data, and would give it
-    empty volumes. So would a rollback to before the move."""
+    """Returns a refusal if a spec belongs to a project that has moved in from Docker Compose, but lacks the label
+    that shows this; else None.
+
+    Clients of earlier releases do not read where such a project has its data, and would give it empty volumes. So
+    would a rollback to before the move.
+    """
     moved = {config.spec.labels.get(MOVED_IN_LABEL) for config in view.configs.values()} - {None}
     for spec in services:
         if (project := spec.labels.get(PROJECT_LABEL)) in moved and MOVED_IN_LABEL not in spec.labels:
@@ -149,7 +157,9 @@ def _unaware_of_move(view: View, services: Sequence[ServiceSpec]) -> StackRefusa
 def _spec_checks(
     view: View, networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
 ) -> list[Callable[[], None]]:
-    """The check of each part that does not look at the cluster."""
+    """Returns a function for each network and then for each service, which validates its spec without looking at
+    the cluster.
+    """
     checks: list[Callable[[], None]] = [partial(specs.check_network, spec) for spec in networks]
     for spec in services:
         present = view.services.by_name(spec.name)
@@ -164,6 +174,10 @@ def _add_network(tx: Transaction, spec: NetworkSpec) -> Network:
 
 
 def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str], is_upgraded: bool) -> Service:
+    """Creates or updates a service in the trial transaction, with the checks of a real request, and returns it.
+
+    Secrets and configs that do not exist yet get placeholders, whose IDs are collected in ``made``.
+    """
     present = callers_view(tx.view).services.by_name(spec.name)
     visible = callers_view(tx.view, present)
     spec = with_newest(visible, spec)
@@ -201,8 +215,12 @@ def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str], i
 
 
 def _add_file(tx: Transaction, kind: FileKind, name: str, stack: str) -> str:
-    """Adds a secret or config that will be made before the services. Its payload is checked then. Returns a new
-    id, as the one in the request may be that of an object which the caller does not see."""
+    """Adds to the trial transaction a placeholder for a secret or config that the deployment will create before
+    its services. The real payload is checked then.
+
+    Returns the placeholder's ID. That ID is new, as the ID in the request may be that of an object which the
+    caller does not see.
+    """
     file_id, labels = new_id(), {STACK_LABEL: stack}
     if kind == "secret":
         secret = SecretSpec(name=name, labels=labels, data=b"-")

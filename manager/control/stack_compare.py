@@ -20,7 +20,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class StackComparison:
-    """Runs on the leader only, and stores nothing."""
+    """Handles the call that compares a deployment's secrets, configs and images with those that the swarm has.
+    Runs on the leader only, and stores nothing.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, copies: ImageCopies) -> None:
         self._store = store
@@ -38,8 +40,11 @@ class StackComparison:
         )
 
     async def _changed_files(self, kind: FileKind, specs: Iterable[SecretSpec | ConfigSpec]) -> list[str]:
-        """The names of the secrets or configs that would get a new version. Only a user who may update one learns
-        this, as it confirms a guess at the content. Raises NotFound and PermissionDenied."""
+        """Returns the names of the secrets or configs that would get a new version from these specs.
+
+        Only a user who may update a secret or config learns this, as the answer confirms a guess at the content.
+        Raises NotFound and PermissionDenied.
+        """
         await self._raft.read_barrier()
         view = self._store.view
         visible = callers_view(view)
@@ -54,7 +59,9 @@ class StackComparison:
         return changed
 
     async def _rebuilt(self, names: Iterable[str], typed_at: str) -> list[str]:
-        """The services for which an update would take a new build of their image."""
+        """Returns the names of the services for which an update would take a new build of their image.
+        ``typed_at`` is the ID of the manager that the user talks to.
+        """
         await self._raft.read_barrier()
         visible = callers_view(self._store.view).services
         services = [service for name in names if (service := visible.by_name(name)) is not None]
@@ -73,5 +80,8 @@ class StackComparison:
 
 
 def _build_of(service: Service) -> tuple[str, str]:
-    """Without a key, the build is that of the service's own tasks."""
+    """Returns a key that is the same for services that run the same build of an image.
+
+    If the spec names no build, the service runs whatever its own tasks have, so its ID stands for the build.
+    """
     return service.spec.image, service.spec.pyswarm.image_key or service.id

@@ -18,12 +18,12 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.queries import NODE_REPORT
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: After this, a manager answers from its own state.
+#: How long a manager waits for the leader's status, before it answers from its own state.
 _LEADER_TIMEOUT_S = 4.0
 
 
 class StatusControl:
-    """The state of the whole swarm, and the report of one host."""
+    """Handles the calls for the status of the whole swarm, and for the diagnostic report of one host."""
 
     def __init__(
         self,
@@ -47,8 +47,10 @@ class StatusControl:
 
     @handles(calls.GET_STATUS, local=lambda _request: True)
     async def status(self, request: pb.Empty, context: HandlerContext) -> pb.ObjectReply:
-        """Returns the leader's status. Unlike other reads it works without a leader, and waits for one only
-        while an election can succeed."""
+        """Returns the swarm's status as the leader knows it, or as this manager knows it if no leader answers.
+
+        So unlike other reads it works without a leader. It waits for a leader only while an election can succeed.
+        """
         caller = require_caller(self._store.view, ORIGIN.get())
 
         async def on_leader() -> pb.ObjectReply:

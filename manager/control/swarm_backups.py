@@ -27,7 +27,9 @@ PIECE_BYTES = 1024 * 1024
 
 
 class RaftPosition(RaftLeadership, Protocol):
-    """What a backup says about the log, in addition to who leads."""
+    """The interface to Raft that a backup of the swarm needs: leadership, and the term and generation that the
+    backup records.
+    """
 
     @property
     def term(self) -> int:
@@ -38,7 +40,9 @@ class RaftPosition(RaftLeadership, Protocol):
 
 
 async def make_backup(store: Store, raft: RaftPosition, clock: Clock) -> SwarmBackupFile:
-    """A backup with everything that was acknowledged before the call. Raises NotLeader."""
+    """Returns a backup of the swarm's state, with every change that was acknowledged before the call. Raises
+    NotLeader.
+    """
     await raft.read_barrier()
     index, serialise = store.view.index, store.snapshot()
     state = await asyncio.to_thread(serialise)
@@ -46,9 +50,11 @@ async def make_backup(store: Store, raft: RaftPosition, clock: Clock) -> SwarmBa
 
 
 def backup_of_folder(folder: Path, clock: Clock, given: UnlockKeys | None = None) -> SwarmBackupFile:
-    """A backup from a manager's ``raft`` folder. Raises RaftStorageError for a damaged one, NewerRelease for one
-    that this release cannot read, SwarmLocked without its unlock key among those ``given``, and FailedPrecondition
-    if there is no swarm in it."""
+    """Returns a backup of the swarm's state that is read from a manager's ``raft`` folder.
+
+    Raises RaftStorageError if the folder is damaged, NewerRelease if this release cannot read it, SwarmLocked if
+    its unlock key is not among the keys ``given``, and FailedPrecondition if there is no swarm in it.
+    """
     log = read_log(folder, given)
     store = Store(clock)
     if log.state is not None:
@@ -78,7 +84,7 @@ def _backup(
 
 
 class BackupsServicer(backup_pb2_grpc.BackupsServicer):
-    """Only managers may call (``proto.roles``)."""
+    """The gRPC service that streams a backup of the swarm's state. Only managers may call it (``proto.roles``)."""
 
     def __init__(
         self, store: Store, raft: RaftPosition, identity: TLSIdentity, clock: Clock, auditor: Auditor
@@ -90,7 +96,9 @@ class BackupsServicer(backup_pb2_grpc.BackupsServicer):
         self._clock = clock
 
     async def Read(self, request: backup_pb2.ReadBackupRequest, context: Any) -> AsyncIterator[Any]:
-        """A new backup, in pieces. It is noted who got it, as it has all secrets."""
+        """Makes a backup of the swarm and streams it in pieces. A follower relays the leader's stream. The audit
+        trail records who got the backup, as it has all secrets.
+        """
 
         async def make() -> bytes:
             return encode_backup(await make_backup(self._store, self._raft, self._clock))

@@ -8,8 +8,9 @@ from pyswarm.manager.consensus.state import View
 
 
 def find_task(view: View, ref: str) -> Task:
-    """A task by its id, the unique beginning of its id, its container, or its name, which stands for the newest
-    task of a slot. Raises NotFound or InvalidArgument."""
+    """Returns the task that ``ref`` names: by its ID, a unique prefix of its ID, its container, or a name such as
+    ``web.3``, which stands for the newest task of that slot. Raises NotFound or InvalidArgument.
+    """
     # The name of a container ends with the id of its task.
     if (task := view.tasks.get(ref.rpartition(".")[2])) is not None and ref in (task.id, task.container_name):
         return task
@@ -35,8 +36,9 @@ def _by_container(view: View, ref: str) -> Task | None:
 
 
 def tasks_in(view: View, service: Service, slot: str) -> list[Task]:
-    """All tasks on record of a slot, given by its number, or for a global service by the name or id of its node.
-    Raises NotFound or InvalidArgument."""
+    """Returns all stored tasks of one slot of a service. ``slot`` is the slot's number or, for a global service,
+    the name or ID of a node. Raises NotFound or InvalidArgument.
+    """
     found: list[Task] = []
     if not service.spec.mode.is_global:
         # int() refuses very long texts. Slots are numbered from 1, but users see those of jobs numbered from 0.

@@ -26,7 +26,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class UsageControl:
-    """Users who are limited to stacks see the usage of their services."""
+    """Handles the calls for resource usage and metrics. A user who is limited to stacks sees only the services of
+    those stacks, and the nodes.
+    """
 
     def __init__(
         self, store: Store, clock: Clock, usage: UsageLoop, losses: HostLosses, domains: DomainObserver
@@ -39,14 +41,14 @@ class UsageControl:
 
     @handles(calls.GET_USAGE)
     async def usage(self, _request: pb.Empty, _context: HandlerContext) -> pb.ObjectReply:
-        """Returns what services and nodes use now."""
+        """Returns the current resource usage of the nodes, and of the services that the caller sees."""
         view, current = callers_view(self._store.view), self._usage.ledger.current
         services = {key: usage for key, usage in current.services.items() if key in view.services}
         return object_reply(Usage(services=services, nodes=current.nodes))
 
     @handles(calls.GET_USAGE_HISTORY)
     async def usage_history(self, request: pb.UsageHistoryRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Returns the last hour of a service, a stack or a node."""
+        """Returns the resource usage of a service, a stack or a node over the last hour."""
         view, ledger = callers_view(self._store.view), self._usage.ledger
         if sum(map(bool, (request.service, request.stack, request.node))) != 1:
             raise InvalidArgument("name exactly one of service, stack and node")

@@ -11,7 +11,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class UserControl:
-    """Runs on the leader only, except for ``certify_server``."""
+    """Handles the calls about users and their certificates, and audits a gateway's refusals. Runs on the leader
+    only, except for ``certify_server``.
+    """
 
     def __init__(self, users: UserActions, auditor: Auditor) -> None:
         self._users = users
@@ -24,28 +26,28 @@ class UserControl:
 
     @handles(calls.UPDATE_USER)
     async def update(self, request: pb.UserRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Changes a user's rights, and renews the certificate if a request for it is given."""
+        """Changes a user's rights, and renews the user's certificate if the request has a signing request."""
         return object_reply(await self._users.update(decoded(request.spec, User), request.csr_pem))
 
     @handles(calls.REMOVE_USER)
     async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.Empty:
-        """Removes a user."""
+        """Removes a user, whose certificate is refused from then on."""
         await self._users.remove(request.ref)
         return pb.Empty()
 
     @handles(calls.ROTATE_USER_CA)
     async def rotate_ca(self, _request: pb.Empty, _context: HandlerContext) -> pb.Empty:
-        """Replaces the users' CA."""
+        """Replaces the users' CA, which revokes every user's certificate."""
         await self._users.rotate_ca()
         return pb.Empty()
 
     @handles(calls.AUDIT_REFUSAL)
     async def audit_refusal(self, request: pb.AuditRefusalRequest, context: HandlerContext) -> pb.Empty:
-        """Notes a request that a gateway has refused."""
+        """Records in the audit trail a request that a gateway has refused."""
         self._auditor.refused(decoded(request.event, ClusterEvent), context.grpc, entered=context.forwarded_by)
         return pb.Empty()
 
     @handles(calls.CERTIFY_SERVER, local=lambda _request: True)
     async def certify_server(self, request: pb.CertifyServerRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Certifies the key with which a manager's host serves users."""
+        """Issues the TLS certificate with which a manager serves the API to users."""
         return object_reply(self._users.certify_server(request.csr_pem, request.served_at))

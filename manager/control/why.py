@@ -30,7 +30,10 @@ MAX_EXPLAINED = 50
 
 
 class WhyControl:
-    """Rebuilds what the scheduler knows of the cluster for each question, as this is seldom asked."""
+    """Handles ``service why``, which explains why tasks of a service do not run.
+
+    It rebuilds the scheduler's picture of the cluster for each call, as the call is rare.
+    """
 
     def __init__(
         self,
@@ -50,9 +53,12 @@ class WhyControl:
 
     @handles(calls.WHY)
     async def why(self, request: pb.WhyRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Explains the slots of a service in which no task runs, or the newest does not. ``slot`` limits this to
-        one of them or, for a global service, to one node. Raises NotFound for a service, slot or node that does
-        not exist."""
+        """Returns a diagnosis of each slot of a service whose newest task does not run, and of the service's
+        volumes and domains.
+
+        The request's ``slot`` limits this to one slot or, for a global service, to one node. Raises NotFound for a
+        service, slot or node that does not exist.
+        """
         slot = request.slot
         await self._raft.read_barrier()
         view = callers_view(self._store.view)
@@ -92,7 +98,9 @@ class WhyControl:
         return object_reply(diagnosis)
 
     async def _lost_hosts(self, view: View, service: Service) -> list[str]:
-        """The advice of ``status`` for each host that is down; empty for those that the service does not need."""
+        """Returns, for each host that is down, the advice that ``pyswarm status`` gives for this service. The
+        advice is an empty string for a host that the service does not need.
+        """
         if not any(node.status.is_away for node in view.nodes.values()):
             return []
         plans = (visible_part(plan, view) for plan in await self._losses.recent() if plan.is_down)
@@ -100,14 +108,21 @@ class WhyControl:
 
 
 def _waiting(placing: TaskDiagnosis, own: TaskDiagnosis | None, failures: str) -> TaskDiagnosis:
-    """Why a task without a node waits. If there are nodes for it, it only waits for its restart delay."""
+    """Returns the diagnosis for a task that has no node yet: the scheduler's diagnosis ``placing``, with the
+    slot's earlier ``failures`` appended.
+
+    If the scheduler rejects no node and the task only waits for its restart delay, returns the slot's diagnosis
+    ``own`` instead.
+    """
     if own is not None and own.due != EPOCH and not placing.rejections:
         return own
     return replace(placing, text=f"{placing.text}; before it: {failures}") if failures else placing
 
 
 def _by_slot(service: Service, tasks: Iterable[Task]) -> list[list[Task]]:
-    """The tasks of each slot, oldest first, with the slots in order. For a job, only those of its present run."""
+    """Groups tasks by slot, with the slots in order and each slot's oldest task first. For a job, only the tasks
+    of its current run are included.
+    """
     run = service.job_status.job_iteration.index if service.job_status is not None else None
     slots: dict[tuple[int, str], list[Task]] = {}
     for task in sorted(tasks, key=lambda task: (task.created_at, task.id)):

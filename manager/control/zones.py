@@ -26,7 +26,9 @@ MAX_ZONES = 100
 
 
 class ZoneControl:
-    """The leader's `ZoneLoop` does the rest."""
+    """Handles the calls that add, list and remove DNS zones. The leader's ``ZoneLoop`` then keeps the zones'
+    records up to date.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, clock: Clock) -> None:
         self._store = store
@@ -35,14 +37,16 @@ class ZoneControl:
 
     @handles(calls.LIST_ZONES, local=lambda request: request.stale)
     async def statuses(self, request: pb.ListDomainsRequest, _context: HandlerContext) -> pb.ListReply:
-        """All zones by name, with the hosts that they have."""
+        """Returns the status of each DNS zone, sorted by name, with the hosts that are in its records."""
         await wait_until_readable(self._store, self._raft, request.stale)
         view, now = callers_view(self._store.view), timestamp(self._clock.now())
         return list_reply(zone_status(view, zone, now) for zone in sorted(view.zones.values(), key=lambda z: z.id))
 
     @handles(calls.ADD_ZONE)
     async def add(self, request: pb.AddZoneRequest, _context: HandlerContext) -> pb.Empty:
-        """Stores a zone that can be read. One that is known gets the new settings, and keeps its records."""
+        """Checks that a DNS zone can be read at its provider, and stores the zone. A zone that is stored already
+        gets the new settings, and keeps its records.
+        """
         name = parse_name(request.ref)
         if is_wildcard(name):
             raise InvalidArgument(f"a zone is no wildcard: add {name.removeprefix('*.')}")
@@ -77,7 +81,9 @@ class ZoneControl:
 
     @handles(calls.REMOVE_ZONE)
     async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.Empty:
-        """Forgets a zone. Its records stay, so that its sites do."""
+        """Removes a DNS zone from the swarm. Its records stay at the provider, so that its sites remain
+        reachable.
+        """
         name = parse_name(request.ref)
 
         def build(tx: Transaction) -> None:
@@ -90,7 +96,9 @@ class ZoneControl:
 
 
 def _secret(view: View, name: str) -> Secret:
-    """Raises unless a zone can have the secret."""
+    """Returns the secret with this name, for a zone's credentials. Raises an error if it does not exist, or if a
+    service uses it.
+    """
     secret = view.secrets.by_name(name)
     if secret is None or not view.secrets.versions(secret.id):
         raise InvalidArgument(f"secret not found: {excerpt(name)}")

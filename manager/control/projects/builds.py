@@ -1,8 +1,8 @@
 """Finds out whether the hosts still have the images that a rollback needs. The history and the rollback both ask
 here, so that the history says ``image gone`` exactly if a rollback would refuse.
 
-The hosts are asked each time. What the store knows of their images is some seconds old, and in a restored swarm
-it describes hosts that may no longer exist.
+The hosts are asked each time. What the store knows of their images is some seconds old, and in a restored swarm it
+describes hosts that may no longer exist.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from pyswarm.manager.tasks.deployments.snapshot import services_of
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.images.holders import is_local
 
-#: The history is listed also while a host does not answer.
+#: How long the search for one build may take, so that the history is listed even while a host does not answer.
 _LISTING_TIMEOUT_S = 3.0
 
 
@@ -28,8 +28,9 @@ class LocalBuild(NamedTuple):
 
 
 def needed_builds(view: View, deployment: Deployment) -> set[LocalBuild]:
-    """Returns the builds that a rollback to the deployment would start: not those that its services have now, nor
-    those of jobs, which do not run."""
+    """Returns the locally built images that a rollback to the deployment would start. A build is left out if its
+    service has it already, or is a job, as a rollback runs no jobs.
+    """
     present = services_of(view, deployment.spec.name)
     builds = set()
     for spec in deployment.spec.services:
@@ -42,13 +43,16 @@ def needed_builds(view: View, deployment: Deployment) -> set[LocalBuild]:
 
 
 async def is_gone(copies: ImageCopies, build: LocalBuild) -> bool:
-    """Whether no host that is up has the build. Raises Unavailable while a host that may have it cannot be asked,
-    and NotFound if the hosts have only parts of the image."""
+    """Returns whether the build is missing from all hosts that are up. Raises Unavailable while a host that may
+    have it cannot be asked, and NotFound if the hosts have only parts of the image.
+    """
     return all(copy.key != build.key for copy in await copies.find(build.image, build.key))
 
 
 async def gone_builds(copies: ImageCopies, builds: Iterable[LocalBuild]) -> set[LocalBuild]:
-    """Returns the builds that are gone. One that a silent host may have is not among them."""
+    """Returns the builds that no host which is up has any more. A build is not among them while a host that may
+    have it does not answer.
+    """
     gone = set()
 
     async def look_for(build: LocalBuild) -> None:

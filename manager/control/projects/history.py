@@ -42,7 +42,7 @@ _MAX_BACKUPS = 1000
 
 
 class ProjectHistory:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles the calls that record, list and delete a project's deployments. Runs on the leader only."""
 
     def __init__(self, store: Store, raft: RaftLeadership, locks: ProjectLocks, copies: ImageCopies) -> None:
         self._store = store
@@ -52,7 +52,7 @@ class ProjectHistory:
 
     @handles(calls.LIST_DEPLOYMENTS)
     async def listed(self, request: pb.DeploymentRequest, _context: HandlerContext) -> pb.ListReply:
-        """The project's deployments without their specs, the oldest first."""
+        """Returns a summary of each of the project's deployments, the oldest first."""
         await self._raft.read_barrier()
         view, lock = callers_view(self._store.view), self._locks.held(request.name)
         if not (history := history_of(view, request.name)):
@@ -67,10 +67,13 @@ class ProjectHistory:
 
     @handles(calls.CREATE_DEPLOYMENT)
     async def begin(self, request: pb.DeploymentRequest, _context: HandlerContext) -> pb.Empty:
-        """Adds a deployment that is about to change the project. Does nothing until all managers can store it."""
+        """Adds a deployment to the project's history, before the client changes the project. Nothing is recorded
+        until all managers can store deployments, or if the project is too large.
+        """
         await self._locks.require(request.name, request.token)
         if (op := restore.running_for(self._store.view, request.name)) is not None:
-            # Its client has ended. The swap would undo what the deployment does to the data.
+            # The restore's client has ended, but the restore goes on. Its swap of the data would undo what the
+            # deployment does to the data.
             raise FailedPrecondition(
                 f"a restore of {request.name} is in progress: retry after "
                 f"{quoted_command('pyswarm operation wait', op.id[:12])}"
@@ -89,7 +92,9 @@ class ProjectHistory:
 
     @handles(calls.UPDATE_DEPLOYMENT)
     async def finish(self, request: pb.DeploymentRequest, _context: HandlerContext) -> pb.Empty:
-        """Records the project as the caller's deployment has left it, once, and notes its state."""
+        """Records the state that the client reports for its deployment. The first such call also records the
+        project's specs as the deployment has left them.
+        """
         await self._locks.require(request.name, request.token)
         if request.state not in ("starting", "incomplete", "healthy", "failed"):
             raise InvalidArgument(f"invalid state of a deployment: '{excerpt(request.state)}'")
@@ -126,7 +131,12 @@ class ProjectHistory:
         return pb.Empty()
 
     async def _snapshot(self, project: str, only: set[str] | None = None) -> DeploymentSnapshot:
-        """Stores its files first, as together they may not fit into one transaction."""
+        """Takes a snapshot of the project for its history, and returns it. With ``only``, it has just the services
+        of these names.
+
+        The copies of the snapshot's secrets and configs are stored here, as together they may not fit into one
+        transaction.
+        """
 
         def add(tx: Transaction, file: DeploymentFile) -> bool:
             if file.id not in tx.view.deployment_files:
@@ -140,7 +150,9 @@ class ProjectHistory:
 
 
 def _returned_to(view: View, project: str) -> set[str] | None:
-    """The services that the present deployment keeps, if it is a rollback. It removes the others last."""
+    """Returns the names of the services that the latest deployment keeps if it is a rollback, and else None. A
+    rollback removes the other services last.
+    """
     history = history_of(view, project)
     targets = (each for each in history if each.number == history[-1].note.rollback_to)
     return next(({spec.name for spec in each.spec.services} for each in targets), None)

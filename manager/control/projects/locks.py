@@ -28,7 +28,9 @@ _TIMEOUT = timedelta(seconds=LOCK_TIMEOUT_S)
 
 
 def require_project(view: View, name: str) -> None:
-    """Raises PermissionDenied unless the caller is an admin, or an operator of this stack."""
+    """Raises PermissionDenied unless the caller may change the project: as an admin, or as an operator who is not
+    limited to other stacks. Raises InvalidArgument for a name that is empty or too long.
+    """
     caller = require_caller(view, ORIGIN.get())
     if caller is not None:
         require_role(caller, "operator")
@@ -39,7 +41,9 @@ def require_project(view: View, name: str) -> None:
 
 
 def callers_name(view: View) -> str:
-    """The user of the swarm, or the account on the manager's host."""
+    """Returns the caller's name: that of the swarm's user, or else of the account on the manager's host. It is
+    empty if the caller is not known.
+    """
     origin = ORIGIN.get()
     if (caller := require_caller(view, origin)) is not None:
         return caller.name
@@ -47,7 +51,7 @@ def callers_name(view: View) -> str:
 
 
 class ProjectLocks:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Grants, renews and releases the locks of projects. Runs on the leader only."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
@@ -56,7 +60,9 @@ class ProjectLocks:
 
     @handles(calls.LOCK_PROJECT)
     async def lock(self, request: pb.LockProjectRequest, _context: HandlerContext) -> pb.LockProjectReply:
-        """Grants or renews the lock, or names who has it."""
+        """Grants or renews a project's lock. If another command has the lock, the reply names that holder
+        instead.
+        """
         view = self._store.view
         require_project(view, request.name)
         if not 0 < len(request.token) <= MAX_TEXT_CHARS:
@@ -69,7 +75,7 @@ class ProjectLocks:
 
     @handles(calls.UNLOCK_PROJECT)
     async def unlock(self, request: pb.LockProjectRequest, _context: HandlerContext) -> pb.Empty:
-        """Ends the lock if it has the token."""
+        """Releases the project's lock, if the request has the lock's token."""
         require_project(self._store.view, request.name)
 
         def build(tx: Transaction) -> None:
@@ -82,13 +88,15 @@ class ProjectLocks:
         return pb.Empty()
 
     def held(self, project: str) -> ProjectLock | None:
-        """The project's lock, unless it has expired."""
+        """Returns the project's lock, or None if it has no lock that is still valid."""
         now = timestamp(self._clock.now())
         found = (self._store.view.project_locks.get(project), self._granted.get(project))
         return next((lock for lock in found if lock is not None and _is_valid(lock, now)), None)
 
     async def require(self, project: str, token: str) -> None:
-        """Raises unless the caller may change the project, and no other command has taken its lock."""
+        """Raises an error unless the caller may change the project, and no other command has its lock. If the
+        caller's lock is only in the leader's memory, it is stored now.
+        """
         require_project(self._store.view, project)
         held = self.held(project)
         if held is not None and held.token != token:
@@ -97,6 +105,9 @@ class ProjectLocks:
             await self._grant(project, token, held.holder, store=True)
 
     async def _grant(self, project: str, token: str, holder: str, *, store: bool) -> None:
+        """Grants the project's lock for a new lease, in the leader's memory. With ``store``, it is also written to
+        the store.
+        """
         now = timestamp(self._clock.now())
         lock = ProjectLock(
             id=project, token=token, holder=one_line(holder, MAX_TEXT_CHARS), expires_at=now + _TIMEOUT
@@ -118,5 +129,7 @@ class ProjectLocks:
 
 
 def _is_valid(lock: ProjectLock, now: datetime) -> bool:
-    """One from a clock that was ahead would last too long."""
+    """Returns whether a lock has not expired. A lock that expires too far in the future is invalid too, as it
+    comes from a clock that was ahead.
+    """
     return now < lock.expires_at <= now + 2 * _TIMEOUT

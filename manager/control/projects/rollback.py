@@ -43,7 +43,7 @@ T = TypeVar("T")
 
 
 class ProjectRollback:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles the calls that plan and carry out a project's rollback. Runs on the leader only."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class ProjectRollback:
 
     @handles(calls.PLAN_ROLLBACK)
     async def plan(self, request: pb.RollbackRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """What a rollback would change. Raises what would stop it."""
+        """Returns what a rollback of the project would change. Raises the error that would stop the rollback."""
         require_project(self._store.view, request.name)
         await self._store.require_readers(features.DEPLOYMENTS)
         plan = await self._checked(request)
@@ -83,8 +83,12 @@ class ProjectRollback:
 
     @handles(calls.ROLLBACK_PROJECT)
     async def roll_back(self, request: pb.RollbackRequest, context: HandlerContext) -> pb.WarningsReply:
-        """Carries out what is left of the plan, or with ``prune`` only removes the services that the later code
-        may have called until now. No job runs, and stopped services stay so."""
+        """Makes the changes that the project still needs to match an earlier deployment, and returns warnings. No
+        job runs, and stopped services stay stopped.
+
+        Services that the earlier deployment lacks may be left, as the newer code may call them until it is
+        replaced. A second request with ``prune`` removes only those services.
+        """
         await self._locks.require(request.name, request.token)
         plan, warnings = await self._checked(request), list[str]()
         if request.prune:
@@ -114,6 +118,9 @@ class ProjectRollback:
         return pb.WarningsReply(warnings=warnings)
 
     async def _checked(self, request: pb.RollbackRequest) -> RollbackPlan:
+        """Returns the plan for a rollback. Raises FailedPrecondition if it lacks an external secret or config, or
+        if one of its networks or services would be refused.
+        """
         await self._raft.read_barrier()
         view = self._store.view
         plan = plan_rollback(view, request.name, request.number, with_data=request.with_data)
@@ -128,6 +135,7 @@ class ProjectRollback:
         await self._store.update(lambda tx: add_network(tx, spec, network_id), reason="network create")
 
     async def _put_file(self, project: str, step: FileStep) -> None:
+        """Creates a secret or config with the content that the history has kept, or updates it to that content."""
         view = self._store.view
         content = view.deployment_files.find(step.copy_id).content
         if step.is_new:
@@ -135,24 +143,34 @@ class ProjectRollback:
             return
         kind: FileKind = "secret" if step.kind == "secret" else "config"
         found = find_file(view, kind, step.name)
-        # A deployment that sends the same content as the last one would leave an update by hand in place.
+        # An update in the stack's name is ignored if the last deployment sent the same content, which would leave
+        # a manual update in place. It is then made without the stack.
         stack = project if makes_version(view, kind, file_of(found.id), project, content) else ""
         await self._files.update(kind, found.id, found.version.index, content, stack)
 
 
 def _restored_already(view: View, project: str, plan: RollbackPlan) -> str:
-    """A repeated rollback must not undo what was written since its first attempt has swapped the data."""
+    """Returns the result of the restore that an earlier attempt at this rollback has completed, or an empty
+    string.
+
+    A retried rollback must not restore the data again, as that would undo what was written since.
+    """
     tried = [each for each in attempts(history_of(view, project)) if each.note.rollback_to == plan.number]
     return restore.done_since(view, project, tried[0].created_at, plan.backups) if tried else ""
 
 
 def _in_the_way(plan: RollbackPlan) -> Iterable[str]:
-    """The services to remove first. A service's mode cannot be updated."""
+    """Returns the names of the services that a rollback removes first. They include each service that has to be
+    recreated, as a service's mode cannot be updated.
+    """
     return (*plan.removed_first, *(s.wanted.name for s in plan.services if s.is_created and s.present is not None))
 
 
 def _require_files(view: View, plan: RollbackPlan) -> None:
-    """The check of a stack takes every secret and config that does not exist for one that is still to be made."""
+    """Raises FailedPrecondition if the rollback needs an external secret or config that does not exist.
+
+    ``StackCheck`` does not find this, as it assumes that every missing secret and config is still to be created.
+    """
     made, specs = {(file.kind, file.name) for file in plan.files}, [step.wanted for step in plan.services]
     for kind, name in sorted(files_of(specs) - made):
         if newest_named(view, (kind, split_name(name)[0])) is None:

@@ -11,12 +11,14 @@ from pyswarm.manager.control.validate.placement import idle_preferences, in_word
 from pyswarm.manager.control.validate.sidecars import check_sidecar
 from pyswarm.manager.tasks.scheduler import constraints
 
-#: The spec of a service by its name; None if there is none.
+#: A function that returns the spec of the service with a name, or None if there is no such service.
 SpecOf = Callable[[str], ServiceSpec | None]
 
 
 def require_dependencies(view: View, spec: ServiceSpec) -> None:
-    """Raises InvalidArgument when the service would wait for ever for one that it depends on."""
+    """Raises InvalidArgument if the service would wait for ever for a service that it depends on, or whose network
+    it uses.
+    """
 
     def spec_of(name: str) -> ServiceSpec | None:
         service = view.services.by_name(name)
@@ -26,8 +28,11 @@ def require_dependencies(view: View, spec: ServiceSpec) -> None:
 
 
 def check_dependencies(spec: ServiceSpec, spec_of: SpecOf) -> None:
-    """Raises InvalidArgument if a service of this spec could never start. One that it depends on may still be
-    created."""
+    """Raises InvalidArgument if a service of this spec could never start: its dependencies form a cycle, it waits
+    for the completion of a service that is no job, or it is an invalid sidecar.
+
+    A dependency that does not exist is allowed, as it may still be created.
+    """
     check_sidecar(spec, spec_of)
     for dependency in spec.pyswarm.depends_on:
         there = spec_of(dependency.service)
@@ -42,7 +47,9 @@ def check_dependencies(spec: ServiceSpec, spec_of: SpecOf) -> None:
 
 
 def _cycle(spec: ServiceSpec, spec_of: SpecOf) -> list[str]:
-    """The dependencies that lead from the service back to itself; empty when there is no cycle."""
+    """Returns the names along a chain of dependencies that leads from the service back to itself, or an empty list
+    if there is no such cycle.
+    """
     if not spec.name:
         return []
 
@@ -66,8 +73,9 @@ def _cycle(spec: ServiceSpec, spec_of: SpecOf) -> list[str]:
 
 
 def warnings(view: View, spec: ServiceSpec) -> list[str]:
-    """Warnings about what is allowed but probably a mistake, mostly because tasks will wait in the present
-    cluster."""
+    """Returns warnings about a spec that is allowed but probably a mistake, mostly because its tasks will wait in
+    the cluster as it is now.
+    """
     template = spec.task_template
     found = list(_reservation_warnings(template, list(view.nodes.values())))
     required = constraints.readable(template.placement.constraints)
@@ -110,7 +118,7 @@ def _reservation_warnings(template: TaskSpec, nodes: list[Node]) -> Iterator[str
 
 
 def _amount(node: Node, kind: str) -> int:
-    """How much of a generic resource a node has, whether it is in use or not."""
+    """Returns how much of a generic resource a node has, whether it is in use or not."""
     total = 0
     for resource in node.description.resources.generic_resources:
         named, discrete = resource.named_resource_spec, resource.discrete_resource_spec

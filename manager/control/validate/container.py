@@ -15,7 +15,7 @@ from pyswarm.manager.control.validate.secrets_configs import check_references
 
 _MILLISECOND_NS = 1_000_000
 _SYSCTL = re.compile(r"[A-Za-z0-9_./*-]+")
-# Each text matches in one way only, as a wrong one would otherwise be tried in all ways.
+# The pattern matches a text in one way only. Otherwise an invalid text would cause exponential backtracking.
 _DOMAIN = re.compile(r"[a-zA-Z0-9_]+(?:(?:-+|\.)[a-zA-Z0-9_]+)*\.?")
 _HOST_NAME = re.compile(r"[a-zA-Z0-9_](?:[a-zA-Z0-9_.-]{0,252})")
 _ULIMITS = frozenset(
@@ -27,8 +27,9 @@ _ULIMITS = frozenset(
 
 
 def check_container(spec: ContainerSpec, expand: Expand) -> None:
-    """Raises InvalidArgument for the first error. ``expand`` fills in templates with the values of a made-up
-    task."""
+    """Raises InvalidArgument for the first invalid setting of a container spec. ``expand`` fills in templates with
+    the values of a made-up task.
+    """
     if not spec.image:
         raise InvalidArgument("ContainerSpec: image reference must be provided")
     if not is_image_reference(spec.image):

@@ -31,13 +31,15 @@ from pyswarm.manager.tasks.scheduler import constraints
 
 
 def check_domains(spec: ServiceSpec) -> None:
-    """Checks the labels, without looking at the cluster."""
+    """Raises InvalidArgument if a spec's labels for domains are invalid, or if a job has a domain. This does not
+    look at the cluster.
+    """
     if read_spec(spec).domains and spec.mode.is_job:
         raise InvalidArgument("a job cannot have a domain, as its tasks end: use a replicated or global service")
     labels = labels_of(spec)
     refuse_misspelt_protection(labels)
     for label in PROTECTION_LABELS:
-        # An empty label of the service is the way to override its containers'.
+        # An empty label of the service is allowed if it overrides the same label of its containers.
         overridden = spec.task_template.container_spec.labels.get(label, "")
         if label in labels and not (labels[label] + overridden).strip():
             raise InvalidArgument(empty_protection(label))
@@ -49,7 +51,8 @@ def require_proxy_ports(view: View, service: Service, visible: View) -> None:
     stored = view.services.get(service.id)
     gets_domain = bool(service.endpoint.domains) and (stored is None or not stored.endpoint.domains)
     gets_port = any(stored is None or port not in stored.endpoint.ports for port in proxy_ports(service, "host"))
-    # Once the proxy runs, a host that joins with its ports taken reports that, and blocks no other's domains.
+    # Only the first domain is checked against the hosts' programs. Once the proxy runs, a host that joins with its
+    # ports taken reports that, and does not block new domains.
     starts_proxy = gets_domain and not any(other.endpoint.domains for other in view.services.values())
     if not starts_proxy and not gets_port:
         return
@@ -76,7 +79,9 @@ def _require_not_listening(view: View, node: Node) -> None:
 
 
 def require_passwords(view: View, service: Service, stored: Service | None) -> None:
-    """Raises InvalidArgument unless the newest version of a secret that newly protects the service has users."""
+    """Raises InvalidArgument if a secret newly protects the service's domains with passwords, and its newest
+    version is no valid htpasswd file. ``stored`` is the service before the change.
+    """
     secret_id = service.endpoint.domain_options.auth
     if secret_id and (stored is None or stored.endpoint.domain_options.auth != secret_id):
         newest = view.secrets.versions(secret_id)[-1].spec
@@ -84,7 +89,9 @@ def require_passwords(view: View, service: Service, stored: Service | None) -> N
 
 
 def check_passwords(secret: str, data: bytes) -> None:
-    """Raises InvalidArgument unless ``data`` has users and the hashes of their passwords."""
+    """Raises InvalidArgument unless ``data`` is an htpasswd file with users and the hashes of their passwords.
+    ``secret`` is the name for the error message.
+    """
     try:
         read_htpasswd(data)
     except InvalidArgument as exc:
@@ -92,8 +99,9 @@ def check_passwords(secret: str, data: bytes) -> None:
 
 
 def require_certificate(view: View, service: Service, stored: Service | None) -> None:
-    """Raises InvalidArgument unless the newest version of the service's secret can serve the names that it is
-    newly for."""
+    """Raises InvalidArgument if the service takes its certificate from a secret, and that secret's newest version
+    does not cover the domain names that are new for it. ``stored`` is the service before the change.
+    """
     endpoint, before = service.endpoint, stored.endpoint if stored is not None else Endpoint()
     served = names_of(before.domains) if before.domain_certificate == endpoint.domain_certificate else ()
     names = [name for name in names_of(endpoint.domains) if name not in served]
@@ -103,7 +111,9 @@ def require_certificate(view: View, service: Service, stored: Service | None) ->
 
 
 def check_certificate(secret: str, data: bytes, names: Iterable[str]) -> None:
-    """Raises InvalidArgument unless ``data`` is a chain and its key for these names."""
+    """Raises InvalidArgument unless ``data`` is a certificate chain and its private key for these names.
+    ``secret`` is the name for the error message.
+    """
     try:
         read_own_certificate(data, names)
     except InvalidArgument as exc:
@@ -111,7 +121,9 @@ def check_certificate(secret: str, data: bytes, names: Iterable[str]) -> None:
 
 
 def domain_warnings(view: View, service: Service, before: Service | None) -> Iterator[str]:
-    """What is allowed, but probably a mistake. ``before`` is None for a new service."""
+    """Yields warnings about settings of a service's domains that are allowed, but probably a mistake. ``before``
+    is None for a new service.
+    """
     yield from _protection_warnings(view, service, before)
     yield from wildcard_warnings(view, service)
     endpoint = service.endpoint

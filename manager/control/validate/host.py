@@ -1,4 +1,6 @@
-"""Checks the options that a spec may give its containers on the host beyond those of Docker's services. Pure."""
+"""Checks the host options of a spec, such as devices, which Docker's services do not have, and its use of the
+engine's own networks. Pure.
+"""
 
 import re
 from typing import Final
@@ -8,11 +10,11 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import ENGINE_NETWORKS, DeviceMapping, EndpointSpec, HostOptions, TaskSpec
 from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
-#: The engine's own minimum.
+#: The smallest memory reservation that the engine accepts.
 MIN_ENGINE_MEMORY_BYTES: Final = 6 * 1024 * 1024
 MAX_CPUS: Final = 1024
 MIN_BANDWIDTH_BPS: Final = 8_000
-#: The kernel's token bucket has 32 bits for the bytes per second.
+#: The highest bandwidth limit, in bits per second. The kernel's token bucket has 32 bits for the bytes per second.
 MAX_BANDWIDTH_BPS: Final = 32_000_000_000
 _CPUS = re.compile(r"[0-9]{1,4}(?:-[0-9]{1,4})?(?:,[0-9]{1,4}(?:-[0-9]{1,4})?)*")
 _SECURITY = re.compile(
@@ -23,7 +25,9 @@ _RATES = ("device_read_bps", "device_write_bps", "device_read_iops", "device_wri
 
 
 def check_host_options(spec: TaskSpec) -> None:
-    """Raises InvalidArgument for the first option that no engine would accept."""
+    """Raises InvalidArgument for the first invalid host option of a task spec, such as a device, a security option
+    or a bandwidth limit.
+    """
     options = spec.pyswarm
     for device in options.devices:
         _check_device(device)
@@ -95,8 +99,11 @@ def _check_bandwidth(spec: TaskSpec) -> None:
 
 
 def check_networks(spec: TaskSpec, endpoint: EndpointSpec) -> None:
-    """Checks the use of the engine's own networks. A task on one of them has no other network, and cannot be
-    reached through the cluster's."""
+    """Raises InvalidArgument if a task uses the engine's network ``host``, ``bridge`` or ``none`` together with
+    something that needs a network of the cluster.
+
+    Such a task has no other network, no aliases, and no ports on the routing mesh.
+    """
     engine = next((a for a in spec.networks if a.target in ENGINE_NETWORKS), None)
     if engine is None:
         return

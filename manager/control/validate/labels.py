@@ -19,7 +19,9 @@ MAX_LABELS_BYTES: Final = 64 * 1024
 
 
 def check_labels(labels: Mapping[str, str], where: str = "meta") -> None:
-    """Raises InvalidArgument with a text that begins with ``where``, and quotes long names only in part."""
+    """Raises InvalidArgument if a label has no name, or if a name, a value or all labels together are too long.
+    The message begins with ``where``.
+    """
     size = 0
     for key, value in labels.items():
         if not key:
@@ -40,14 +42,16 @@ def check_labels(labels: Mapping[str, str], where: str = "meta") -> None:
 
 
 def check_switch_label(labels: Mapping[str, str], key: str) -> None:
-    """Refuses a wrong value of a label that turns something on or off, as it would have no effect."""
+    """Raises InvalidArgument if the label ``key`` is set to anything but ``true`` or ``false``, as such a value
+    would have no effect.
+    """
     value = labels.get(key, "false")
     if value not in ("true", "false"):
         raise InvalidArgument(f'invalid label {key} "{excerpt(value)}": it must be true or false')
 
 
 def service_label_warnings(spec: ServiceSpec) -> list[str]:
-    """About the labels of the service, its containers and its volumes."""
+    """Returns warnings about probable mistakes in the labels of a service, its containers and its volumes."""
     container = spec.task_template.container_spec
     volumes = [mount.volume_options for mount in container.mounts if mount.volume_options is not None]
     found = [
@@ -60,7 +64,11 @@ def service_label_warnings(spec: ServiceSpec) -> list[str]:
 
 
 def _labels_without_option(volume: VolumeOptions) -> Iterator[str]:
-    """Our client makes options of the labels in a file. ``docker stack deploy`` and ``--mount`` do not."""
+    """Yields a warning for each label of a volume that names a setting, but has no effect because the volume lacks
+    the matching driver option.
+
+    pyswarm's client turns such labels in a file into options. ``docker stack deploy`` and ``--mount`` do not.
+    """
     options = volume.driver_config.options if volume.driver_config else {}
     for setting in SETTINGS:
         if setting.label in volume.labels and setting.name not in options:

@@ -16,12 +16,15 @@ from pyswarm.common.types import (
     UpdateConfig,
 )
 
-#: Far more than one cluster runs, so that a typing error does not make a million tasks.
+#: The most replicas of a service. It is far more than one cluster runs, but keeps a typing error from making a
+#: million tasks.
 MAX_REPLICAS: Final = 100_000
 
 
 def check_mode(spec: ServiceSpec) -> None:
-    """Raises InvalidArgument unless the spec has one mode, and no settings of another one."""
+    """Raises InvalidArgument if a spec has several modes, settings that do not fit its mode, or an invalid number
+    of replicas.
+    """
     mode = spec.mode
     chosen = (mode.replicated, mode.everywhere, mode.replicated_job, mode.global_job)
     if sum(one is not None for one in chosen) > 1:
@@ -46,13 +49,15 @@ def _check_number(number: int, negative: str) -> None:
 
 
 def check_same_mode(old: ServiceMode, new: ServiceMode) -> None:
-    """Refuses to change a service's mode."""
+    """Raises InvalidArgument if an update would change a service's mode."""
     if old.kind != new.kind:
         raise InvalidArgument("service mode change is not allowed")
 
 
 def with_numbers(spec: ServiceSpec) -> ServiceMode:
-    """The mode with its numbers written out."""
+    """Returns the spec's mode with the defaults filled in for its replicas, or for a job's concurrency and
+    completions.
+    """
     mode = spec.mode
     if mode.replicated_job is not None:
         job = ReplicatedJob(max_concurrent=spec.max_concurrent, total_completions=spec.completions)
@@ -73,8 +78,10 @@ def check_restart_policy(policy: RestartPolicy) -> None:
 
 
 def check_update_config(config: UpdateConfig, *, rollback: bool = False) -> None:
-    """Checks how tasks are replaced in an update, or in a ``rollback``. A rollback may have the failure action
-    ``rollback``, as in Docker, and then pauses when it fails."""
+    """Raises InvalidArgument for an invalid setting of a rolling update, or of a rollback if ``rollback`` is set.
+
+    A rollback may have the failure action ``rollback``, as in Docker, and then pauses when it fails.
+    """
     kind = "rollback" if rollback else "update"
     if config.parallelism < 0:
         raise InvalidArgument(f"TaskSpec: {kind}-parallelism cannot be negative")
@@ -91,8 +98,9 @@ def check_update_config(config: UpdateConfig, *, rollback: bool = False) -> None
 
 
 def check_extras(extras: ServiceExtras, name: str) -> None:
-    """Checks dependencies, the update's deadline and the placement of volumes, without looking at other
-    services."""
+    """Raises InvalidArgument for invalid dependencies, progress deadline or volume placement of the service
+    ``name``. This does not look at other services.
+    """
     seen: set[str] = set()
     for dependency in extras.depends_on:
         other = dependency.service

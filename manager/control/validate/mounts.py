@@ -14,7 +14,8 @@ from pyswarm.common.types import ContainerSpec, Mount, VolumeOptions
 from pyswarm.manager.control.validate.labels import check_labels
 from pyswarm.manager.control.validate.refusals import unsupported
 
-#: Fills in the templates of a text. The second argument says in an error where the text comes from.
+#: A function that fills in the templates of a text. Its second argument says, for an error message, where the text
+#: comes from.
 Expand = Callable[[str, str], str]
 
 MAX_MOUNTS: Final = 1_000
@@ -45,7 +46,9 @@ def check_mounts(spec: ContainerSpec, expand: Expand) -> None:
 
 
 def _check_mount(mount: Mount, expand: Expand) -> str:
-    """Returns the path where the mount appears in the container."""
+    """Raises InvalidArgument for an invalid mount. Returns the normalized path at which the mount appears in the
+    container.
+    """
     if mount.type in _OTHER_TYPES:
         raise unsupported(f"the mount type {mount.type} is")
     if mount.type not in ("bind", "volume", "tmpfs"):

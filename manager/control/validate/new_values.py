@@ -24,7 +24,10 @@ _NAME_LIMITS = {
 
 
 class _Violation(NamedTuple):
-    """``value`` tells apart violations whose messages are equal, as these quote little or nothing of it."""
+    """A value in a spec that a check refuses, with the error message.
+
+    ``value`` tells apart violations whose messages are equal, as a message quotes little or nothing of the value.
+    """
 
     message: str
     value: object
@@ -41,7 +44,9 @@ class _Text(NamedTuple):
 
 
 def check_new_values(spec: ServiceSpec, present: ServiceSpec | None) -> None:
-    """Raises InvalidArgument for the first violation that the ``present`` spec does not have as well."""
+    """Raises InvalidArgument for the first refused value in ``spec`` that the ``present`` spec does not have as
+    well. Refused are control characters, too many values in constraints, and too costly templates in names.
+    """
     tolerated: set[_Violation] | None = None
     for violation in _violations(spec):
         if tolerated is None:
@@ -68,7 +73,9 @@ def _violations(spec: ServiceSpec) -> Iterator[_Violation]:
 
 
 def _start(name: str) -> str:
-    """Unlike ``excerpt``, shows line ends and tabs, as they are what is wrong."""
+    """Returns the beginning of a name for an error message. Unlike ``excerpt``, it shows line ends and tabs as
+    escapes, as they are what is wrong.
+    """
     return excerpt(escaped(name))
 
 

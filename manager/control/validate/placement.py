@@ -10,10 +10,11 @@ from pyswarm.manager.tasks.scheduler import constraints
 
 MIN_MEMORY_BYTES: Final = 4 * 1024 * 1024
 MIN_NANO_CPUS: Final = 1_000_000
-#: Larger numbers are not exact in every client.
+#: The largest amount of a resource. Larger numbers are not exact in every client.
 MAX_AMOUNT: Final = 2**53
 MAX_CONSTRAINTS: Final = 100
-#: More than a swarm has hosts. The leader's event loop reads them.
+#: The most values in all constraints together, which is more than a swarm has hosts. They are limited because the
+#: leader's event loop reads them.
 MAX_CONSTRAINT_VALUES: Final = 5_000
 _SPREAD_OVER = ("node.labels.", "engine.labels.")
 
@@ -79,13 +80,17 @@ def _is_word(text: str) -> bool:
 
 
 def check_number_of_constraints(texts: Sequence[str]) -> None:
-    """Raises InvalidArgument for more constraints than anybody needs. Each is compared with every node."""
+    """Raises InvalidArgument for more than ``MAX_CONSTRAINTS`` placement constraints. Each constraint is compared
+    with every node.
+    """
     if len(texts) > MAX_CONSTRAINTS:
         raise InvalidArgument(f"{len(texts)} constraints are given, at most {MAX_CONSTRAINTS} are allowed")
 
 
 def too_many_values(texts: Iterable[str]) -> str:
-    """The error for constraints that list more values than anybody needs; empty if they do not."""
+    """Returns an error message if the constraints together list more than ``MAX_CONSTRAINT_VALUES`` values, and
+    else an empty string.
+    """
     count = sum(text.count(",") + 1 for text in texts)
     if count <= MAX_CONSTRAINT_VALUES:
         return ""
@@ -108,8 +113,11 @@ def check_placement(placement: Placement, mode: ServiceMode) -> None:
 
 
 def idle_preferences(placement: Placement) -> Iterator[str]:
-    """The preferences that have no effect, which Docker Swarm accepts as well. Preferences for nodes are not among
-    them, as tasks are always spread over nodes."""
+    """Yields the spread descriptor of each placement preference that has no effect. Docker Swarm accepts such
+    preferences as well.
+
+    ``node.id`` and ``node.hostname`` are not yielded, as tasks are always spread over nodes.
+    """
     for preference in placement.preferences:
         over = preference.spread.spread_descriptor if preference.spread is not None else ""
         is_label = any(over.lower().startswith(prefix) and len(over) > len(prefix) for prefix in _SPREAD_OVER)
@@ -118,7 +126,7 @@ def idle_preferences(placement: Placement) -> Iterator[str]:
 
 
 def in_words(size_bytes: int) -> str:
-    """A size in the largest unit that fits, such as ``1.5GiB``."""
+    """Formats a size in the largest binary unit that fits, such as ``1.5GiB``."""
     for unit, factor in (("TiB", 2**40), ("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10)):
         if size_bytes >= factor:
             return f"{size_bytes / factor:.4g}{unit}"

@@ -9,7 +9,8 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import PortConfig
 
-#: So that a typing error such as ``-p 1-65535:1-65535`` does not make rules on every host.
+#: The most published ports of a service, so that a typing error such as ``-p 1-65535:1-65535`` does not make rules
+#: on every host.
 MAX_PORTS: Final = 1_000
 _LAST_PORT: Final = 65_535
 

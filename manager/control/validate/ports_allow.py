@@ -1,4 +1,4 @@
-"""Checks the label that limits who reaches a service's published ports, and warns of open ones. Pure."""
+"""Checks the label that limits who reaches a service's published ports, and warns of open ports. Pure."""
 
 from collections.abc import Iterator
 
@@ -11,15 +11,19 @@ from pyswarm.common.types import Service, ServiceSpec
 
 
 def check_ports_allow(spec: ServiceSpec) -> None:
-    """Raises InvalidArgument for a label that would leave a port open."""
-    # An empty label of the service is the way to override its containers'.
+    """Raises InvalidArgument if the label that limits who reaches the published ports is invalid or empty, and so
+    would leave the ports open.
+    """
+    # An empty label of the service is allowed if it overrides the same label of its containers.
     overridden = spec.task_template.container_spec.labels.get(PORTS_ALLOW_LABEL, "").strip()
     if not allowed_by(spec) and PORTS_ALLOW_LABEL in labels_of(spec) and not overridden:
         raise InvalidArgument(empty_protection(PORTS_ALLOW_LABEL))
 
 
 def port_warnings(service: Service, before: Service | None) -> Iterator[str]:
-    """The warnings for what a change has opened. ``before`` is None for a new service."""
+    """Yields warnings about published ports that a change has opened to more clients, and about an allow list
+    without ports. ``before`` is None for a new service.
+    """
     name, endpoint = service.spec.name, service.endpoint
     if endpoint.ports_allow and not endpoint.ports:
         yield f"service {name} publishes no port, so nothing is protected by {PORTS_ALLOW_LABEL}"

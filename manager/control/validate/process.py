@@ -35,7 +35,7 @@ _CAPABILITIES = frozenset(
 
 
 def check_process(spec: ContainerSpec) -> None:
-    """Raises InvalidArgument for the first setting that no engine would accept."""
+    """Raises InvalidArgument if a container's stop signal, working directory or capabilities are invalid."""
     if spec.stop_signal and not _is_signal(spec.stop_signal):
         raise InvalidArgument(f"Invalid signal: {excerpt(spec.stop_signal)}")
     if spec.dir and not posixpath.isabs(spec.dir):
@@ -56,7 +56,9 @@ def _is_signal(text: str) -> bool:
 
 
 def _checked(capability: str) -> str:
-    """The capability's full name. Raises InvalidArgument for an unknown one."""
+    """Returns a capability's full name, such as ``CAP_NET_ADMIN``. Raises InvalidArgument for an unknown
+    capability.
+    """
     name = capability.upper()
     if name == ALL_CAPABILITIES:
         return name

@@ -20,7 +20,9 @@ _OWNER = re.compile(r"[0-9]{1,10}")
 
 
 def check_file_spec(spec: SecretSpec | ConfigSpec) -> None:
-    """Checks a new secret or config. No error text contains any of the payload."""
+    """Raises InvalidArgument if a secret or config has an invalid name, labels, template driver or size. No error
+    text contains any of the payload.
+    """
     kind: FileKind = "secret" if isinstance(spec, SecretSpec) else "config"
     if not spec.name:
         raise InvalidArgument("name must be provided")
@@ -42,14 +44,18 @@ def _check_templating(driver: Driver | None) -> None:
 
 
 def check_file_update(old: SecretSpec | ConfigSpec, new: SecretSpec | ConfigSpec) -> None:
-    """Checks new labels and a new content, which may be left out. Nothing else can be changed."""
+    """Raises InvalidArgument unless an update of a secret or config changes only its labels and its content, and
+    they are valid. The content may be left out.
+    """
     if new.name != old.name or (not new.data and new.templating not in (None, old.templating)):
         raise InvalidArgument("only updates to Labels and Data are allowed")
     check_file_spec(new if new.data else replace(new, data=b"-"))
 
 
 def check_references(spec: ContainerSpec) -> None:
-    """Checks the owners and permissions of files, and that no two files have conflicting paths."""
+    """Raises InvalidArgument if a container's secrets and configs have an invalid target, owner or mode, or if two
+    of them have conflicting paths.
+    """
     uses = file_uses(spec)
     for use in uses:
         _check_reference(use)
@@ -84,7 +90,9 @@ def _check_reference(use: FileUse) -> None:
 
 
 def _conflicts(uses: tuple[FileUse, ...]) -> Iterator[tuple[FileUse, FileUse, str]]:
-    """Pairs of files with the same path, or of which one would be the other's folder."""
+    """Yields pairs of secrets or configs that have the same path in the container, or of which the first would be
+    the second's folder. The third item is the first's path.
+    """
     # Sorted by the parts of their paths, a folder comes right before what is in it.
     placed = sorted(((tuple(use.path.split("/")), use) for use in uses), key=lambda pair: pair[0])
     for (path, one), (other_path, other) in pairwise(placed):

@@ -1,4 +1,4 @@
-"""Checks a service that uses the network of another one. Pure."""
+"""Checks sidecars: services whose tasks run in the network namespace of another service, their owner. Pure."""
 
 from collections.abc import Callable
 
@@ -14,7 +14,9 @@ from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_s
 
 
 def check_sidecar(spec: ServiceSpec, spec_of: Callable[[str], ServiceSpec | None]) -> None:
-    """Raises InvalidArgument if its tasks could never join their owner's, which may still be created."""
+    """Raises InvalidArgument if the spec is a sidecar's, and its tasks could never join the network namespace of
+    its owner's tasks. An owner that does not exist is allowed, as it may still be created.
+    """
     if not (name := owner_name(spec)):
         return
     owner = spec if name == spec.name else spec_of(name)
@@ -63,9 +65,13 @@ def _possible_sidecars(view: View, owner: ServiceSpec) -> list[str]:
 
 
 def _conflict(spec: ServiceSpec) -> str:
+    """Returns why the spec's own network settings keep it from being a sidecar, or an empty string if they do
+    not.
+    """
     template = spec.task_template
     container, bandwidth = template.container_spec, template.pyswarm.bandwidth
-    # A release that ignores the owner then gives the task no network, instead of one that bypasses a VPN.
+    # With the network none, a release that does not know sidecars gives the task no network, instead of a network
+    # that bypasses a VPN.
     if [attachment.target for attachment in template.networks] != ["none"]:
         return "its own network must be none"
     given = {

@@ -1,7 +1,8 @@
-"""Limits how much a service's spec may hold, whatever it means. Pure.
+"""Limits the size of a service's spec and the lengths of its lists, and the size of some settings of the swarm.
+Pure.
 
-The spec is in the record of each change of each of its tasks, and a change of the service also stores the spec
-before it. So a service with a larger spec could be created, but not changed.
+The spec is in the record of each change of each of its tasks, and a change of the service also stores the previous
+spec. So a service with a larger spec could be created, but not changed.
 """
 
 from typing import Final
@@ -13,20 +14,22 @@ from pyswarm.common.types import ClusterSpec, Policy, ServiceSpec
 from pyswarm.manager.control.validate.placement import too_many_values
 
 MAX_SPEC_BYTES: Final = 640 * 1024
-#: The swarm's log driver, with its options, is in the record of each task as well.
+#: The largest size of the swarm's log driver with its options, which is in the record of each task as well.
 MAX_LOG_DRIVER_BYTES: Final = 64 * 1024
 MAX_NETWORKS: Final = 1_000
-#: All hosts are told of them, and each answers to every alias.
+#: The most network aliases of a service. All hosts are told of them, and each host answers to every alias.
 MAX_ALIASES: Final = 1_000
 MAX_FILES: Final = 1_000
 MAX_DEPENDENCIES: Final = 1_000
 MAX_PREFERENCES: Final = 100
-#: For whatever else a spec lists, such as environment variables and arguments.
+#: The limit for a spec's other lists, such as environment variables and arguments.
 MAX_ITEMS: Final = 10_000
 
 
 def check_amounts(spec: ServiceSpec) -> None:
-    """Raises InvalidArgument for more than a service may have, and says how much that is."""
+    """Raises InvalidArgument if a service's spec has too many bytes, or too many items in one of its lists. The
+    message names the limit.
+    """
     size = len(msgspec.msgpack.encode(spec))
     if size > MAX_SPEC_BYTES:
         raise InvalidArgument(f"the service's spec has {size} bytes, at most {MAX_SPEC_BYTES} are allowed")
@@ -56,6 +59,8 @@ def check_log_driver(spec: ClusterSpec) -> None:
 
 
 def check_policy_size(policy: Policy) -> None:
-    """Raises InvalidArgument if the constraints of all permissions together have more values than a service's."""
+    """Raises InvalidArgument if the policy's node constraints, for all permissions together, list more values than
+    a service's constraints may.
+    """
     if message := too_many_values(text for texts in policy.nodes.values() for text in texts):
         raise InvalidArgument(message)

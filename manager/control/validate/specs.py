@@ -1,4 +1,5 @@
-"""Checks specs. Each function raises InvalidArgument with one line for the user, or returns. Pure.
+"""Checks the specs of services, networks, nodes and the swarm. Each check returns nothing, or raises an error with
+one line for the user. Pure.
 
 Error texts are Docker's where Docker has one. Settings that this version does not support are refused by name.
 """
@@ -60,13 +61,16 @@ from pyswarm.manager.tasks.scheduler import constraints
 # name.
 _SERVICE_NAME = re.compile(r"[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?")
 MAX_NAME_CHARS = 63
-# The last one is the engines' own bridge, through which containers of tasks reach other networks.
+# ``docker_gwbridge`` is the engines' own bridge, through which containers of tasks reach other networks.
 _PREDEFINED_NETWORKS = ("bridge", "host", "none", "default", "ingress", "docker_gwbridge")
 
 
 def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None:
-    """Checks a spec for a new service, or for one with the ``present`` spec, without looking at the cluster. This
-    may take seconds: see ``check_thread``."""
+    """Raises InvalidArgument if a service's spec is invalid. This does not look at the cluster.
+
+    ``present`` is the service's spec before an update, and None for a new service. The check may take seconds, so
+    run it with ``thread.run_check``.
+    """
     check_amounts(spec)
     check_service_name(spec.name)
     check_labels(spec.labels)
@@ -124,7 +128,9 @@ def _check_container(spec: ServiceSpec, present: ServiceSpec | None) -> None:
 
 
 def _has_costly_templates_of(container: ContainerSpec, present: ServiceSpec) -> bool:
-    """Whether an earlier release stored the same templates, although they exceed the budget."""
+    """Returns whether the container has the same templates as the ``present`` spec, and those already exceed the
+    budget of expansion steps. An earlier release has stored them, so they are tolerated.
+    """
     stored = present.task_template.container_spec
     if (container.hostname, container.env, container.mounts) != (stored.hostname, stored.env, stored.mounts):
         return False

@@ -16,18 +16,24 @@ Args = TypeVarTuple("Args")
 _TURN_S = 0.05
 #: One thread, as each further one would only take the interpreter lock from the event loop more often.
 _THREAD = ThreadPoolExecutor(1, "spec-checks")
-#: By the certificate of a user. Each has one check at a time in the thread's queue, so that callers take turns.
+#: A lock for each user, by the user's certificate. A user has one check at a time in the thread's queue, so that
+#: callers take turns.
 _LOCKS: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
 
 async def run_check(check: Callable[[*Args], None], *args: *Args) -> None:
-    """Runs a pure function of immutable objects, and raises what it raises."""
+    """Runs ``check(*args)`` on the thread for checks, and raises what it raises. ``check`` must be a pure function
+    of immutable objects.
+    """
     await _in_turn(lambda: check(*args))
 
 
 async def first_failure(checks: Sequence[Callable[[], None]]) -> tuple[int, PyswarmError] | None:
-    """Runs pure functions until one raises, and returns its position and error. Many run in one turn, as each turn
-    waits for the processor twice."""
+    """Runs the checks in order on the thread for checks. Returns the position and the error of the first check
+    that fails, or None if all pass.
+
+    The checks must be pure. Many run in one turn of the thread, as each turn waits for the processor twice.
+    """
     waiting = deque(checks)
 
     def run_some() -> None:

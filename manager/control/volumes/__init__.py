@@ -1,1 +1,1 @@
-"""What users ask about volumes."""
+"""The calls of the Control service about volumes, recorded host paths, and their backups."""

@@ -1,4 +1,4 @@
-"""Starts the operations on backups of volumes that users ask for, and removes backups."""
+"""The calls that start the backup or restore of a volume, and that verify, download and remove backups."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -59,7 +59,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class VolumeBackups:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles the calls that back up and restore one volume, and that verify, download and remove a backup. Runs
+    on the leader only.
+    """
 
     def __init__(self, store: Store, volumes: VolumeControl, queries: QueryBroker) -> None:
         self._queries = queries
@@ -91,7 +93,7 @@ class VolumeBackups:
 
     @handles(calls.VERIFY_BACKUP)
     async def verify(self, request: pb.ReadVolumeBackupRequest, context: HandlerContext) -> pb.BackupOperation:
-        """Starts reading all data of a backup."""
+        """Starts an operation that verifies a backup by reading all its data."""
         operation, _ = await self._read(request, context.entry_node_id, is_download=False)
         return pb.BackupOperation(operation=encoded(operation))
 
@@ -104,7 +106,9 @@ class VolumeBackups:
     async def _read(
         self, request: pb.ReadVolumeBackupRequest, gateway_id: str, *, is_download: bool
     ) -> tuple[Operation, str]:
-        """Starts the verification or the download of a backup, and says which node reads it."""
+        """Starts the verification or the download of a backup. Returns the operation, and the ID of the node that
+        reads the backup.
+        """
 
         def build(tx: Transaction) -> tuple[Operation, str]:
             backup = records.find_backup(callers_view(tx.view), request.ref)
@@ -118,7 +122,9 @@ class VolumeBackups:
 
     @handles(calls.REMOVE_BACKUP)
     async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.Empty:
-        """Removes a backup. Its data is deleted when no operation uses the volume's backups."""
+        """Removes a backup with all its copies. Its data is deleted later, when no operation uses the volume's
+        backups.
+        """
 
         def build(tx: Transaction) -> None:
             for copy in records.removed(tx.view, [records.find_backup(callers_view(tx.view), request.ref)]):
@@ -129,8 +135,11 @@ class VolumeBackups:
 
     @handles(calls.RESTORE_VOLUME)
     async def restore(self, request: pb.RestoreVolumeRequest, context: HandlerContext) -> pb.BackupOperation:
-        """Starts a restore from a backup or, without one, from the archive that the gateway will send. Says which
-        node gets the volume."""
+        """Starts restoring a volume or a host's path, from a backup or else from an archive that the gateway will
+        send. Returns the operation, and the ID of the node that gets the data.
+
+        The restore creates a new volume, unless the request says ``replace``.
+        """
         name = request.name
         if is_path(name):
             _check_path(request, require_caller(self._store.view, ORIGIN.get()))
@@ -201,8 +210,11 @@ class VolumeBackups:
     async def _replace(
         self, request: pb.RestoreVolumeRequest, found: Sequence[VolumeInfo], gateway_id: str
     ) -> pb.BackupOperation:
-        """Starts replacing the data of one of the volumes ``found``. The request's node is the one that has it, or
-        else the one that is to get a volume whose node is gone."""
+        """Starts replacing the data of one of the volumes ``found``, which have the name in the request.
+
+        The request's node chooses among them. If it has none of them, it is the node that is to get a volume whose
+        own node is gone.
+        """
         if request.settings or request.labels:
             raise InvalidArgument(
                 "--replace keeps the volume's settings: change them with 'pyswarm volume update'"
@@ -240,7 +252,9 @@ class VolumeBackups:
         return pb.BackupOperation(operation=encoded(operation), node_id=node_id)
 
     async def _source_volume(self, ref: str) -> Volume | None:
-        """The volume that ``ref`` names, if any. A whole name goes before the start of a backup's ID."""
+        """Returns the volume that ``ref`` names as the source of a restore, or None if ``ref`` is empty or may be
+        a backup's ID. A volume's name takes precedence over a prefix of a backup's ID.
+        """
         if not ref or ref in self._store.view.backups:
             return None
         try:
@@ -263,6 +277,7 @@ def _readable_backup(view: View, ref: str) -> Backup:
 
 
 def _check_path(request: pb.RestoreVolumeRequest, caller: User | None) -> None:
+    """Raises an error unless the caller may restore to a host's path, and the request is valid for a path."""
     path = request.name
     require_bind(caller)
     if path != normalized(path) or "\0" in path:
@@ -276,8 +291,11 @@ def _check_path(request: pb.RestoreVolumeRequest, caller: User | None) -> None:
 
 
 def _path_labels(caller: User | None, backup: Backup | None) -> dict[str, str]:
-    """Returns the labels of a path that a restore creates. A caller who is limited to stacks has to see the path.
-    For any other caller, it belongs to no stack until a project uses it."""
+    """Returns the labels of a host's path that a restore creates.
+
+    If the caller is limited to stacks, the path gets a label for stacks, so that the caller sees it. Otherwise the
+    path belongs to no stack until a project uses it.
+    """
     backup_labels = backup.spec.labels if backup is not None else {}
     labels = {}
     if caller is not None and caller.stacks:
@@ -288,7 +306,7 @@ def _path_labels(caller: User | None, backup: Backup | None) -> dict[str, str]:
 
 
 def _is_only_a_failed_restore(volume: VolumeInfo) -> bool:
-    """Whether the volume is the record of one, of which its node has no files."""
+    """Returns whether a listed volume is only the record of a failed restore, and has no files on its node."""
     return volume.stored is not None and volume.stored.restore is RestoreState.FAILED and not volume.mountpoint
 
 
@@ -303,6 +321,9 @@ def _require_working(node: Node | None, hostname: str) -> None:
 
 
 def _named_node(view: View, ref: str) -> Node | None:
+    """Returns the node that ``ref`` names, or None if ``ref`` is empty. Raises an error if that node is down or
+    its release is too old.
+    """
     if not ref:
         return None
     node = view.nodes.find(ref)
@@ -311,13 +332,15 @@ def _named_node(view: View, ref: str) -> Node | None:
 
 
 def _home(view: View, backup: Backup) -> Node | None:
-    """The node that has the backup's volume, if it works."""
+    """Returns the node that has the backup's volume, or None if no node that is up has it."""
     nodes = (view.nodes.get(v.node_id) for v in view.volumes.values() if v.uid == backup.repository.volume_id)
     return next(filter(_works, nodes), None)
 
 
 def _node_for(view: View, backup: Backup | None) -> Node:
-    """Where a restored volume goes: beside the original, or else to the node with the fewest volumes."""
+    """Chooses the node for a restored volume: the node of the backup's volume, or else the node with the fewest
+    volumes. Raises NotFound if no node is active, up and upgraded.
+    """
     home = _home(view, backup) if backup is not None else None
     counts = Counter(volume.node_id for volume in view.volumes.values())
     active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
@@ -328,7 +351,9 @@ def _node_for(view: View, backup: Backup | None) -> Node:
 
 
 def _stack_label(view: View, name: str, caller: User | None, backup: Backup | None) -> dict[str, str]:
-    """A new volume belongs to the stack with whose name its own begins, as if that had deployed it."""
+    """Returns the stack label for a restored volume, or an empty dict. The volume belongs to the stack with the
+    longest name that begins the volume's name, as if that stack had deployed it.
+    """
     labels = [*(service.spec.labels for service in view.services.values()), backup.spec.labels if backup else {}]
     known = caller.stacks if caller and caller.stacks else [each.get(STACK_LABEL, "") for each in labels]
     stack = max((stack for stack in known if stack and name.startswith(f"{stack}_")), key=len, default="")

@@ -1,7 +1,9 @@
-"""Keeps the baselines of volumes that stand for directories, and has their nodes compare and update them.
+"""Keeps the baselines of volumes that stand for a project's directories, and has their nodes compare and update
+the files.
 
-The client decides what is sent (``cli/deploy/storage/directories/baseline.py``). Whoever may deploy a stack can
-write to its volumes in any case. A host's path, given as ``HOST:/PATH``, needs the permission to mount it.
+A baseline lists the files that a client has sent to a volume, with their digests. The client decides what is sent
+(``cli/deploy/storage/directories/baseline.py``). Whoever may deploy a stack can write to its volumes in any case.
+A host's path, given as ``HOST:/PATH``, needs the permission to mount it.
 """
 
 from msgspec.structs import replace
@@ -30,14 +32,16 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.queries import COMPARE_FILES
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: For a node to read the largest directory from a slow disk.
+#: The time that a node gets to compare files. It suffices to read the largest directory from a slow disk.
 _COMPARE_S = 150.0
-#: So many baselines of removed volumes are deleted with each one that is stored.
+#: The most baselines of removed volumes that are deleted each time a baseline is stored.
 _MAX_DELETED = 20
 
 
 class Baselines:
-    """Runs on the leader only."""
+    """Handles the calls that read and replace a volume's baseline, the list of the files that a client has sent to
+    it, and that compare and update those files. Runs on the leader only.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
         self._store = store
@@ -46,7 +50,7 @@ class Baselines:
 
     @handles(calls.GET_BASELINE)
     async def get(self, request: pb.BaselineRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Asks no node."""
+        """Returns a volume's stored baseline, and the volume's state. No node is asked."""
         await self._raft.read_barrier()
         view = self._store.view
         volume = _volume(view, request.name)
@@ -69,7 +73,9 @@ class Baselines:
 
     @handles(calls.COMPARE_FILES)
     async def compare(self, request: pb.BaselineRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """How the volume differs from the expected digests in ``content``."""
+        """Asks the volume's node how its files differ from the expected digests in the request's ``content``, and
+        returns the answer.
+        """
         await self._raft.read_barrier()
         volume = _volume(self._store.view, request.name)
         query = FilesQuery(volume=volume.spec.name, expected=_content(request))
@@ -77,14 +83,19 @@ class Baselines:
 
     @handles(calls.RECORD_VOLUME)
     async def record(self, request: pb.BaselineRequest, _context: HandlerContext) -> pb.Empty:
-        """Replaces the baseline that has ``version``."""
+        """Stores a new baseline for a volume. Raises UpdateOutOfSequence if the stored baseline does not have the
+        request's ``version``, or while files are being sent to the volume.
+        """
         await self._store.update(lambda tx: _record(tx, request), reason="baseline")
         return pb.Empty()
 
     @handles(calls.SYNC_VOLUME)
     async def sync(self, request: pb.BaselineRequest, context: HandlerContext) -> pb.BackupOperation:
-        """Replaces the baseline, and starts to write the archive that the gateway will send. Both are one change,
-        so that the baseline always names what may have been written."""
+        """Replaces a volume's baseline, and starts an operation that writes the archive which the gateway will
+        send into the volume.
+
+        Both are one transaction, so that the baseline always names what may have been written.
+        """
 
         def build(tx: Transaction) -> tuple[Operation, str]:
             volume = _record(tx, request)
@@ -95,7 +106,9 @@ class Baselines:
 
 
 def _volume(view: View, ref: str) -> Volume:
-    """Returns the volume of that name, or the record of ``HOST:/PATH``."""
+    """Returns the record of the volume or of the path ``HOST:/PATH`` that ``ref`` names. Raises an error unless
+    there is exactly one, and the caller may write to it.
+    """
     hostname, name = split_ref(ref)
     named = [one for one in callers_view(view).volumes.named(name) if hostname in ("", hostname_of(view, one))]
     found = [one for one in named if one.spec.name == name and one.uid and not one.restore.is_incomplete]
@@ -116,6 +129,7 @@ def _content(request: pb.BaselineRequest) -> bytes:
 
 
 def _record(tx: Transaction, request: pb.BaselineRequest) -> Volume:
+    """Stores the request's baseline, deletes some baselines of removed volumes, and returns the volume."""
     volume, content = _volume(tx.view, request.name), _content(request)
     present, running = tx.view.baselines.get(volume.uid), steps.running_on(tx.view, volume.id)
     is_written = running is not None and running.spec.kind == sync.KIND

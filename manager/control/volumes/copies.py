@@ -56,7 +56,9 @@ MAX_VOLUMES, MAX_COPIES = 50, 10
 
 
 class VolumeCopies:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Finds unused volumes on other nodes that have the name of a slot's volume, and handles ``volume adopt``.
+    Runs on the leader only.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
         self._store = store
@@ -64,8 +66,11 @@ class VolumeCopies:
         self._queries = queries
 
     async def of(self, service: Service, slot: int | None) -> list[VolumeCopy]:
-        """For each volume of the service, or of one slot, that has copies or whose node will not come back: that
-        volume, followed by its copies."""
+        """Returns what ``service why`` shows about the volumes of a service, or of one slot: each volume, followed
+        by its unused copies on other nodes.
+
+        A volume is shown only if it has such copies, or if its data will not come back with its node.
+        """
         if not follows(service.spec.pyswarm) or not _claimed(self._store.view, service):
             return []
         names, _ = await self._names_on(asked_nodes(self._store.view, ""), LIST_TIMEOUT_S)
@@ -76,8 +81,11 @@ class VolumeCopies:
 
     @handles(calls.ADOPT_VOLUME)
     async def adopt(self, request: pb.AdoptVolumeRequest, _context: HandlerContext) -> pb.WarningsReply:
-        """Makes a slot keep its data in the volume ``name`` of another node. Deletes no data. Returns notes for
-        the user about the copies that are no longer used."""
+        """Makes the swarm use the volume or path that a node has under the request's name, for the slot that the
+        request names, if any.
+
+        No data is deleted. Returns notes for the user, such as which copies are no longer used.
+        """
         name = request.name
         await self._raft.read_barrier()
         nodes = asked_nodes(self._store.view, request.node)
@@ -114,7 +122,9 @@ class VolumeCopies:
         return pb.WarningsReply(warnings=notes)
 
     async def _accept_link(self, node_id: str, path: str) -> list[str]:
-        """Records where the links of a recorded path now lead, if that has changed. Returns a note if it has."""
+        """Records the new target of a recorded path whose symbolic links have changed. Returns a note for the
+        user, or an empty list if there was nothing to record.
+        """
         record = self._store.view.volumes.get(volume_id(node_id, path))
         if record is None:
             return []
@@ -139,7 +149,9 @@ class VolumeCopies:
         return [f"{ref} is restored at {info.real_path} from now on"]
 
     async def _paths_on(self, node_id: str, name: str) -> set[str]:
-        """The paths that the node has, of those that may be adopted together with ``name``."""
+        """Returns which host paths exist on the node, among ``name`` and the paths that would be adopted together
+        with it.
+        """
         view = self._store.view
         used = (each.spec.name for volume in volumes_named(view, name) for each in group_of(view, volume).volumes)
         infos = await inspect_paths(self._queries, node_id, sorted(filter(is_path, {name, *used})))
@@ -150,14 +162,16 @@ class VolumeCopies:
     async def _names_on(
         self, nodes: Mapping[str, Node], timeout_s: float = float("inf")
     ) -> tuple[dict[str, set[str]], Answers[list[VolumeInfo]]]:
-        """The names of the volumes on each node that answers."""
+        """Asks the nodes for their volumes. Returns the volumes' names for each node that has answered, and the
+        answers themselves.
+        """
         requests = dict.fromkeys(nodes, VolumeQuery())
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=timeout_s)
         return {node_id: {v.name for v in listed} for node_id, listed in answers.replies.items()}, answers
 
 
 def _claimed(view: View, service: Service) -> list[tuple[VolumeClaim, Volume]]:
-    """The volumes of the service's slots, sorted by slot and name."""
+    """Returns the claims of the service's slots, each with its volume, sorted by slot and volume name."""
     found = [(c, v) for v in view.volumes.values() for c in v.claims if c.service_id == service.id and c.slot]
     return sorted(found, key=lambda pair: (pair[0].slot, pair[1].spec.name))
 
@@ -168,13 +182,18 @@ def _slot_name(service: Service, claim: VolumeClaim) -> str:
 
 
 def _users(view: View, node_id: str, name: str) -> list[str]:
-    """The slots that keep data in a node's volume."""
+    """Returns the names of the slots, such as ``db.1``, that keep data in the node's volume ``name``."""
     volume = view.volumes.get(volume_id(node_id, name))
     claims = (claim for claim in (volume.claims if volume is not None else ()) if claim.slot)
     return [_slot_name(service, c) for c in claims if (service := view.services.get(c.service_id)) is not None]
 
 
 def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Collection[str]]) -> list[VolumeCopy]:
+    """Returns entries for a slot's volume and for its unused copies on other nodes, each with a hint. The list is
+    empty if there is nothing to tell.
+
+    ``names`` has the names of the volumes on each node that has answered.
+    """
     name, node = volume.spec.name, view.nodes.get(volume.node_id)
     holders = (view.nodes.get(node_id) for node_id, found in names.items() if name in found)
     others = [other for other in holders if other is not None and not _users(view, other.id, name)]
@@ -185,7 +204,7 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
     else:
         state = ""
     has_left = node is None or node.status.message == LEFT_MESSAGE
-    # By the time the command is typed, the host name may mean the node that has the data.
+    # The command has the node's ID. By the time it is typed, the host name may mean a new node that has the data.
     hint = (
         f"to start without this data: {command_line('pyswarm volume rm --force', on_host(volume.node_id, name))}"
     )
@@ -221,7 +240,9 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
 
 
 def _replacement(view: View, volume: Volume) -> str:
-    """How to get back the data of a volume that is lost; empty if there is no way."""
+    """Returns a hint with the command that recovers a lost volume from its standby or backup, or an empty string
+    if it has neither.
+    """
     if (copy := newest_copy(view, volume)) is None:
         return ""
     if volume.node_id in view.nodes:
@@ -234,6 +255,9 @@ def _replacement(view: View, volume: Volume) -> str:
 
 
 def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collection[str]) -> list[str]:
+    """Gives the volume ``name`` of the node ``target`` to the slot or service that ``slot_ref`` names. Returns
+    notes for the user. ``names`` are the volumes that the node has.
+    """
     view = tx.view
     if ":" in slot_ref:
         adopt_anonymous(tx, target, name, slot_ref)
@@ -247,7 +271,11 @@ def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collec
 
 
 def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str]) -> list[str]:
-    """What the node has at the path counts from now on, also in place of the same path on another node."""
+    """Makes the swarm use the data that the node ``target`` has at a path, also in place of the same path on
+    another node. Returns notes for the user.
+
+    ``names`` are the volumes and paths that the node has.
+    """
     view, here = tx.view, tx.view.volumes.get(volume_id(target, path))
     if here is not None:
         require_idle(view, here.id)
@@ -265,6 +293,9 @@ def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str])
 
 
 def _move_group(tx: Transaction, first: Volume, target: str, names: Collection[str]) -> list[str]:
+    """Makes the slots that use the volume ``first`` use the volumes of the same names on the node ``target``, for
+    its whole group. No data is copied. Returns notes for the user.
+    """
     view, name = tx.view, first.spec.name
     node, group = view.nodes.find(target), group_of(view, first)
     volumes = [volume for volume in group.volumes if volume.node_id != target]
@@ -301,7 +332,9 @@ def _is_slot(view: View, slot_ref: str) -> bool:
 
 
 def _volume_of_slot(view: View, slot_ref: str, name: str) -> Volume:
-    """The volume ``name`` of a slot, given as ``db.2``, or as ``db`` if only one slot has such a volume."""
+    """Returns the volume ``name`` of a slot. ``slot_ref`` is like ``db.2``, or like ``db`` if only one slot of
+    that service has such a volume.
+    """
     service_ref, _, number = slot_ref.partition(".")
     service = view.services.find(service_ref)
     if service.spec.mode.is_global or not follows(service.spec.pyswarm):

@@ -1,5 +1,8 @@
-"""Leads the services of stacks to volumes that were there before them, as Docker Compose and Docker Swarm leave
-them. The scheduler knows only recorded volumes, so these are recorded before the service is stored."""
+"""Leads the services of stacks to volumes that existed before them, such as those that Docker Compose and Docker
+Swarm leave behind.
+
+The scheduler knows only recorded volumes, so these volumes are recorded before the service is stored.
+"""
 
 from collections.abc import Iterator, Mapping
 
@@ -33,22 +36,26 @@ from pyswarm.manager.resources.volume_records.mounts import follows, named_volum
 from pyswarm.manager.tasks.scheduler.constraints import fits, readable
 from pyswarm.proto.queries import LIST_VOLUMES
 
-#: Of a service whose slots each have a volume of their own.
+#: For how many slots volumes are looked for, if each slot of a service has a volume of its own.
 _MAX_SLOTS = 100
 _MAX_SHOWN = 5
 
-#: By a volume's name and its node's id.
+#: The volumes that the nodes have listed, by the volume's name and then by the node's ID.
 _Listed = Mapping[str, Mapping[str, VolumeInfo]]
 
 
 async def record_existing(
     store: Store, queries: QueryBroker, spec: ServiceSpec, present: Service | None
 ) -> list[str]:
-    """Gives the service's name a claim on each volume that it newly mounts, and that is on one node. A project's
-    tasks then go there, and those of other stacks prefer it. Returns warnings."""
+    """Looks on the nodes for the volumes that a stack's service newly mounts, and records a claim for the service
+    on each volume that is on exactly one node. Returns warnings.
+
+    A Compose project's tasks then go to that node, and the tasks of other stacks prefer it. ``present`` is None
+    for a new service.
+    """
     if not _may_have_data(store.view, spec, present):
         return []
-    # The names' templates are filled in on the event loop below.
+    # The templates in the volumes' names are filled in on the event loop below, so their limits are checked first.
     await run_check(specs.check_service, spec, present.spec if present is not None else None)
     wanted = [(slot, volume) for slot, volume in _mounted(spec) if _is_open(store.view, spec, volume.name)]
     if not wanted:
@@ -71,7 +78,7 @@ async def record_existing(
     if any(len(found) == 1 for found in holders.values()):
         await store.update(claim, reason="existing volumes")
     if PROJECT_LABEL in spec.labels:
-        return []  # ``compose up`` has asked the same before
+        return []  # ``compose up`` has asked the hosts itself.
     unknown = [name for name in holders if not holders[name] and not volumes_named(store.view, name)]
     silent = sorted(hostnames[node_id] for node_id in answers.failed)
     warnings = [
@@ -90,8 +97,12 @@ async def record_existing(
 
 
 def _require_unused(view: View, spec: ServiceSpec, info: VolumeInfo, hostname: str) -> None:
-    """Raises FailedPrecondition if the service would be led to data that Docker Compose still runs containers on.
-    No task has used a volume without a record. ``compose up`` has asked the hosts itself."""
+    """Raises FailedPrecondition if the service would be led to a volume that Docker Compose still runs containers
+    on.
+
+    Only volumes without a record are checked, as no task has used those. A Compose project's services are not
+    checked, as ``compose up`` has asked the hosts itself.
+    """
     stack = spec.labels[STACK_LABEL]
     is_composes = info.has_running_user and info.labels.get(COMPOSE_PROJECT_LABEL) == stack
     if is_composes and PROJECT_LABEL not in spec.labels and not volumes_named(view, info.name):
@@ -103,6 +114,9 @@ def _require_unused(view: View, spec: ServiceSpec, info: VolumeInfo, hostname: s
 
 
 def _may_have_data(view: View, spec: ServiceSpec, present: Service | None) -> bool:
+    """Returns whether existing volumes have to be looked for: the service belongs to a stack that the caller may
+    use, mounts a new volume, and its tasks follow their data.
+    """
     stack, user = spec.labels.get(STACK_LABEL), require_caller(view, ORIGIN.get())
     if not stack or (user is not None and user.stacks and stack not in user.stacks):
         return False
@@ -113,7 +127,7 @@ def _may_have_data(view: View, spec: ServiceSpec, present: Service | None) -> bo
 
 
 def _mounted(spec: ServiceSpec) -> Iterator[tuple[int, VolumeSpec]]:
-    """Each volume with the first slot that mounts it."""
+    """Yields each named volume of the spec once, after the number of the first slot that mounts it."""
     seen: set[str] = set()
     for slot in range(1, min(max(spec.replicas, 1), _MAX_SLOTS) + 1):
         task = Task(id="", service_name=spec.name, service_labels=spec.labels, slot=slot, spec=spec.task_template)
@@ -125,7 +139,9 @@ def _mounted(spec: ServiceSpec) -> Iterator[tuple[int, VolumeSpec]]:
 
 
 def _is_open(view: View, spec: ServiceSpec, name: str) -> bool:
-    """Whether no record says yet where the service has its data in a volume of that name."""
+    """Returns whether it is still undecided where the service has its data in a volume called ``name``, because no
+    record in the store settles that.
+    """
     for volume in volumes_named(view, name):
         if volume.restore is not RestoreState.NONE or volume.removed_node is not None or volume.is_labelled:
             return False
@@ -135,8 +151,11 @@ def _is_open(view: View, spec: ServiceSpec, name: str) -> bool:
 
 
 def _holders(view: View, spec: ServiceSpec, volume: VolumeSpec, listed: _Listed) -> list[str]:
-    """The nodes with a volume that may be meant. A record, as from ``volume adopt``, decides among several, and
-    then the constraints do. Data that the swarm has given up is never meant."""
+    """Returns the IDs of the nodes whose volume of this name may have the service's data.
+
+    If the store has records of that name, as from ``volume adopt``, only their nodes count. Among several nodes,
+    the service's constraints decide. Data that the swarm has given up never counts.
+    """
     removed = [each for each in (view.cluster.removed_volumes if view.cluster else ()) if each.name == volume.name]
     outdated = {each.given_up_on for each in removed} | {c.node_id for each in removed for c in each.outdated}
     infos = listed[volume.name]
@@ -151,7 +170,11 @@ def _holders(view: View, spec: ServiceSpec, volume: VolumeSpec, listed: _Listed)
 
 
 def _claim(tx: Transaction, node_id: str, mounted: VolumeSpec, claim: VolumeClaim) -> None:
-    """The mount's options are left to the first task, which applies only those that the record lacks."""
+    """Adds a claim to the record of the node's volume, and creates that record if there is none.
+
+    The mount's options are not recorded here. They are left to the first task, which applies only the options that
+    the record lacks.
+    """
     object_id = volume_id(node_id, mounted.name)
     volume = tx.view.volumes.get(object_id) or Volume(
         id=object_id, node_id=node_id, spec=replace(mounted, options={})

@@ -26,6 +26,9 @@ def _check_names(wanted: Filters, known: frozenset[str]) -> None:
 
 
 def _flag(wanted: Filters, name: str) -> bool | None:
+    """Returns the value of a boolean filter, or None if it is not given. Raises InvalidArgument for invalid or
+    contradictory values.
+    """
     values = {value.lower() for value in wanted.get(name, ())}
     if not values:
         return None
@@ -35,7 +38,7 @@ def _flag(wanted: Filters, name: str) -> bool | None:
 
 
 def passes(volume: VolumeInfo, wanted: Filters) -> bool:
-    """Whether the volume passes all filters. One in which a service keeps data is not dangling."""
+    """Returns whether the volume passes all filters. A volume in which a service keeps data is not dangling."""
     dangling = _flag(wanted, "dangling")
     return (
         (dangling is None or dangling == (not volume.used_by and not volume.claims))
@@ -53,8 +56,9 @@ def _any(wanted: Filters, name: str, matches: Callable[[str], bool]) -> bool:
 
 
 def prune_order(wanted: Filters) -> VolumePrune:
-    """The order for the nodes. Without the filter ``all``, named volumes are removed too, as in Docker's API
-    1.41."""
+    """Converts the filters of ``volume prune`` into the request that the nodes get. Without the filter ``all``,
+    named volumes are removed too, as in Docker's API 1.41.
+    """
     _check_names(wanted, _PRUNE)
     every = _flag(wanted, "all")
     return VolumePrune(

@@ -1,5 +1,6 @@
-"""``volume adopt`` without a slot that uses the volume: for data that the swarm has lost track of, and for a
-service that was renamed."""
+"""Carries out ``volume adopt`` where no existing slot is named: for data that the swarm has lost track of, for an
+engine's anonymous volume, and for a service that was renamed.
+"""
 
 import re
 from collections.abc import Mapping
@@ -26,8 +27,13 @@ from pyswarm.manager.volume_data.operations.steps import require_idle
 
 
 def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, str]) -> None:
-    """The node's volume takes the place of the missing one of its name, or else returns to the slot whose image
-    it was made for. Or it is chosen among several that have no record. ``labels`` are those on its engine."""
+    """Makes the swarm use a volume that a node has, when the user has named no slot. ``labels`` are the volume's
+    labels on its engine.
+
+    The volume takes the place of the missing volume of its name, or else returns to the slot whose image it was
+    made for. If its name has no record, it gets one, which chooses it among volumes of that name. Raises
+    InvalidArgument if the user has to name a slot.
+    """
     require_idle(tx.view, volume_id(node_id, name))
     here = tx.view.volumes.get(volume_id(node_id, name))
     missing = [volume for volume in volumes_named(tx.view, name) if volume.is_missing]
@@ -57,8 +63,9 @@ def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, s
 
 
 def adopt_anonymous(tx: Transaction, node_id: str, name: str, place: str) -> None:
-    """A volume that an engine has made for a ``VOLUME`` goes to a slot of a service that a project is about to
-    get. ``place`` is as in ``shop/shop_db.1:/var/lib/mysql``."""
+    """Gives an anonymous volume, which an engine has made for an image's ``VOLUME``, to a slot of a service that a
+    project is about to get. ``place`` is like ``shop/shop_db.1:/var/lib/mysql``.
+    """
     found = re.fullmatch(r"([\w-]+)/(\1_[\w.-]{1,63})\.([0-9]{1,9}):(/.+)", place, re.ASCII)
     if found is None or found[4] != clean_path(found[4]):
         raise InvalidArgument(f'"{excerpt(place)}" is not of the form PROJECT/SERVICE.SLOT:PATH')
@@ -75,7 +82,9 @@ def adopt_anonymous(tx: Transaction, node_id: str, name: str, place: str) -> Non
 
 
 def adopt_renamed(tx: Transaction, volume: Volume, mount: ImageMount, service_name: str) -> None:
-    """The volume of a removed service's image goes to the service that is about to replace it."""
+    """Gives the volume that a removed service had for its image's ``VOLUME`` to the service ``service_name``,
+    which is about to replace the removed service.
+    """
     stack = volume.spec.labels.get(STACK_LABEL, "")
     if not re.fullmatch(rf"{re.escape(stack)}_[\w.-]{{1,63}}", service_name, re.ASCII):
         raise InvalidArgument(f"volume {volume.spec.name} can go only to a service of the project {stack}")
@@ -91,6 +100,9 @@ def adopt_renamed(tx: Transaction, volume: Volume, mount: ImageMount, service_na
 
 
 def _give_to_slot(tx: Transaction, volume: Volume, mount: ImageMount) -> None:
+    """Records the volume as the one that a slot of a future service gets for a ``VOLUME`` of its image. Raises
+    FailedPrecondition if that service exists, or has another volume there.
+    """
     view, service_name = tx.view, mount.service_name
     if volume.spec.image_mount == mount:
         return

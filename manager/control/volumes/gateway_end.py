@@ -6,7 +6,9 @@ from pyswarm.manager.consensus.state import View
 
 
 def gateway_end(view: View, node_id: str) -> StreamEnd:
-    """Raises Unavailable until the manager's address is stored."""
+    """Returns the address and ID of the manager ``node_id``, to which a node connects to exchange an archive with
+    that manager's client. Raises Unavailable until the manager's address is stored.
+    """
     status = view.nodes.find(node_id).manager_status
     if status is None or not status.addr:
         raise Unavailable("this manager's address is not known yet; try again in a moment")

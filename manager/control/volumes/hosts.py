@@ -34,7 +34,9 @@ MAX_ITEMS = 5_000
 
 
 class HostSearch:
-    """Runs on the leader only."""
+    """Handles the call with which a client finds out which nodes could run its services and have its host paths.
+    Runs on the leader only.
+    """
 
     def __init__(
         self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker, copies: ImageCopies
@@ -47,7 +49,11 @@ class HostSearch:
 
     @handles(calls.FIND_HOSTS)
     async def find(self, request: pb.FindHostsRequest, context: HandlerContext) -> pb.ListReply:
-        """All nodes, the oldest first. Only those who may mount a path learn whether it exists."""
+        """Returns an answer for each node, the oldest node first: which of the query's placements it fits, which
+        of its paths it has, and for which of its groups of services it has room.
+
+        A query for paths needs the permission to mount them.
+        """
         query = decoded(request.query, HostsQuery)
         if max(len(query.placements), len(query.paths), len(query.groups)) > MAX_ITEMS:
             raise InvalidArgument(f"at most {MAX_ITEMS} placements, paths and groups each can be asked for")
@@ -93,7 +99,9 @@ class HostSearch:
 
 
 def _group(specs: Sequence[ServiceSpec]) -> Group:
-    """The group that services with these specs would be."""
+    """Returns the group, that is the slots which must be on one node, that services with these specs would
+    form.
+    """
     services = {}
     for number, spec in enumerate(specs):
         endpoint = Endpoint(ports=spec.endpoint_spec.ports if spec.endpoint_spec is not None else ())

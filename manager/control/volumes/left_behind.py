@@ -1,5 +1,7 @@
-"""Warns where a service that is created again starts without the data of the earlier one. Only outside Compose
-projects can that happen: there, a new service merely prefers the nodes with that data."""
+"""Warns if a recreated service starts without the data of the earlier service of its name.
+
+That can happen only outside Compose projects, where a new service merely prefers the nodes with that data.
+"""
 
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.text import abridged
@@ -21,7 +23,11 @@ _ANSWER_TIMEOUT_S = 0.5
 async def left_behind_warnings(
     view: View, visible: View, service: Service, queries: QueryBroker, slices: Slices
 ) -> list[str]:
-    """The warnings for a service that was just created. They name only volumes that are ``visible``."""
+    """Returns warnings if a service that was just created will start without volumes of an earlier service of its
+    name, because its tasks cannot run on their nodes or the volumes were deleted.
+
+    ``view`` is the whole store. The warnings name only volumes in the caller's view ``visible``.
+    """
     if not (earlier := _earlier(visible, service)):
         return []
     closed = await _out_of_reach(view, service, earlier, slices)
@@ -47,7 +53,9 @@ async def left_behind_warnings(
 
 
 def _earlier(view: View, service: Service) -> list[tuple[Task, list[Volume]]]:
-    """A task for each slot in which an earlier service kept data, with the volumes of those that it mounts."""
+    """Returns, for each slot in which an earlier service of the same name kept data, a made-up task of the new
+    service and the earlier volumes that this task mounts.
+    """
     spec = service.spec
     if PROJECT_LABEL in spec.labels or not follows(spec.pyswarm) or spec.mode.is_global:
         return []
@@ -76,7 +84,9 @@ def _earlier(view: View, service: Service) -> list[tuple[Task, list[Volume]]]:
 async def _out_of_reach(
     view: View, service: Service, earlier: list[tuple[Task, list[Volume]]], slices: Slices
 ) -> list[Volume]:
-    """The volumes on nodes that the scheduler will pass over, for whatever reason."""
+    """Returns the earlier volumes on nodes that the scheduler will not choose for the new tasks, for whatever
+    reason.
+    """
     snapshot = await take_snapshot(view, view, slices)
     for own in view.tasks.by_service(service.id):
         snapshot.cluster.observe_task(own, None)

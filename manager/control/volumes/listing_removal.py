@@ -60,13 +60,15 @@ from pyswarm.proto.queries import LIST_VOLUMES, PRUNE_VOLUMES, REMOVE_VOLUME
 from pyswarm.proto.v1 import control_pb2 as pb
 
 _MAX_SHOWN = 10
-#: The time for a removal in addition to that of a question. Callers wait longer.
+#: The time that a node gets for a removal, in addition to a query's usual timeout. Callers wait longer.
 REMOVAL_EXTRA_S = 15.0
 _Found = tuple[list[VolumeInfo], Mapping[str, Node], Answers[list[VolumeInfo]]]
 
 
 class VolumeControl:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles the calls that list, remove and prune volumes, and resolves the names of volumes for other handlers.
+    Runs on the leader only.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker) -> None:
         self._store = store
@@ -76,10 +78,10 @@ class VolumeControl:
 
     @handles(calls.LIST_VOLUMES)
     async def find(self, request: pb.VolumesRequest, _context: HandlerContext) -> pb.ListReply:
-        """The volumes that pass the filters, sorted by host and name, and a warning for each node that did not
-        answer.
+        """Returns the volumes that pass the filters, sorted by host and name, and a warning for each node that did
+        not answer.
 
-        For such a node, only the volumes are listed in which services keep data.
+        For a node that did not answer, only the volumes that the store has recorded are listed.
         """
         wanted = decode_filters(request.filters)
         check_filters(wanted)
@@ -95,10 +97,13 @@ class VolumeControl:
         return list_reply(with_standbys(self._store.view, passing, timestamp(self._clock.now())), warnings)
 
     async def named(self, name: str) -> list[VolumeInfo]:
-        """The volumes of a name, including those that the caller may not see."""
+        """Returns the volumes with this name on all nodes, including volumes that the caller may not see."""
         return (await self._ask_for_all_stacks("", name))[0]
 
     async def _ask(self, node_ref: str, name: str) -> _Found:
+        """Asks the nodes for their volumes, and returns the volumes that the caller may see, the asked nodes and
+        their answers. An empty ``node_ref`` or ``name`` means all.
+        """
         found, nodes, answers = await self._ask_for_all_stacks(node_ref, name)
         caller = require_caller(self._store.view, ORIGIN.get())
         if caller is not None and caller.stacks:
@@ -116,6 +121,7 @@ class VolumeControl:
     def _shown(
         self, view: View, nodes: Mapping[str, Node], answers: Answers[list[VolumeInfo]], name: str = ""
     ) -> list[VolumeInfo]:
+        """Merges the nodes' answers with the store's records into the volumes that clients see."""
         found: list[VolumeInfo] = []
         for node_id, node in nodes.items():
             hostname = node.display_name
@@ -138,8 +144,12 @@ class VolumeControl:
         return found
 
     async def resolve(self, ref: str) -> Volume:
-        """The one volume that ``NAME`` or ``HOST/NAME`` means among those that the caller sees. It is stored, with
-        a ``uid``, even if no service keeps data in it. Its node need not answer if it is stored already."""
+        """Returns the record of the one volume that ``NAME`` or ``HOST/NAME`` means among the volumes that the
+        caller sees.
+
+        The record is created, with a ``uid``, even if no service keeps data in the volume. If the record exists
+        already, the volume's node need not answer.
+        """
         node_ref, name = split_ref(ref)
         if not name:
             raise InvalidArgument("the volume's name is missing")
@@ -173,9 +183,12 @@ class VolumeControl:
 
     @handles(calls.REMOVE_VOLUME)
     async def remove(self, request: pb.VolumesRequest, _context: HandlerContext) -> pb.WarningsReply:
-        """Removes a volume with its data, so that no task has to follow it any more. With ``force`` it is no error
-        if the volume does not exist, and if its node does not answer, the cluster stops counting on the data
-        there. The warnings name the services and the copies that are affected."""
+        """Removes a volume with its data, so that no task has to follow it any more. Returns warnings that name
+        the affected services and copies.
+
+        With ``force`` it is no error if the volume does not exist, and if its node does not answer, the swarm
+        gives up the data there.
+        """
         name = request.name
         if not name:
             raise InvalidArgument("the volume's name is missing")
@@ -271,7 +284,9 @@ class VolumeControl:
         return list_reply(gone, [*left_out(nodes, answers), *notes])
 
     async def _damaged(self, nodes: Mapping[str, Node]) -> dict[str, list[str]]:
-        """By node, the volumes that cannot be used and have a copy, which would be deleted or expire with them."""
+        """Returns, by node ID, the names of the damaged volumes that have a standby or backup. A prune spares
+        them, as that copy would be deleted or expire with the volume.
+        """
         view = self._store.view
         sized = (v for v in view.volumes.values() if v.node_id in nodes and v.settings.size_bytes)
         copied = {(v.node_id, v.spec.name) for v in sized if copies_of(view, v)}
@@ -282,12 +297,13 @@ class VolumeControl:
         }
 
     def _order_for(self, node_id: str, order: VolumePrune, damaged: Iterable[str]) -> VolumePrune:
+        """Returns the prune request for one node, with the names of the volumes that the node has to keep."""
         view = self._store.view
         kept = (v for v in view.volumes.values() if v.node_id == node_id and _claims(view, node_id, v.spec.name))
         # A host that has joined again may have the only copy of the data that a slot waits for, or will.
         lost = (*stranded_volumes(view), *(v for v in view.volumes.values() if v.is_missing))
         awaited = (v for v in lost if v.claims)
-        # By name, as the copy on the target of a move is not stored yet.
+        # Volumes of operations are matched by name, as the copy on the target of a move has no record yet.
         locked = {each for op in unfinished(view) for each in op.spec.volumes}
         locked |= {v.id for v in view.volumes.values() if v.restore.is_incomplete}
         busy = (v for v in view.volumes.values() if volume_id(node_id, v.spec.name) in locked)
@@ -296,13 +312,17 @@ class VolumeControl:
 
 
 def _bound_record(view: View, volume: VolumeInfo) -> str:
-    """``NODE:/PATH`` of the record that has the files of a volume with ``o: bind``; else empty."""
+    """Returns ``NODE:/PATH`` for the recorded host path that has the files of a volume with the option ``o:
+    bind``. Returns an empty string if there is no such record.
+    """
     path = innermost(paths_on(view, volume.node_id), bound_path(volume.options))
     return path and on_host(volume.node_id, path)
 
 
 def _with_set_members(view: View, listed: VolumeInfo) -> VolumeInfo:
-    """Returns a volume with the other volumes of its backup set."""
+    """Returns a listed volume with ``set_members`` filled in: the other volumes that are backed up together with
+    it.
+    """
     path = innermost(paths_on(view, listed.node_id), bound_path(listed.options))
     record = view.volumes.get(volume_id(listed.node_id, path or listed.name))
     if record is None:
@@ -312,19 +332,24 @@ def _with_set_members(view: View, listed: VolumeInfo) -> VolumeInfo:
 
 
 def _meant(found: list[VolumeInfo]) -> list[VolumeInfo]:
-    """Of the volumes of a name, one that a removed node has and no service claims counts only if it is alone."""
+    """Returns the volumes of one name that a user may mean. An unclaimed volume of a removed node is left out,
+    unless there are only such volumes.
+    """
     return [v for v in found if v.claims or v.stored is None or v.stored.removed_node is None] or found
 
 
 def _left_out(view: View, nodes: Mapping[str, Node], answers: Answers[list[VolumeInfo]]) -> list[str]:
-    """Leaves out removed nodes, whose volumes say so themselves."""
+    """Returns a warning for each node that did not answer. Removed nodes get no warning, as their listed volumes
+    say that the node was removed.
+    """
     failed = {node_id: error for node_id, error in answers.failed.items() if node_id in view.nodes}
     return left_out(nodes, Answers[list[VolumeInfo]](failed=failed))
 
 
 def _detach_standby(tx: Transaction, lost: VolumeInfo) -> None:
-    """Gives a lost volume another identity. Its standby then belongs to no volume and becomes an ordinary one,
-    instead of being deleted with the volume or overwritten by an empty successor."""
+    """Gives a lost volume another ``uid``, which detaches its standby. The standby then becomes an ordinary
+    volume, instead of being deleted with the lost volume or overwritten by an empty successor.
+    """
     if (volume := tx.view.volumes.get(volume_id(lost.node_id, lost.name))) is not None:
         replication = Replication(epoch=volume.replication.epoch)
         tx.update(replace(volume, uid=successor_uid(volume.uid), replication=replication))
@@ -336,6 +361,7 @@ def _not_found(ref: str, warnings: Sequence[str]) -> NotFound:
 
 
 def _ambiguous(found: Sequence[VolumeInfo]) -> str:
+    """Returns the error message for a volume name that is on several nodes."""
     name, hosts = found[0].name, sorted(volume.hostname for volume in found)
     shown = ", ".join(hosts[:_MAX_SHOWN]) + (", ..." if len(hosts) > _MAX_SHOWN else "")
     return (
@@ -345,7 +371,9 @@ def _ambiguous(found: Sequence[VolumeInfo]) -> str:
 
 
 def _as_found(stored: Volume | None, info: VolumeInfo) -> Volume:
-    """The volume with the size and the file system that its node reports."""
+    """Returns a listed volume's record, or a new record if ``stored`` is None, with the size and the file system
+    that its node reports.
+    """
     spec = VolumeSpec(name=info.name, options=info.options, labels=info.labels)
     volume = stored or Volume(id=volume_id(info.node_id, info.name), spec=spec, node_id=info.node_id)
     usage, settings = info.usage, volume.settings
@@ -357,7 +385,9 @@ def _as_found(stored: Volume | None, info: VolumeInfo) -> Volume:
 
 
 def _with_removed_nodes(view: View, ref: str) -> dict[str, Node]:
-    """The nodes that ``ref`` means, including removed ones that had volumes."""
+    """Returns, by ID, the nodes that ``ref`` names, or all nodes if it is empty. This includes stand-ins for
+    removed nodes that still have recorded volumes.
+    """
     removed = {
         volume.node_id: Node(id=volume.node_id, description=NodeDescription(hostname=former.hostname))
         for volume in view.volumes.values()
@@ -372,7 +402,9 @@ def _with_removed_nodes(view: View, ref: str) -> dict[str, Node]:
 
 
 def _claims(view: View, node_id: str, name: str) -> tuple[VolumeClaim, ...]:
-    """The claims of services that exist, with the slots numbered as users see them."""
+    """Returns the claims that existing services have on a node's volume, with the slots numbered as users see
+    them.
+    """
     volume = view.volumes.get(volume_id(node_id, name))
     found = []
     for claim in volume.claims if volume is not None else ():
@@ -384,7 +416,9 @@ def _claims(view: View, node_id: str, name: str) -> tuple[VolumeClaim, ...]:
 
 
 def _with_lost(found: list[VolumeInfo], view: View, node_id: str) -> list[VolumeInfo]:
-    """Adds the node's paths, and the volumes that it should have and has not, so that they can be given up."""
+    """Returns the volumes that a node has listed, and in addition its recorded host paths and the recorded volumes
+    that it has lost. Lost volumes are listed so that users can give them up.
+    """
     shown = {volume.name: volume for volume in found}
     for volume in (volume for volume in view.volumes.values() if volume.node_id == node_id):
         name, listed = volume.spec.name, shown.get(volume.spec.name)
@@ -400,6 +434,7 @@ def _with_lost(found: list[VolumeInfo], view: View, node_id: str) -> list[Volume
 
 
 def _remembered(volume: Volume) -> VolumeInfo:
+    """Returns a list entry for a volume that is made from its record in the store alone."""
     spec = volume.spec
     settings = volume.settings
     usage = (

@@ -1,12 +1,11 @@
 """Compares the options of a service's mounts with the volumes that exist on the nodes where it may run.
 
-An engine uses an existing volume even if the mount has other options for it. The data would silently go to the old
-place. So a difference is refused when a service is created or its mounts change. Mounts that a service has already
-are not checked.
-
-Only the engines know some volumes that a removed stack left, so mounts that concern an isolated stack are
-compared with their labels too. Likewise, a mount that names an existing volume with ``o: bind`` is a bind mount,
-and needs that permission.
+- An engine uses an existing volume even if the mount has other options for it, so the data would silently go to
+  the old place. Such a difference is refused.
+- Only the engines know some volumes that a removed stack has left. So mounts that concern an isolated stack are
+  also compared with the labels of the engines' volumes.
+- A mount that names an existing volume with ``o: bind`` is a bind mount, and needs that permission.
+- Mounts that a service has already are not checked.
 """
 
 import re
@@ -43,16 +42,21 @@ _PASSWORD = re.compile(r"(pass(?:word)?=)[^,]*")
 
 
 class MountedVolumes:
-    """Runs on the leader only. Nodes that do not answer are left out."""
+    """Checks a service's new mounts against the volumes that exist on the nodes. Runs on the leader only. Nodes
+    that do not answer are left out.
+    """
 
     def __init__(self, store: Store, queries: QueryBroker) -> None:
         self._store = store
         self._queries = queries
 
     async def require(self, spec: ServiceSpec, present: Service | None) -> None:
-        """Raises InvalidArgument for a mount that the ``present`` service does not have yet, and whose volume
-        exists with other options; PermissionDenied or AlreadyExists if it is another stack's, or a
-        host's path that the caller may not mount."""
+        """Raises an error if a mount in ``spec`` that the ``present`` service does not have yet conflicts with an
+        existing volume.
+
+        The error is InvalidArgument if the volume has other options. It is PermissionDenied or AlreadyExists if
+        the volume is another stack's, or is a host's path that the caller may not mount.
+        """
         caller = require_caller(self._store.view, ORIGIN.get())
         if isolated_stacks(self._store.view) or not may_bind(caller):
             # The names' templates are filled in on the event loop below, so their limit is checked first.
@@ -63,8 +67,12 @@ class MountedVolumes:
     async def refused(
         self, changes: Iterable[tuple[ServiceSpec, Service | None]]
     ) -> tuple[ServiceSpec, PyswarmError] | None:
-        """The first spec for which ``require`` would raise, and why. Each node is asked once for all specs, as one
-        that does not answer takes long."""
+        """Returns the first spec whose new mounts conflict with existing volumes, with the error, or None if no
+        spec does.
+
+        ``changes`` are new specs, each with its present service. Each node is asked once for all specs, as a node
+        that does not answer takes long.
+        """
         caller = require_caller(self._store.view, ORIGIN.get())
         limited = caller if caller is not None and caller.stacks else None
 
@@ -92,7 +100,8 @@ class MountedVolumes:
         volumes = [volume for _, volume in there]
         for spec, present, where, options in wanted:
             before = present.spec if present is not None else None
-            # First, as the difference would show the options of another stack's volume.
+            # Ownership is checked first, as the error for a difference would show the options of another stack's
+            # volume.
             try:
                 if limited:
                     require_own_volumes(limited, spec, before, self._store.view, volumes)
@@ -111,10 +120,12 @@ class MountedVolumes:
 
 
 def _conflict(volume: VolumeInfo, asked: Mapping[str, str], hostname: str) -> str:
-    """Why the volume cannot be mounted with these options; empty if it can."""
+    """Returns why an existing volume cannot be mounted with the options ``asked``, or an empty string if it
+    can.
+    """
     name, present, wanted = volume.name, volume.options, engine_options(asked)
     if volume.usage is not None:
-        # It grows to the mount's size, or keeps a larger one.
+        # Sizes are not compared: a volume with a size grows to the mount's size, or keeps its larger size.
         present = {"fs": volume.usage.file_system} if "fs" in asked and volume.usage.file_system else {}
         wanted |= {"fs": asked["fs"].strip().lower()} if present else {}
     elif "size" in asked and not present and not wanted:
@@ -137,15 +148,18 @@ def _has_new_volumes(spec: ServiceSpec, present: Service | None) -> bool:
 
 
 def _new_options(spec: ServiceSpec, present: Service | None) -> dict[str, dict[str, str]]:
-    """The options of each volume whose mount the ``present`` service does not have yet."""
+    """Returns the driver options of each volume whose mount has options and is not in the ``present`` service yet,
+    by the volume's name.
+    """
     known = present.spec.task_template.container_spec.mounts if present is not None else ()
     new = (mount for mount in spec.task_template.container_spec.mounts if mount not in known)
     return {mount.source: options for mount in new if (options := _local_options(mount))}
 
 
 def _local_options(mount: Mount) -> dict[str, str]:
-    """A mount's options for a new volume of the driver ``local``. Those with templates are left out, as only the
-    nodes can fill them in."""
+    """Returns a mount's options for a named volume of the driver ``local``. The result is empty if the name or an
+    option has a template, as only the nodes can fill templates in.
+    """
     options = local_options(mount)
     return options if mount.source and not any("{{" in text for text in (mount.source, *options.values())) else {}
 

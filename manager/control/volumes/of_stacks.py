@@ -26,7 +26,11 @@ from pyswarm.proto.queries import FOREIGN_USE
 
 
 def with_recorded_labels(volume: VolumeInfo, node: Node) -> VolumeInfo:
-    """Returns the volume with those labels of its record that its engine lacks."""
+    """Returns a listed volume with labels of its record added, as an engine cannot add labels to a volume.
+
+    The volume of an image's ``VOLUME`` gets all recorded labels. A volume that Docker Compose has made for the
+    same project gets the stack's label. Other volumes are unchanged.
+    """
     if volume.stored is None:
         return volume
     spec = volume.stored.spec
@@ -46,8 +50,8 @@ def selects_stack(wanted: Filters) -> bool:
 async def without_moved_out(
     view: View, queries: QueryBroker, volumes: Sequence[VolumeInfo], silent_ids: Collection[str]
 ) -> tuple[list[VolumeInfo], list[str]]:
-    """Returns the volumes of a stack without those that have moved out, and a warning for each node that has not
-    said which those are. All volumes in question on such a node are left out.
+    """Returns a stack's volumes without those that have moved out to Docker Compose, and a warning for each node
+    that did not answer which those are. On such a node, all unclaimed volumes are left out.
 
     The nodes ``silent_ids`` have not listed their volumes, so they are not asked again.
     """

@@ -1,4 +1,8 @@
-"""Records the paths that a Compose project writes to, tells its client about them, and forgets them."""
+"""Records the host paths that a Compose project writes to, tells its client about them, and checks whether a
+record may be removed.
+
+A recorded path is stored as a volume whose name is the path.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 
@@ -52,7 +56,7 @@ _MAX_NAME_CHARS = 63
 
 
 class PathHandlers:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles the call that records the host paths of a project's services. Runs on the leader only."""
 
     def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
         self._store = store
@@ -61,7 +65,9 @@ class PathHandlers:
 
     @handles(calls.RECORD_PATHS)
     async def record(self, request: pb.RecordPathsRequest, _context: HandlerContext) -> pb.WarningsReply:
-        """Makes services keep their paths on a node, also those that are yet to be created."""
+        """Records that services keep data in host paths of one node, so that their tasks stay there. The services
+        need not exist yet. Returns warnings.
+        """
         asked = decoded(request.record, PathsRecord)
         uses = {name: recordable(label) for name, label in asked.services.items()}
         paths = sorted({path for own in uses.values() for path in own})
@@ -95,6 +101,9 @@ def _may_see(caller: User | None, service_name: str) -> bool:
 
 
 def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInfo], *, adopts: bool) -> list[str]:
+    """Checks and records the paths that the services use on the node, and updates the records from the node's
+    report ``infos``. Returns warnings.
+    """
     view, before = tx.view, paths_on(tx.view, node.id)
     notes = _adopt_copies(tx, node, uses, infos) if adopts else []
     for name, own in uses.items():
@@ -126,8 +135,9 @@ def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInf
 
 
 def _record_links(tx: Transaction, node: Node, infos: Mapping[str, PathInfo]) -> list[str]:
-    """Records the targets of links that are seen for the first time. Returns a warning for each path whose backups
-    could not be restored in place."""
+    """Records where the paths' symbolic links lead, for paths that have no recorded target yet. Returns a warning
+    for each path whose backups could not be restored in place.
+    """
     view, warnings = tx.view, []
     reports = {volume_id(node.id, path): info for path, info in infos.items()}
     for path, record in sorted(paths_on(view, node.id).items()):
@@ -143,7 +153,11 @@ def _record_links(tx: Transaction, node: Node, infos: Mapping[str, PathInfo]) ->
 
 
 def _adopt_copies(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInfo]) -> list[str]:
-    """A record that other services use too stays where it is."""
+    """Moves the records of the services' paths from other nodes to this node, which has the user's own copies of
+    the data. Returns notes for the user.
+
+    A record that other services use too stays where it is.
+    """
     view, notes = tx.view, []
     for volume in [v for v in view.volumes.values() if v.spec.name in infos and v.node_id != node.id]:
         path, names = volume.spec.name, {claim.service_name for claim in volume.claims}
@@ -164,7 +178,9 @@ def _adopt_copies(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, P
 
 
 def adopt_copy(tx: Transaction, volume: Volume, node_id: str, slots: Iterable[Slot]) -> None:
-    """Has the slots continue with what another node has under the volume's name."""
+    """Makes the slots use the data that the node ``node_id`` has under the volume's name. Their tasks are
+    replaced, and no data is copied.
+    """
     for service_id, slot in slots:
         replace_tasks(tx, service_id, slot, volume.node_id, VOLUME_ADOPTED)
     if is_path(volume.spec.name):
@@ -173,7 +189,9 @@ def adopt_copy(tx: Transaction, volume: Volume, node_id: str, slots: Iterable[Sl
 
 
 def _require_here(view: View, service_name: str, path: str, node: Node) -> None:
-    """A service must not leave its data behind."""
+    """Raises FailedPrecondition if the service has its data for this path recorded only on another node than
+    ``node``. A service must not leave its data behind.
+    """
     own = [v for v in view.volumes.values() if any(claim.service_name == service_name for claim in v.claims)]
     record = innermost((volume.spec.name for volume in own), path)
     if record and all(v.node_id != node.id for v in own if v.spec.name == record):
@@ -187,6 +205,7 @@ def _require_here(view: View, service_name: str, path: str, node: Node) -> None:
 
 
 def _require_usable(view: View, node: Node, path: str, info: PathInfo) -> None:
+    """Raises an error if a path cannot be recorded on the node: the node rules it out, or it has outdated data."""
     ref = on_host(node.description.hostname, path)
     if info.left_out:
         raise InvalidArgument(f"{ref} cannot be kept like a volume, as it {excerpt(info.left_out)}")
@@ -198,7 +217,9 @@ def _require_usable(view: View, node: Node, path: str, info: PathInfo) -> None:
 
 
 def _is_outdated(view: View, node_id: str, path: str) -> bool:
-    """Whether the path lies in an outdated copy or contains one, unless the swarm uses it there."""
+    """Returns whether a path on the node lies in or contains an outdated copy, which a move or a failover has left
+    there. A copy does not count if a record on that node takes precedence for the path.
+    """
     record = innermost(paths_on(view, node_id), path)
     names = (v.spec.name for v, copy in outdated_copies(view) if copy.node_id == node_id and is_path(v.spec.name))
     return any(
@@ -210,7 +231,10 @@ def _is_outdated(view: View, node_id: str, path: str) -> bool:
 def without_outdated(
     view: View, node_id: str, paths: Sequence[str], states: Sequence[PathState]
 ) -> tuple[PathState, ...]:
-    """A client of release 0.4 reads no details, and takes the oldest host that has data."""
+    """Returns the states of a node's paths, with MISSING for each path that lies in an outdated copy.
+
+    This protects clients of release 0.4, which read no details and take the oldest host that has data.
+    """
     names = [path for path, at in outdated_paths(view) if at == node_id]
     return tuple(
         PathState.MISSING if innermost(names, path) and _is_outdated(view, node_id, path) else state
@@ -219,7 +243,11 @@ def without_outdated(
 
 
 def details_of(view: View, node_id: str, paths: Sequence[str], infos: Sequence[PathInfo]) -> list[PathDetails]:
-    """What the caller may know of a node's paths. ``infos`` is empty if the node has not answered."""
+    """Returns the details of each of a node's paths: its record, the services that use it and that the caller may
+    see, and whether it is outdated or cannot be recorded.
+
+    ``infos`` is the node's report about the paths, and is empty if the node has not answered.
+    """
     records, caller, found = paths_on(view, node_id), require_caller(view, ORIGIN.get()), []
     for path, info in zip(paths, infos if len(infos) == len(paths) else [None] * len(paths), strict=True):
         near = (v for name, v in records.items() if name == innermost(records, path) or is_within(name, path))
@@ -241,7 +269,9 @@ def details_of(view: View, node_id: str, paths: Sequence[str], infos: Sequence[P
 
 
 def require_unused(view: View, volume: Volume) -> None:
-    """Raises VolumeInUse if a service would start elsewhere without the record, although its data is there."""
+    """Raises VolumeInUse if a service or a task still uses a recorded path that is not lost. Without the record,
+    the service could start on another node although its data is on this one.
+    """
     if is_lost(view, volume):
         return
     services = group_of(view, volume).services.values()

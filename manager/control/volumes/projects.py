@@ -30,7 +30,7 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class ProjectDataControl:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles the calls that back up and restore all volumes and paths of a project. Runs on the leader only."""
 
     def __init__(self, store: Store, raft: RaftLeadership, surveys: Surveys, queries: QueryBroker) -> None:
         self._queries = queries
@@ -40,7 +40,9 @@ class ProjectDataControl:
 
     @handles(calls.BACKUP_PROJECT)
     async def back_up(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Starts the backups, unless an earlier backup or the measuring of the data is in progress."""
+        """Starts backups of the project's volumes, unless an earlier backup is in progress or their data is still
+        being measured. Returns what was started and what was left out.
+        """
         wanted, project = decoded(request.options, ProjectBackupRequest), request.name
         _caller(self._store.view, project)
         if not 0 <= wanted.max_pause_s <= MAX_PAUSE_S:
@@ -66,7 +68,9 @@ class ProjectDataControl:
 
     @handles(calls.PLAN_RESTORE)
     async def plan(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """What a restore would put back, or else the one that is in progress."""
+        """Returns what a restore of the project would put back. If a restore is in progress, returns that
+        operation instead.
+        """
         await self._raft.read_barrier()
         reports = await self._ask_about_paths(request.name)
         view = self._store.view
@@ -91,7 +95,9 @@ class ProjectDataControl:
 
     @handles(calls.RESTORE_PROJECT)
     async def restore(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Starts the restore, unless a backup is in progress."""
+        """Starts restoring the project's data, and returns the plan with its operation. While a backup is in
+        progress, nothing starts and the reply says what to wait for.
+        """
         wanted, project = decoded(request.options, ProjectRestoreRequest), request.name
         await self._store.require_readers(features.PROJECT_BACKUPS)
         reports = await self._ask_about_paths(project)
@@ -136,6 +142,9 @@ def _shared_with_others(view: View, caller: User | None, project: str) -> list[V
 
 
 def _caller(view: View, project: str) -> User | None:
+    """Returns the calling user, or None for a caller without limits. Raises PermissionDenied if the user is
+    limited to other stacks than the project.
+    """
     if not project:
         raise InvalidArgument("the project's name is missing")
     caller = require_caller(view, ORIGIN.get())

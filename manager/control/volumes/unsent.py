@@ -1,4 +1,6 @@
-"""Returns the data that a failover has left on a node, all volumes of a task together."""
+"""Restores unsent data: the writes that a node had not sent to the standby before a failover, and that are still
+on that node. All volumes of a task are restored together.
+"""
 
 from collections.abc import Sequence
 
@@ -37,8 +39,11 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class UnsentData:
-    """Runs on the leader only; every method may raise NotLeader. The client asks for the plan, backs up each
-    copy, and then asks for the restore of these backups."""
+    """Handles the calls that restore the data which a failover has left on the former node. Runs on the leader
+    only.
+
+    The client asks for the plan, backs up each left copy, and then asks for the restore of these backups.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
         self._store = store
@@ -47,7 +52,9 @@ class UnsentData:
 
     @handles(calls.PLAN_UNSENT_RESTORE)
     async def plan(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Returns which volume gets each copy. Raises the error that the restore would."""
+        """Returns which volume would get the data of each copy that a failover has left. Raises the error that the
+        restore would raise.
+        """
         copies, reports = await self._ask(decoded(request.options, UnsentRestoreRequest))
         view = self._store.view
         # The backups do not exist yet, so this plans for archives, whose size is not known either.
@@ -69,7 +76,9 @@ class UnsentData:
 
     @handles(calls.RESTORE_UNSENT)
     async def restore(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Starts the restore of the copies' backups, unless a backup of the present data is in progress."""
+        """Starts replacing the volumes' data by the backups of the copies that a failover has left. While a backup
+        of the current data is in progress, nothing starts and the reply says what to wait for.
+        """
         wanted = decoded(request.options, UnsentRestoreRequest)
         copies, reports = await self._ask(wanted)
 
@@ -106,8 +115,11 @@ class UnsentData:
 
 
 async def unsent_path(view: View, queries: QueryBroker, ref: str) -> Volume | None:
-    """Returns a stand-in for the record of ``NODE:/PATH`` if a failover has left that path behind, and the caller
-    sees the path that has continued. Raises FailedPrecondition if its files are gone."""
+    """Returns a stand-in record for ``NODE:/PATH`` if a failover has left that path behind on the node, and the
+    caller sees the path that has taken over. Returns None otherwise.
+
+    Raises FailedPrecondition if the files that were left are gone.
+    """
     node_ref, path = split_ref(ref)
     if not node_ref or not is_path(path):
         return None
@@ -125,7 +137,9 @@ async def unsent_path(view: View, queries: QueryBroker, ref: str) -> Volume | No
 
 
 def _node_of(view: View, refs: Sequence[str]) -> Node:
-    """Returns the node of the copies, which has to be up."""
+    """Returns the one node that all references, such as ``NODE/VOLUME``, name. Raises an error if they name no
+    node or several, or if the node is down.
+    """
     node_refs = {split_ref(ref)[0] for ref in refs}
     if len(node_refs) != 1 or "" in node_refs:
         raise InvalidArgument("name the same node for all unsent data, as in NODE/VOLUME-unsent or NODE:/PATH")
@@ -136,7 +150,9 @@ def _node_of(view: View, refs: Sequence[str]) -> Node:
 
 
 def _choose(view: View, sets: Sequence[UnsentSet], wanted: UnsentRestoreRequest) -> list[UnsentCopy]:
-    """Returns the copies in the order of the request. Raises an error unless they are all the data of a task."""
+    """Returns the unsent copies that the request names, in its order. Raises an error unless they are all the data
+    of one task, and the caller may restore them.
+    """
     visible = callers_view(view).volumes
     by_name = {
         copy.source.spec.name: (found, copy)
@@ -174,7 +190,9 @@ def _how_to_name_all(view: View, found: UnsentSet) -> str:
 def _plan_replacements(
     view: View, copies: Sequence[UnsentCopy], sources: Sequence[Backup | StreamEnd], reports: PathReports
 ) -> list[ReplacementPlan]:
-    """Returns how each volume gets its data. Raises PermissionDenied if the caller may not replace one."""
+    """Returns, for each copy, the plan for replacing its volume's data from the matching source. Raises
+    PermissionDenied if the caller may not replace a volume's data.
+    """
     caller = require_caller(view, ORIGIN.get())
     volumes = [view.volumes.find(copy.volume.id) for copy in copies]
     for volume in volumes:

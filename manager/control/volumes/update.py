@@ -36,28 +36,33 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.queries import GROW_VOLUME
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: The time for growing a volume in addition to that of a question. Callers wait longer.
+#: The time that a node gets for growing a volume, in addition to a query's usual timeout. Callers wait longer.
 GROW_EXTRA_S = 15.0
 
 
 class VolumeUpdates:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Handles the call that changes a volume's settings, such as its size, standby and backups. Runs on the leader
+    only.
+    """
 
     def __init__(self, store: Store, clock: Clock, queries: QueryBroker, volumes: VolumeControl) -> None:
         self._store = store
         self._clock = clock
         self._queries = queries
         self._volumes = volumes
-        # A volume grows before its size is stored, so two at once would each fit into the same allowance.
+        # Limited users update one volume at a time. A volume grows before its size is stored, so two concurrent
+        # updates would each fit into the same allowance.
         self._within_allowance = asyncio.Lock()
 
     @handles(calls.UPDATE_VOLUME)
     async def update(self, request: pb.UpdateVolumeRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Changes the settings that the request names, and begins the operation that applies them, if any."""
+        """Changes the settings of a volume that the request names. If applying them needs an operation, this
+        begins that operation and returns it.
+        """
         options = request.settings
         if not options:
             raise InvalidArgument(f"no setting is given: a volume has {', '.join(s.name for s in SETTINGS)}")
-        with_options(VolumeSettings(), options)  # before any node is asked
+        with_options(VolumeSettings(), options)  # This refuses invalid options before any node is asked.
         caller = require_caller(self._store.view, ORIGIN.get())
         async with self._within_allowance if caller is not None and caller.stacks else nullcontext():
             volume = await self._volumes.resolve(request.ref)
@@ -90,7 +95,7 @@ class VolumeUpdates:
 
         def build(tx: Transaction) -> VolumeUpdated:
             if (running := running_on(tx.view, volume.id)) is not None and running.spec.kind == CONVERSION:
-                require_idle(tx.view, volume.id)  # its end would undo this change
+                require_idle(tx.view, volume.id)  # The end of the conversion would undo this change.
             stored = tx.view.volumes.find(volume.id)
             changed = _changed(tx.view, stored, options)
             # Managers of release 0.3 have no default schedule to turn off.
@@ -132,6 +137,9 @@ def _require_room_on_standby(view: View, volume: Volume, size_bytes: int) -> Non
 
 
 def _changed(view: View, volume: Volume, options: Mapping[str, str]) -> Volume:
+    """Returns the volume with the options applied to its settings. Raises an error if the new settings are
+    invalid.
+    """
     settings = with_options(volume.settings, options)
     check_settings(view, volume.spec.name, settings, volume.settings)
     if settings.backup_every_s and (node := view.nodes.get(volume.node_id)) is not None:

@@ -1,4 +1,6 @@
-"""Warns where creating or updating a service harms its data, or leaves it behind. Docker does that silently."""
+"""Warns if creating or updating a service may harm its data, or leave the data behind. Docker does that
+silently.
+"""
 
 from collections.abc import Collection, Iterator
 
@@ -26,7 +28,9 @@ _MAX_SHOWN = 5
 
 
 class VolumeWarnings:
-    """Runs on the leader only."""
+    """Collects the warnings about a service's volumes after the service was created or updated. Runs on the leader
+    only.
+    """
 
     def __init__(self, store: Store, clock: Clock, queries: QueryBroker) -> None:
         self._clock = clock
@@ -34,7 +38,9 @@ class VolumeWarnings:
         self._queries = queries
 
     async def of(self, service: Service, former: Service | None) -> list[str]:
-        """The warnings for a service that was just created, or updated from ``former``. Scaling repeats none."""
+        """Returns the warnings about the volumes of a service that was just created, or updated from ``former``.
+        An update that only scales the service does not repeat earlier warnings.
+        """
         writers = list(second_writers(service.spec, former.spec if former is not None else None))
         if service.spec.mode.is_job or (former is not None and _is_scaled(former, service)):
             return writers
@@ -49,7 +55,9 @@ class VolumeWarnings:
         return found + volume_warnings(service, declared)
 
     async def _image_volumes(self, service: Service) -> list[str]:
-        """The paths that the image declares with VOLUME; none if no node that is asked has the image."""
+        """Returns the paths that the service's image declares with ``VOLUME``. The list is empty if none of the
+        nodes that are asked has the image.
+        """
         view = self._store.view
         used = {task.node_id for task in view.tasks.by_service(service.id)}
         nodes = [node for node_id in self._queries.listening() if (node := view.nodes.get(node_id)) is not None]
@@ -66,7 +74,9 @@ class VolumeWarnings:
 
 
 def volume_warnings(service: Service, image_volumes: Collection[str]) -> list[str]:
-    """The warnings for a service whose image declares the paths ``image_volumes``. Pure."""
+    """Returns warnings about a service's anonymous volumes, and about an update order that lets two tasks write to
+    one volume. ``image_volumes`` are the paths that its image declares with ``VOLUME``. Pure.
+    """
     mounts = service.spec.task_template.container_spec.mounts
     writable = [mount for mount in mounts if mount.type == "volume" and not mount.read_only]
     found = list(_start_first_warnings(service, [mount.source for mount in writable if outlives_task(mount)]))
@@ -88,7 +98,11 @@ def volume_warnings(service: Service, image_volumes: Collection[str]) -> list[st
 
 
 def _may_stay(view: View, service: Service, image_volumes: Collection[str]) -> Iterator[str]:
-    """For a service of a Compose project. ``up`` itself names the volumes that have data already."""
+    """Yields warnings about the ``VOLUME`` paths of a Compose service's image: the service will stay on its node
+    once it writes there, and the order start-first would give such a volume two writers.
+
+    ``compose up`` itself names the volumes that have data already.
+    """
     container = service.spec.task_template.container_spec
     if not keeps_image_volumes(service.spec.labels, container):
         return
@@ -117,7 +131,9 @@ def _start_first_warnings(service: Service, names: Collection[str]) -> Iterator[
 
 
 def _is_scaled(former: Service, service: Service) -> bool:
-    """Whether an update changes the number of replicas, and neither the tasks nor their order."""
+    """Returns whether an update changes the number of replicas, but neither the task template nor the settings for
+    updates and rollbacks.
+    """
     old, new = former.spec, service.spec
     return old.mode != new.mode and all(
         getattr(old, field) == getattr(new, field)
@@ -126,6 +142,6 @@ def _is_scaled(former: Service, service: Service) -> bool:
 
 
 def _is_anonymous(mount: Mount) -> bool:
-    """Whether the mount gets a new directory of the host for each task."""
+    """Returns whether a volume mount is anonymous: each task gets a new, empty directory on its host."""
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
     return not mount.source and not lies_elsewhere(driver) and not (driver and driver.options.get("device"))
