@@ -166,5 +166,6 @@ def _matching(value: Any, pattern: list[str], path: tuple[str, ...]) -> Iterator
     if not pattern:
         yield path, members
         return
-    for key in members if pattern[0] == "*" else members.keys() & {pattern[0]}:
-        yield from _matching(members[key], pattern[1:], (*path, key))
+    for key, item in members.items():
+        if pattern[0] in ("*", key):
+            yield from _matching(item, pattern[1:], (*path, key))

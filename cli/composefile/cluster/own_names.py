@@ -21,7 +21,7 @@ def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
     """
     if not service["networks"]:
         return
-    names = sorted({name, *(alias for each in service["networks"].values() for alias in each["aliases"])})
+    names = sorted({name, *(alias for network in service["networks"].values() for alias in network["aliases"])})
     check = " ".join(service.get("healthcheck", {}).get("test", ()))
     variables = (f"{variable}={value}" for variable, value in service["environment"].items())
     settings = " ".join((*service.get("entrypoint", ()), *service.get("command", ()), *variables))
@@ -32,10 +32,12 @@ def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
         service["hostname"] = used[0]
         notices.add("gets the name by which it addresses itself as its hostname", name)
     mapped = {service.get("hostname"), *(line.partition(":")[0] for line in service["extra_hosts"])}
-    for each in in_check:
-        if each not in mapped:
-            service["extra_hosts"].append(f"{each}:127.0.0.1")
-            notices.add(f"{each} is 127.0.0.1 in its own containers, so that the health check reaches them", name)
+    for own_name in in_check:
+        if own_name not in mapped:
+            service["extra_hosts"].append(f"{own_name}:127.0.0.1")
+            notices.add(
+                f"{own_name} is 127.0.0.1 in its own containers, so that the health check reaches them", name
+            )
 
 
 def _hosts_in(text: str, names: list[str]) -> list[str]:

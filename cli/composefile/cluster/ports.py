@@ -30,10 +30,10 @@ def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list
     if network_mode in ("host", "none"):
         notices.add(f"ports are ignored with network_mode: {network_mode}, as on one host", name)
         return []
-    if networks and all(each.get("internal") and each.get("driver") != "overlay" for each in networks):
+    if networks and all(network.get("internal") and network.get("driver") != "overlay" for network in networks):
         notices.add("ports are ignored, as on one host, because all of the service's networks are internal", name)
         return []
-    bindings = (each.get("driver_opts", {}).get(BINDING_OPTION) for each in networks)
+    bindings = (network.get("driver_opts", {}).get(BINDING_OPTION) for network in networks)
     default_address = next(filter(None, bindings), "")
     if default_address == _ALL_IPV4:
         default_address = ""  # To the engine, this value of the option means both IP versions.
@@ -43,9 +43,11 @@ def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list
     for index, given in enumerate(service["ports"]):
         try:
             port = _port(name, {"host_ip": default_address, **given}, has_mesh, notices)
-            first = found.setdefault((port["published"], port["protocol"]) if port["published"] else index, port)
+            # A port without a published number never conflicts with another port.
+            identity = (port["published"], port["protocol"]) if port["published"] else index
+            first = found.setdefault(identity, port)
             if first != port:
-                found[port["published"], port["protocol"]] = _one_of(name, first, port, notices)
+                found[identity] = _merged_bindings(name, first, port, notices)
         except ValueError as exc:
             raise InvalidValue(str(exc), "services", name, "ports", str(index)) from exc
     if len(found) > MAX_PORTS:
@@ -108,7 +110,7 @@ def _port(name: str, given: Config, has_mesh: bool, notices: Notices) -> Config:
     return {**port, "mode": "host", "host_ip": str(address)}
 
 
-def _one_of(name: str, first: Config, second: Config, notices: Notices) -> Config:
+def _merged_bindings(name: str, first: Config, second: Config, notices: Notices) -> Config:
     """Merges two bindings of the same published port, because a service in a swarm publishes a port only once.
 
     Raises ValueError unless they have the same target, and are both on unspecified addresses or on the loopback
@@ -116,10 +118,8 @@ def _one_of(name: str, first: Config, second: Config, notices: Notices) -> Confi
     """
     if _WILDCARDS in first and _WILDCARDS in second and first == {**second, _WILDCARDS: first[_WILDCARDS]}:
         return {**first, _WILDCARDS: first[_WILDCARDS] | second[_WILDCARDS]}
-    if first["target"] != second["target"] or {first.get("host_ip"), second.get("host_ip")} != {
-        "127.0.0.1",
-        "::1",
-    }:
+    addresses = {first.get("host_ip"), second.get("host_ip")}
+    if first["target"] != second["target"] or addresses != {"127.0.0.1", "::1"}:
         raise ValueError(f"a service in a swarm publishes port {first['published']}/{first['protocol']} only once")
     notices.add(f"port {first['published']} is published on 127.0.0.1 only, not on ::1", name)
     return {**first, "host_ip": "127.0.0.1"}

@@ -34,7 +34,7 @@ def process(name: str, service: Config, notices: Notices) -> Config:
         for key in ("cap_drop", "security_opt"):
             if found.pop(key, None):
                 notices.add(f"{key} is ignored: the service is privileged", name)
-    _check(name, found)
+    _check_supported(name, found)
     return found
 
 
@@ -53,7 +53,7 @@ def _device(name: str, index: int, device: Config) -> str:
     return f"{source}:{device.get('target') or source}:{device.get('permissions') or 'rwm'}"
 
 
-def _check(name: str, service: Config) -> None:
+def _check_supported(name: str, service: Config) -> None:
     """Raises InvalidValue for settings that a swarm does not support: another container's PID or IPC namespace, a
     seccomp profile, and storage options other than ``size``.
     """
@@ -65,5 +65,6 @@ def _check(name: str, service: Config) -> None:
         if _SECCOMP_FILE.match(option):
             text = "a seccomp profile is not supported in a swarm: set seccomp-profile in the engines' daemon.json"
             raise InvalidValue(text, "services", name, "security_opt", str(index))
-    for option in service.get("storage_opt", {}).keys() - {"size"}:
+    if unsupported := service.get("storage_opt", {}).keys() - {"size"}:
+        option = next(iter(unsupported))
         raise InvalidValue("not supported in a swarm: only size is", "services", name, "storage_opt", option)

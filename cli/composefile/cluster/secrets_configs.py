@@ -11,10 +11,11 @@ KINDS = ("secrets", "configs")
 
 def references(service: Config) -> Config:
     """Returns the ``secrets`` and ``configs`` of a service, with each octal ``mode`` converted to a number."""
-    return {
-        kind: [{**one, "mode": int(one["mode"], 8)} if "mode" in one else one for one in given]
-        for kind, given in picked(service, KINDS).items()
-    }
+    return {kind: list(map(_with_numeric_mode, given)) for kind, given in picked(service, KINDS).items()}
+
+
+def _with_numeric_mode(reference: Config) -> Config:
+    return {**reference, "mode": int(reference["mode"], 8)} if "mode" in reference else reference
 
 
 def objects(kind: str, project: Project) -> dict[str, Config]:
@@ -22,7 +23,7 @@ def objects(kind: str, project: Project) -> dict[str, Config]:
     only builds use stay out of the swarm. Raises InvalidValue.
     """
     services = project.model["services"].values()
-    used = {one["source"] for service in services for one in service.get(kind, [])}
+    used = {reference["source"] for service in services for reference in service.get(kind, [])}
     if kind == "secrets":
         used.update(key for service in services for key in domain_secrets(service).values())
     return {key: _object(kind, key, project) for key in project.model.get(kind, {}) if key in used}

@@ -8,7 +8,7 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 
 #: The keys that only the owner may have. Engines refuse them for a container in another container's network.
-_OF_THE_OWNER = ("dns", "expose", "extra_hosts", "hostname", "ports")
+_OWNER_ONLY_KEYS = ("dns", "expose", "extra_hosts", "hostname", "ports")
 
 
 def owner_of(name: str, services: dict[str, Config]) -> str:
@@ -16,7 +16,7 @@ def owner_of(name: str, services: dict[str, Config]) -> str:
     ``name`` itself if it has its own. Raises InvalidValue for a cycle or an undefined service.
     """
     chain = [name]
-    while other := _joined(services[chain[-1]], services):
+    while other := _named_by_network_mode(services[chain[-1]], services):
         if other not in services:
             raise InvalidValue(f'undefined service "{other}"', "services", chain[-1], "network_mode")
         if other in chain:
@@ -26,7 +26,7 @@ def owner_of(name: str, services: dict[str, Config]) -> str:
     return chain[-1]
 
 
-def _joined(service: Config, services: dict[str, Config]) -> str:
+def _named_by_network_mode(service: Config, services: dict[str, Config]) -> str:
     """Returns the service that ``network_mode`` names, directly or by its ``container_name``. Empty if it names
     none.
     """
@@ -47,7 +47,7 @@ def check_sidecar(name: str, owner: str, services: dict[str, Config], jobs: Coll
     as ``ports``, or because the modes or replicas of the two do not fit.
     """
     service = services[name]
-    keys = [(key, key) for key in _OF_THE_OWNER if service.get(key)]
+    keys = [(key, key) for key in _OWNER_ONLY_KEYS if service.get(key)]
     keys += [(label, "network_mode") for label in written_domain_labels(service)]
     if keys:
         what, key = keys[0]
@@ -61,13 +61,14 @@ def _mismatch(name: str, owner: str, services: dict[str, Config], jobs: Collecti
     """Returns why the mode or the replicas of the sidecar ``name`` do not fit those of its owner. Empty if they
     fit.
     """
-    own, theirs = (str(services[each].get("deploy", {}).get("mode") or "") for each in (name, owner))
-    is_job = name in jobs or own.endswith("-job")
-    if owner in jobs or theirs.endswith("-job"):
+    sidecar_mode = str(services[name].get("deploy", {}).get("mode") or "")
+    owner_mode = str(services[owner].get("deploy", {}).get("mode") or "")
+    is_job = name in jobs or sidecar_mode.endswith("-job")
+    if owner in jobs or owner_mode.endswith("-job"):
         return f"{owner} runs as a job, whose network ends with it"
-    if is_job and not own.startswith("global"):
+    if is_job and not sidecar_mode.startswith("global"):
         return ""
-    if own.startswith("global") != theirs.startswith("global"):
+    if sidecar_mode.startswith("global") != owner_mode.startswith("global"):
         return f"each task needs a task of {owner} on its host: make both services global, or neither"
     if (wanted := replicas(services[name])) > replicas(services[owner]):
         return f"each task needs a task of {owner} for itself: give {owner} {wanted} replicas too"

@@ -64,12 +64,11 @@ def translate(project: Project) -> Translation:
         escape_braces(name, specs[service["name"]], notices)
     # A registry's image of the same name must not replace the project's own, also for services that only share it.
     built = {build.image for build in builds_of(project)}
-    resolve_image = {
-        service_name(project.name, name): (
-            "never" if with_tag(project.image_of(name)) in built else _resolve_image(name, service, notices)
-        )
-        for name, service in project.model["services"].items()
-    }
+    resolve_image = {}
+    for name, service in project.model["services"].items():
+        is_built = with_tag(project.image_of(name)) in built
+        policy = "never" if is_built else _resolve_image(name, service, notices)
+        resolve_image[service_name(project.name, name)] = policy
     ipv6_services = [name for name, service in config["services"].items() if asks_mesh_for_ipv6(service["ports"])]
     return Translation(stack, resolve_image, notices.lines(), needs(config), storage, tuple(ipv6_services))
 
@@ -82,7 +81,9 @@ def _config(project: Project, notices: Notices) -> Config:
     jobs, linked = scheduling.awaited(project), networks.links(project, notices)
     config: Config = {
         "services": {name: _service(project, name, jobs, linked, notices) for name in services},
-        "networks": {key: networks.network(key, one, notices) for key, one in model.get("networks", {}).items()},
+        "networks": {
+            key: networks.network(key, given, notices) for key, given in model.get("networks", {}).items()
+        },
         "volumes": model.get("volumes", {}),
     }
     for kind in secrets_configs.KINDS:
@@ -126,7 +127,7 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
         "deploy": {**deploy, "resources": resources(name, service, notices)},
         "depends_on": scheduling.depends_on(name, services, notices),
         "network_mode": mode,
-        "network_service": owner and service_name(project.name, owner),
+        "network_service": service_name(project.name, owner) if owner else "",
         "networks": {} if mode else networks.attachments(name, services, aliases, notices),
         "ports": ports(name, project.model, mode, notices),
     }

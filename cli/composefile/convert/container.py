@@ -38,7 +38,7 @@ def container(stack: str, key: str, service: Config, config: Config) -> Spec:
             name if value is None else f"{name}={value}" for name, value in sorted(environment.items())
         ]
     for kind, field in (("secrets", "Secrets"), ("configs", "Configs")):
-        references = [_reference(stack, kind, one, config.get(kind, {})) for one in service.get(kind, [])]
+        references = [_reference(stack, kind, given, config.get(kind, {})) for given in service.get(kind, [])]
         if references:
             found[field] = sorted(references, key=lambda reference: reference[f"{field[:-1]}Name"])
     if attached := mounts(stack, key, service, config.get("volumes", {})):

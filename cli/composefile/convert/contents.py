@@ -23,18 +23,18 @@ def read_contents(stack: Stack, files: list[Value]) -> Iterator[tuple["FileKind"
     objects: dict[FileKind, list[FileObject]] = {"secret": stack.secrets, "config": stack.configs}
     total_bytes = 0
     for kind, of_kind in objects.items():
-        for one in of_kind:
-            keys = (f"{kind}s", one.key, "file") if one.path else (f"{kind}s", one.key)
+        for file_object in of_kind:
+            keys = (f"{kind}s", file_object.key, "file") if file_object.path else (f"{kind}s", file_object.key)
             where, path = position_of(files, *keys), ".".join(keys)
             try:
-                data = _read(kind, one.path) if one.path else _given(kind, one.data)
+                data = _read(kind, file_object.path) if file_object.path else _given(kind, file_object.data)
             except ValueError as exc:
                 raise ComposeError(where, path, str(exc)) from exc
             total_bytes += len(data)
             if total_bytes > MAX_CONTENTS_BYTES:
                 limit = f"{MAX_CONTENTS_BYTES // MIB} MiB"
                 raise ComposeError(where, path, f"the stack's secrets and configs exceed the limit of {limit}")
-            yield kind, one, data
+            yield kind, file_object, data
 
 
 def _read(kind: str, path: str) -> bytes:

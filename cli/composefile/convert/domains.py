@@ -79,7 +79,9 @@ def _checked_domains(key: str, service: Config) -> dict[str, str]:
         except InvalidArgument as exc:
             raise InvalidValue(str(exc), *_keys(key, service, label)) from exc
     redirects = read.options.redirects
-    return {str(each): DOMAIN_REDIRECT_LABEL if each.name in redirects else DOMAIN_LABEL for each in read.domains}
+    return {
+        str(domain): DOMAIN_REDIRECT_LABEL if domain.name in redirects else DOMAIN_LABEL for domain in read.domains
+    }
 
 
 def _labels(service: Config) -> dict[str, str]:

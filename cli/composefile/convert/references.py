@@ -12,10 +12,7 @@ def check(files: list[Value]) -> None:
     """Raises ComposeError for a network, volume, secret or config that a service uses and no file of the stack
     defines, and for a cycle in ``depends_on``.
     """
-    defined = {
-        kind: {name for file in files if (found := file.get(kind)) is not None for name, _ in found.items()}
-        for kind in ("networks", "volumes", "secrets", "configs")
-    }
+    defined = {kind: _defined_names(files, kind) for kind in ("networks", "volumes", "secrets", "configs")}
     defined["networks"].add(DEFAULT_NETWORK)
     dependencies: dict[str, list[tuple[str, Value, str]]] = {}
     for path, service, name in _services(files):
@@ -25,6 +22,15 @@ def check(files: list[Value]) -> None:
                     raise ComposeError(where, key, f'undefined {kind.removesuffix("s")} "{used}"')
         dependencies.setdefault(name, []).extend(_used(service, "depends_on", member(path, "depends_on")))
     _check_cycles(dependencies)
+
+
+def _defined_names(files: list[Value], kind: str) -> set[str]:
+    """Returns the names that the files define under the top-level key ``kind``."""
+    names: set[str] = set()
+    for file in files:
+        if (objects := file.get(kind)) is not None:
+            names.update(name for name, _ in objects.items())
+    return names
 
 
 def _services(files: list[Value]) -> Iterator[tuple[str, Value, str]]:
@@ -76,7 +82,8 @@ def _check_cycles(dependencies: dict[str, list[tuple[str, Value, str]]]) -> None
                 continue
             name, where, key = step
             if name in trail:
-                cycle = [*list(trail)[list(trail).index(name) :], name]
+                names = list(trail)
+                cycle = [*names[names.index(name) :], name]
                 raise ComposeError(where, key, f"services depend on one another: {' -> '.join(cycle)}")
             if name not in done and name in dependencies:
                 trail[name] = None

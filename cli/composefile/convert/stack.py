@@ -79,8 +79,10 @@ def stack_of(name: str, config: Config) -> Stack:
     used = sorted({network for service in config["services"].values() for network in _networks_of(service)})
     return Stack(
         name=name,
-        networks=[_network(name, key, networks.get(key, {})) for key in used if not _external(networks.get(key))],
-        external_networks=[networks[key]["name"] for key in used if _external(networks.get(key))],
+        networks=[
+            _network(name, key, networks.get(key, {})) for key in used if not _is_external(networks.get(key))
+        ],
+        external_networks=[networks[key]["name"] for key in used if _is_external(networks.get(key))],
         external_files=_external_files(config),
         secrets=_file_objects(name, config.get("secrets", {})),
         configs=_file_objects(name, config.get("configs", {})),
@@ -98,7 +100,7 @@ def check_name(name: str) -> None:
         )
 
 
-def _external(network: Config | None) -> bool:
+def _is_external(network: Config | None) -> bool:
     return network is not None and "external" in network
 
 
@@ -130,15 +132,14 @@ def _network(stack: str, key: str, network: Config) -> Spec:
 
 def _external_files(config: Config) -> list[tuple[str, str]]:
     """Returns the kind and name of each external secret and config that a service uses, sorted."""
-    return sorted(
-        {
-            (kind.removesuffix("s"), config[kind][reference["source"]]["name"])
-            for kind in ("secrets", "configs")
-            for service in config["services"].values()
-            for reference in service.get(kind, [])
-            if "external" in config[kind][reference["source"]]
-        }
-    )
+    external = set()
+    for kind in ("secrets", "configs"):
+        for service in config["services"].values():
+            for reference in service.get(kind, []):
+                definition = config[kind][reference["source"]]
+                if "external" in definition:
+                    external.add((kind.removesuffix("s"), definition["name"]))
+    return sorted(external)
 
 
 def _file_objects(stack: str, objects: dict[str, Config]) -> list[FileObject]:

@@ -28,15 +28,20 @@ def check_consistency(project: Project) -> None:
     """Raises ComposeError for the first undefined name, contradiction between keys, or dependency cycle in the
     project.
     """
-    for keys, message in _problems(project):
+    if (problem := next(_problems(project), None)) is not None:
+        keys, message = problem
         raise project.error(*keys, message=message)
 
 
 def _problems(project: Project) -> Iterator[_Problem]:
-    yield from _of_objects(project)
+    yield from _object_problems(project)
     containers: dict[str, str] = {}
     for name, service in project.model["services"].items():
-        for keys, message in (*_of_references(project, service), *_of_settings(service), *_of_mounts(service)):
+        for keys, message in (
+            *_reference_problems(project, service),
+            *_setting_problems(service),
+            *_mount_problems(service),
+        ):
             yield ("services", name, *keys), message
         if "container_name" in service and containers.setdefault(service["container_name"], name) != name:
             yield (
@@ -51,7 +56,7 @@ def _problems(project: Project) -> Iterator[_Problem]:
         yield ("services", cycle[0], "depends_on", cycle[1]), f"dependency cycle detected: {' -> '.join(cycle)}"
 
 
-def _of_objects(project: Project) -> Iterator[_Problem]:
+def _object_problems(project: Project) -> Iterator[_Problem]:
     """Yields the problems of the top-level volumes, secrets and configs."""
     for name, volume in project.model.get("volumes", {}).items():
         for key in ("driver", "driver_opts", "labels"):
@@ -71,7 +76,7 @@ def _is_empty(value: Value | None) -> bool:
     return value is not None and value.data == ""
 
 
-def _of_references(project: Project, service: dict[str, Any]) -> Iterator[_Problem]:
+def _reference_problems(project: Project, service: dict[str, Any]) -> Iterator[_Problem]:
     """Yields a problem for each object or service that the service refers to, and that is undefined, has an empty
     name, or is not enabled.
     """
@@ -94,7 +99,7 @@ def _of_references(project: Project, service: dict[str, Any]) -> Iterator[_Probl
             yield ("build", "additional_contexts", key), f"{context} is not a service with a build"
 
 
-def _of_settings(service: dict[str, Any]) -> Iterator[_Problem]:
+def _setting_problems(service: dict[str, Any]) -> Iterator[_Problem]:
     """Yields the problems of a service's own keys: keys that are missing, are invalid, or contradict each
     other.
     """
@@ -119,7 +124,7 @@ def _of_settings(service: dict[str, Any]) -> Iterator[_Problem]:
         yield ("container_name",), "a service with several replicas cannot have a container name"
 
 
-def _of_mounts(service: dict[str, Any]) -> Iterator[_Problem]:
+def _mount_problems(service: dict[str, Any]) -> Iterator[_Problem]:
     """Yields a problem for each bind mount without a source, and for each target that is mounted twice."""
     targets = [(("tmpfs", index), text.partition(":")[0]) for index, text in enumerate(service.get("tmpfs", ()))]
     for index, mount in enumerate(service.get("volumes", ())):

@@ -123,18 +123,18 @@ def _default_files(start: Path, warnings: list[str]) -> list[str]:
     any. Raises CliError if there is no Compose file.
     """
     for directory in (start, *start.parents):
-        if file := _first(directory, FILE_NAMES, warnings):
-            return [*file, *_first(directory, _OVERRIDE_NAMES, warnings)]
+        if file := _first_existing(directory, FILE_NAMES, warnings):
+            return [*file, *_first_existing(directory, _OVERRIDE_NAMES, warnings)]
     raise CliError(
         f"no configuration file provided: there is no compose.yaml in {start} or above; name one with -f"
     )
 
 
-def _first(directory: Path, names: Sequence[str], warnings: list[str]) -> list[str]:
+def _first_existing(directory: Path, names: Sequence[str], warnings: list[str]) -> list[str]:
     """Returns a list with the path of the first of the ``names`` that exists in the directory, or an empty list.
     Adds a warning if several exist.
     """
     found = [name for name in names if os.path.exists(directory / name)]
     if len(found) > 1:
         warnings.append(f"found {' and '.join(found)} in {directory}; using {found[0]}")
-    return [str(directory / name) for name in found[:1]]
+    return [str(directory / found[0])] if found else []

@@ -83,7 +83,10 @@ def _number(given: float | str) -> float:
     if not math.isfinite(exact):
         raise ValueError(f'must be a number, not "{excerpt(str(given))}"')
     rounded = (float(f"{exact:.{digits}g}") for digits in range(1, 10))
-    number = next((one for one in rounded if abs(one) < 3.4e38 and struct.pack("f", one) == bits), exact)
+    number = next(
+        (candidate for candidate in rounded if abs(candidate) < 3.4e38 and struct.pack("f", candidate) == bits),
+        exact,
+    )
     return int(number) if number.is_integer() else number
 
 

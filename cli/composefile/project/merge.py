@@ -69,8 +69,8 @@ def _merged(base: Value, over: Value, rules: Patterns[_Merge] | None) -> Value:
             members[key] = item if earlier is None else _merged(earlier, item, rules and rules.below(key))
         return over._replace(data=members)
     if isinstance(base.data, list) and isinstance(over.data, list):
-        present = {_whole(item) for item in base.data}
-        return over._replace(data=base.data + [item for item in over.data if _whole(item) not in present])
+        present = {_as_json(item) for item in base.data}
+        return over._replace(data=base.data + [item for item in over.data if _as_json(item) not in present])
     return base if over.data is None else over
 
 
@@ -87,7 +87,7 @@ def _append(base: Value, over: Value) -> Value:
     return _merged(base, over, None)
 
 
-def _whole(value: Value) -> str:
+def _as_json(value: Value) -> str:
     """Returns the value's data as JSON, so that whole values can be compared."""
     return json.dumps(plain(value), sort_keys=True)
 

@@ -28,8 +28,8 @@ def as_yaml_text(project: Project) -> str:
         model["services"][name] = {key: service[key] for key in SERVICE.keys if key in service}
     for kind in ("services", *OBJECT_KINDS):
         for name, definition in model.get(kind, {}).items():
-            written = project.source.get(kind, name)
-            definition |= {k: plain(v) for k, v in (written.items() if written else ()) if k.startswith("x-")}
+            if (written := project.source.get(kind, name)) is not None:
+                definition |= {key: plain(value) for key, value in written.items() if key.startswith("x-")}
     return _escaped(as_yaml({"name": project.name, "services": model["services"], **model}))
 
 
@@ -48,7 +48,9 @@ def _changed(change: Callable[[Any], Any]) -> Rewrite:
 
 
 def _ulimit(limit: int | dict[str, int]) -> int | dict[str, int]:
-    return {"soft": 0, "hard": 0, **limit} if limit and isinstance(limit, dict) else limit or 0
+    if not limit:
+        return 0
+    return {"soft": 0, "hard": 0, **limit} if isinstance(limit, dict) else limit
 
 
 def _lowercase(device: Value, _path: str) -> Value:

@@ -133,7 +133,9 @@ def _device_count(request: dict[str, Any]) -> dict[str, Any]:
     count = request.pop("count", "0" if "device_ids" in request else "all").lower()
     if not re.fullmatch(r"all|-1|[0-9]{1,9}", count):
         raise ValueError('count must be a number or "all"')
-    return request if count == "0" else {**request, "count": -1 if count == "all" else int(count)}
+    if count == "0":
+        return request
+    return {**request, "count": -1 if count == "all" else int(count)}
 
 
 _DEVICE_REQUESTS = Items(
@@ -234,7 +236,7 @@ _ENV_FILE = Struct(
 )
 _DEVICE = Struct({"source": STRING, "target": STRING, "permissions": STRING}, required=("source",))
 _PROVIDER = Struct(
-    {"type": STRING, "options": MappingOf(Either(ConvertedShape(TEXT, lambda one: [one]), Items(TEXT)))},
+    {"type": STRING, "options": MappingOf(Either(ConvertedShape(TEXT, lambda text: [text]), Items(TEXT)))},
     required=("type",),
 )
 

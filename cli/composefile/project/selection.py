@@ -76,7 +76,9 @@ def references(service: dict[str, Any]) -> Iterator[tuple[str, str, tuple[str | 
 
 
 def _is_enabled(service: dict[str, Any], profiles: Collection[str]) -> bool:
-    return "profiles" not in service or "*" in profiles or any(one in profiles for one in service["profiles"])
+    return (
+        "profiles" not in service or "*" in profiles or any(profile in profiles for profile in service["profiles"])
+    )
 
 
 def _with_only(project: Project, names: Collection[str]) -> Project:

@@ -54,8 +54,10 @@ class EnvFileComparison:
         if path in self._seen:
             return
         self._seen.add(path)
-        theirs = _as_compose(Path(path), self._environment, self._budget)
-        if theirs is not None and (names := [name for name in variables if theirs.get(name) != variables[name]]):
+        compose_variables = _as_compose(Path(path), self._environment, self._budget)
+        if compose_variables is not None and (
+            names := [name for name in variables if compose_variables.get(name) != variables[name]]
+        ):
             yield (
                 f"{path}: {_listed(names)}: stack commands keep quotes, comments, blanks and $ in these values; "
                 "Compose would not"

@@ -32,11 +32,11 @@ class _StackDumper(yaml.SafeDumper):
 def _text(writer: _StackDumper, text: str) -> yaml.Node:
     """Returns the YAML node for a text, in double quotes if a parser would read it as another type."""
     # Text is quoted if either version of YAML would read it as a number or boolean.
-    plain = isinstance(resolve(text), str) and _by_1_1(writer, text) == _TEXT
+    plain = isinstance(resolve(text), str) and _tag_in_yaml_1_1(writer, text) == _TEXT
     return writer.represent_scalar(_TEXT, text, None if plain else '"')
 
 
-def _by_1_1(writer: _StackDumper, text: str) -> Any:
+def _tag_in_yaml_1_1(writer: _StackDumper, text: str) -> Any:
     """Returns the tag that YAML 1.1 gives the text if it is not quoted."""
     return writer.resolve(yaml.ScalarNode, text, (True, False))  # type: ignore[no-untyped-call]
 

@@ -79,9 +79,12 @@ def warnings(files: list[Value]) -> list[str]:
     """Returns the warnings about keys in the stack files that are ignored or deprecated. They include Docker's own
     warnings, and some for keys that Docker ignores silently.
     """
-    used = {key for file in files for _, service in matching(file, "services.*") for key, _ in service.items()}
-    found = [text for file in files for text in _restarts(file)]
-    if ignored := sorted(used.intersection(_IGNORED).union(*map(_passed_over, files))):
+    used: set[str] = set()
+    for file in files:
+        for _, service in matching(file, "services.*"):
+            used.update(key for key, _ in service.items())
+    found = [text for file in files for text in _restart_warnings(file)]
+    if ignored := sorted(used.intersection(_IGNORED).union(*map(_ignored_nested_keys, files))):
         found.append(f"Ignoring unsupported options: {', '.join(ignored)}\n")
     if deprecated := sorted(used.intersection(_DEPRECATED)):
         described = "\n\n".join(f"{key}: {_DEPRECATED[key]}" for key in deprecated)
@@ -89,14 +92,14 @@ def warnings(files: list[Value]) -> list[str]:
     return found
 
 
-def _passed_over(file: Value) -> Iterator[str]:
+def _ignored_nested_keys(file: Value) -> Iterator[str]:
     """Yields the keys within services' networks and volumes that have a value but no effect in a swarm."""
     for pattern, is_ignored in _IGNORED_WITHIN:
         for _, mapping in matching(file, pattern):
             yield from (key for key, item in mapping.items() if item.data not in (None, "") and is_ignored(key))
 
 
-def _restarts(file: Value) -> Iterator[str]:
+def _restart_warnings(file: Value) -> Iterator[str]:
     """Yields a warning for each service whose ``restart`` is ignored: any value beside a
     ``deploy.restart_policy``, and otherwise only "no".
     """

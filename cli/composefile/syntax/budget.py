@@ -52,8 +52,9 @@ class SizeBudget:
         for key, item in value.items():
             self.spend(where, path, chars=len(key))
             self.spend_on_copy(item, where, path)
-        for item in value.data if isinstance(value.data, list) else ():
-            self.spend_on_copy(item, where, path)
+        if isinstance(value.data, list):
+            for item in value.data:
+                self.spend_on_copy(item, where, path)
 
     def spend_on_short_forms(self, file: Value) -> None:
         """Counts the values into which the file's port ranges and command lines will be expanded. Raises

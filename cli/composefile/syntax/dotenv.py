@@ -62,7 +62,8 @@ class EnvFiles:
         """
         text = read_environment_file(path) if raw else _text(path)
         self._budget.spend(Value(None, path, 1), "", chars=len(text))
-        for name, value, literal in _raw_entries(text, path, self._environment) if raw else _entries(text, path):
+        entries = _raw_entries(text, path, self._environment) if raw else _entries(text, path)
+        for name, value, literal in entries:
             if value.data is None:
                 found = self._environment.get(name)
             else:

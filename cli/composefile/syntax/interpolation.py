@@ -71,6 +71,7 @@ class Interpolation(ABC):
         found = self._environment.get(name)
         if found is None:
             self.unset.add(name)
+        # With a colon in the operator, an empty value counts as unset.
         if found is not None and not (operator.startswith(":") and not found):
             text = argument() if operator.endswith("+") else found
         elif operator.endswith("?"):

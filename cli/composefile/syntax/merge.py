@@ -76,4 +76,4 @@ def _lists(key: str, base: list[Any], over: list[Any]) -> list[Any]:
     if key_of is None:
         return [*base, *over]
     found = {key_of(item): item for item in [*base, *over]}
-    return [found[one] for one in sorted(found)]
+    return [found[identity] for identity in sorted(found)]

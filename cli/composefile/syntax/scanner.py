@@ -152,7 +152,9 @@ class LenientScanner(Reader, Scanner):
         """
         header = self._take(_BLOCK_HEADER)
         digit = header.strip("+-")
-        return None if header == digit else "+" in header, int(digit) if digit else None
+        keeps_breaks = None if header == digit else "+" in header
+        indentation = int(digit) if digit else None
+        return keeps_breaks, indentation
 
     def scan_block_scalar_ignored_line(self, start_mark: Any) -> None:
         self._take(_BLANKS)

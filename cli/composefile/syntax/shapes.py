@@ -56,10 +56,12 @@ def kind_of(data: Any) -> str:
 
 
 def _with_article(kind: str) -> str:
-    return kind if kind == "empty" else f"an {kind}" if kind == "integer" else f"a {kind}"
+    if kind == "empty":
+        return kind
+    return f"an {kind}" if kind == "integer" else f"a {kind}"
 
 
-def _wrong(value: Value, path: str, kinds: tuple[str, ...]) -> ComposeError:
+def _wrong_kind(value: Value, path: str, kinds: tuple[str, ...]) -> ComposeError:
     """Returns the error for a value that is of none of the expected ``kinds``."""
     wanted = [_with_article(kind) for kind in kinds]
     text = " or ".join(filter(None, (", ".join(wanted[:-1]), wanted[-1])))
@@ -83,7 +85,7 @@ class Scalar:
             data = self._cast(value, path)
         kind = kind_of(data)
         if kind not in self.kinds and not (kind == "integer" and "number" in self.kinds):
-            raise _wrong(value._replace(data=data), path, self.kinds)
+            raise _wrong_kind(value._replace(data=data), path, self.kinds)
         if kind == "integer" and "integer" in self.kinds:
             data = int(data)
         return data if self._convert is None else converted(self._convert, data, value, path)
@@ -125,20 +127,20 @@ class Items:
 
     def read(self, value: Value, path: str, version: FormatVersion) -> list[Any]:
         if not isinstance(value.data, list):
-            raise _wrong(value, path, self.kinds)
+            raise _wrong_kind(value, path, self.kinds)
         found: list[Any] = []
         seen: set[Any] = set()
         for number, item in enumerate(value.data):
             here = member(path, number)
-            one = self._item.read(item, here, version)
+            result = self._item.read(item, here, version)
             if self._unique:
-                if one in seen:
+                if result in seen:
                     raise ComposeError(item, here, "this is given twice")
-                seen.add(one)
+                seen.add(result)
             if self._flat:
-                found += one
+                found += result
             else:
-                found.append(one)
+                found.append(result)
         return found
 
 
@@ -177,7 +179,7 @@ class Fields:
 
     def read(self, value: Value, path: str, version: FormatVersion) -> dict[str, Any]:
         if not isinstance(value.data, dict):
-            raise _wrong(value, path, self.kinds)
+            raise _wrong_kind(value, path, self.kinds)
         for key, item in value.items():
             self._check_known(key, item, path, version)
         found: dict[str, Any] = {}
@@ -185,9 +187,9 @@ class Fields:
             member_value = value.data.get(key)
             if member_value is None:
                 continue
-            one = field.shape.read(member_value, member(path, key), version)
-            if field.keep or one not in (None, False, 0, "", [], {}):
-                found[key] = one
+            result = field.shape.read(member_value, member(path, key), version)
+            if field.keep or result not in (None, False, 0, "", [], {}):
+                found[key] = result
         for key, item in sorted(value.items()):
             if key.startswith("x-") and key not in self._fields:
                 found[key] = plain(item)
@@ -227,7 +229,7 @@ class MappingOf:
 
     def read(self, value: Value, path: str, version: FormatVersion) -> dict[str, Any]:
         if not isinstance(value.data, dict):
-            raise _wrong(value, path, self.kinds)
+            raise _wrong_kind(value, path, self.kinds)
         for key, item in value.items():
             if not (_NAME.fullmatch(key) if self._named else key):
                 raise ComposeError(
@@ -257,7 +259,7 @@ class Either:
         # The text comes from a variable, and may still be convertible.
         if value.substituted and isinstance(value.data, str):
             return self._shapes[0].read(value, path, version)
-        raise _wrong(value, path, self.kinds)
+        raise _wrong_kind(value, path, self.kinds)
 
 
 class ConvertedShape:

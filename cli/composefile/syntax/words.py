@@ -95,7 +95,7 @@ def split_as_compose(line: str) -> SplitCommand:
             escaped = _escaped(next(characters, (0, ""))[1])
             word.append(_CONTROLS.get(escaped, escaped))
         else:
-            closing = _after(character, closing, word)
+            closing = _consume_character(character, closing, word)
     if closing:
         raise ValueError(f"{_QUOTES[closing]} is not closed")
     if start is not None:
@@ -103,7 +103,7 @@ def split_as_compose(line: str) -> SplitCommand:
     return SplitCommand(words, line[end:].strip())
 
 
-def _after(character: str, closing: str, word: list[str]) -> str:
+def _consume_character(character: str, closing: str, word: list[str]) -> str:
     """Processes one unescaped character of a command line: appends it to ``word``, unless it is a quote that opens
     or closes a quoted part.
 

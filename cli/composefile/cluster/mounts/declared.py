@@ -44,31 +44,31 @@ def declared_mounts(name: str, services: Mapping[str, Config]) -> list[Declared]
     InvalidValue.
     """
     found: dict[str, Declared] = {}
-    for one in _own(name, services[name]):
-        if found.setdefault(one.target, one) is not one:
-            raise one.error(f"duplicate mount point: {one.target}")
+    for declared in _own_mounts(name, services[name]):
+        if found.setdefault(declared.target, declared) is not declared:
+            raise declared.error(f"duplicate mount point: {declared.target}")
     # Of several services with a mount at one path, the last one counts.
     waiting = [(name, index, False) for index in range(len(services[name].get("volumes_from", ())))]
     seen = {name}
     while waiting:
-        taker, index, is_read_only = waiting.pop()
-        other, _, mode = services[taker]["volumes_from"][index].partition(":")
+        receiver, index, is_read_only = waiting.pop()
+        other, _, mode = services[receiver]["volumes_from"][index].partition(":")
         if other not in services:
             text = "only the volumes of the project's services can be used: declare the volume as external"
-            raise InvalidValue(text, "services", taker, "volumes_from", str(index))
+            raise InvalidValue(text, "services", receiver, "volumes_from", str(index))
         if other in seen:
             continue
         seen.add(other)
         is_read_only = is_read_only or "ro" in mode.split(",")
-        for one in _own(other, services[other]):
-            if one.mount["type"] != "tmpfs":
-                mount = {**one.mount, "read_only": True} if is_read_only else one.mount
-                found.setdefault(one.target, one._replace(mount=mount))
+        for declared in _own_mounts(other, services[other]):
+            if declared.mount["type"] != "tmpfs":
+                mount = {**declared.mount, "read_only": True} if is_read_only else declared.mount
+                found.setdefault(declared.target, declared._replace(mount=mount))
         waiting += [(other, index, is_read_only) for index in range(len(services[other].get("volumes_from", ())))]
     return list(found.values())
 
 
-def _own(name: str, service: Config) -> list[Declared]:
+def _own_mounts(name: str, service: Config) -> list[Declared]:
     """Returns the mounts that the service itself lists under ``volumes`` and ``tmpfs``. Raises InvalidValue."""
     found = []
     for key in ("volumes", "tmpfs"):

@@ -13,12 +13,12 @@ from pyswarm.common.docker.recorded_paths import is_below, is_within
 MAX_VOLUME_NAME_CHARS = 128
 
 
-def client_path(one: Declared, paths: ClientPaths) -> str:
+def client_path(declared: Declared, paths: ClientPaths) -> str:
     """Returns the source of a bind mount if it is a path of the client, which means that it was written relative
     or with ``~``. Empty for any other mount.
     """
-    source: str = one.mount.get("source", "")
-    return source if one.mount["type"] == "bind" and source in paths.written else ""
+    source: str = declared.mount.get("source", "")
+    return source if declared.mount["type"] == "bind" and source in paths.written else ""
 
 
 def is_directory(path: str) -> bool:
@@ -26,14 +26,14 @@ def is_directory(path: str) -> bool:
     return os.path.isdir(path) or not os.path.exists(path)
 
 
-def missing(project: Project, one: Declared) -> ComposeError | None:
+def missing(project: Project, declared: Declared) -> ComposeError | None:
     """Returns the error for a bind mount whose source does not exist on the client, and may not be created. None
     if the source exists or may be created.
     """
-    if one.mount.get("bind", {}).get("create_host_path", True) or os.path.exists(one.mount["source"]):
+    if declared.mount.get("bind", {}).get("create_host_path", True) or os.path.exists(declared.mount["source"]):
         return None
-    message = f"bind source path does not exist: {one.mount['source']}"
-    return project.error(*one.keys[:-1], int(one.keys[-1]), message=message)
+    message = f"bind source path does not exist: {declared.mount['source']}"
+    return project.error(*declared.keys[:-1], int(declared.keys[-1]), message=message)
 
 
 def directories(project: Project, paths: ClientPaths, mounts: Iterable[Declared]) -> dict[str, Directory]:
@@ -43,24 +43,30 @@ def directories(project: Project, paths: ClientPaths, mounts: Iterable[Declared]
     A nested directory is a volume of its own, because engines before version 26 cannot mount a part of a volume.
     Raises InvalidValue if a symbolic link gives such a directory two paths.
     """
-    local = [(path, one) for one in mounts if (path := client_path(one, paths)) and is_directory(path)]
-    writable = {path for path, one in local if one.is_writable}
-    chosen = sorted({path for path, _ in local if any(is_within(path, outer) for outer in writable)})
-    by_real_path = {os.path.realpath(path): path for path in chosen}
-    for path, one in local:
+    client_directories = []
+    for declared in mounts:
+        path = client_path(declared, paths)
+        if path and is_directory(path):
+            client_directories.append((path, declared))
+    writable = {path for path, declared in client_directories if declared.is_writable}
+    volume_paths = sorted(
+        {path for path, _ in client_directories if any(is_within(path, outer) for outer in writable)}
+    )
+    by_real_path = {os.path.realpath(path): path for path in volume_paths}
+    for path, declared in client_directories:
         if (same := by_real_path.get(os.path.realpath(path), path)) != path:
-            raise one.error(
+            raise declared.error(
                 f"{paths.portable(path)} and {paths.portable(same)} are one directory, through a symbolic link: "
                 "use one of the two paths everywhere"
             )
-    errors = {path: error for path, one in local if (error := missing(project, one))}
+    errors = {path: error for path, declared in client_directories if (error := missing(project, declared))}
     return {
         path: Directory(
             path,
             paths.portable(path),
             derived_name(project.name, paths.portable(path), max_chars=MAX_VOLUME_NAME_CHARS),
-            tuple(os.path.relpath(inner, path) for inner in chosen if is_below(inner, path)),
+            tuple(os.path.relpath(inner, path) for inner in volume_paths if is_below(inner, path)),
             errors.get(path),
         )
-        for path in chosen
+        for path in volume_paths
     }

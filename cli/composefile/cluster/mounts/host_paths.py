@@ -118,8 +118,11 @@ def host_paths(
             given = labels.get(path, [])
             is_included = any(label.service == name and not label.is_excluded for label in given)
             is_included |= is_live and name not in spread
-            why = why_left_out(path) or ("is mounted on several hosts" if name in spread else "")
-            why = why or (_EXCLUDED if any(label.is_excluded for label in given) else "")
+            why = why_left_out(path)
+            if not why and name in spread:
+                why = "is mounted on several hosts"
+            if not why and any(label.is_excluded for label in given):
+                why = _EXCLUDED
             options = {key: text for label in given for key, text in label.options.items()}
             found.append(HostPath(name, target, path, is_writable or is_included, why, options))
     return found
@@ -149,15 +152,18 @@ def _labels(
                 # has moved.
                 notices.add(f"the label {label} has no effect on files that are sent from this machine", name)
             else:
-                raise InvalidValue(_no_such_target(target, mounts), *keys)
+                raise InvalidValue(_no_such_target_message(target, mounts), *keys)
 
 
-def _no_such_target(target: str, mounts: Mapping[str, Mounted]) -> str:
+def _no_such_target_message(target: str, mounts: Mapping[str, Mounted]) -> str:
     """Returns the error message for a label whose target has no mount of a host's path, with the labels that may
     have been meant.
     """
-    meant = [at for at, mount in mounts.items() if mount.path == target]
-    labels = [PATH_LABEL_PREFIX + at for at in meant or (at for at, mount in mounts.items() if mount.path)]
+    # The user may have written the host's path instead of the path in the container.
+    candidates = [other for other, mount in mounts.items() if mount.path == target]
+    if not candidates:
+        candidates = [other for other, mount in mounts.items() if mount.path]
+    labels = [PATH_LABEL_PREFIX + candidate for candidate in candidates]
     remedy = f"write {' or '.join(labels)}" if labels else "remove the label"
     return f"no path of the host is mounted at {excerpt(target)} in the container: {remedy}"
 

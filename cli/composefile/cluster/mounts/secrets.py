@@ -65,7 +65,8 @@ class SentPaths:
         """
         unique = repr(sorted(mount_points.items())) if mount_points else ""
         # The name tells ``up`` whether a service has an empty directory already, or would lose its files.
-        unique += "" if os.path.exists(path) else "missing"
+        if not os.path.exists(path):
+            unique += "missing"
         name = derived_name(self._project, portable, max_chars=_MAX_NAME_CHARS, unique=unique)
         try:
             if name not in self._sent:

@@ -51,9 +51,9 @@ def group_of(
                 names.append(volume_name)
                 has_tmpfs |= is_tmpfs
     paths: dict[str, bool] = {}
-    for one in of_host:
-        if one.service == name and not is_template(one.path) and one.path not in _SYSTEM_PATHS:
-            paths[one.path] = paths.get(one.path, False) or one.has_data
+    for host_path in of_host:
+        if host_path.service == name and not is_template(host_path.path) and host_path.path not in _SYSTEM_PATHS:
+            paths[host_path.path] = paths.get(host_path.path, False) or host_path.has_data
     return ServiceGroup((name,), tuple(dict.fromkeys(names)), paths, bool(names) and not is_single, has_tmpfs)
 
 

@@ -64,11 +64,11 @@ class _Mounts:
         self._project = project
         self._services = {**project.model["services"], **project.disabled}
         self._declared = {name: self._declared_by(name) for name in self._services}
-        self._all = [(name, one) for name, mounts in self._declared.items() for one in mounts]
+        self._all_declared = [(name, declared) for name, mounts in self._declared.items() for declared in mounts]
         self._paths = ClientPaths(
             os.path.normpath(project.directory), project.environment.get("HOME", ""), project.written_binds
         )
-        self._directories = directories(project, self._paths, (one for _, one in self._all))
+        self._directories = directories(project, self._paths, (declared for _, declared in self._all_declared))
         self.sent = SentPaths(project.name)
         self.volumes = dict(volumes)
 
@@ -87,20 +87,20 @@ class _Mounts:
         """Sets the service's ``volumes`` in the form that ``convert`` takes, adds the secrets that carry the
         client's files, and removes the labels about host paths.
         """
-        for one in self._declared[name]:
-            for text in self._notices(one):
+        for declared in self._declared[name]:
+            for text in self._notices(declared):
                 notices.add(text, name)
         if self._services[name].get("volumes_from"):
             notices.add("volumes_from gives the mounts that the file lists, but no VOLUME of an image", name)
-        attached = list(self._attached(name))
+        attached = list(self._translated_mounts(name))
         service["volumes"] = [mount for mount, _ in attached]
-        for mount, one in attached:
-            if sharing.is_spread(self._services[name]) and SOURCE_LABEL in self._labels(mount):
-                raise one.error(
-                    f"{self._labels(mount)[SOURCE_LABEL]} is written to, so it is on one host, but {name} runs "
-                    "on several: mount a named volume, or an absolute path"
+        for mount, declared in attached:
+            if sharing.is_spread(self._services[name]) and SOURCE_LABEL in self._volume_labels(mount):
+                raise declared.error(
+                    f"{self._volume_labels(mount)[SOURCE_LABEL]} is written to, so it is on one host, "
+                    f"but {name} runs on several: mount a named volume, or an absolute path"
                 )
-        self._send(name, service)
+        self._add_sent_paths(name, service)
         for part in (service, service["deploy"]):
             part["labels"] = without_path_labels(part.get("labels", {}))
 
@@ -109,89 +109,98 @@ class _Mounts:
         services.
         """
         of_host = self._host_paths(notices)
-        singles = {
-            name: sharing.group_of(
-                name, service, [mount for mount, _ in self._attached(name)], self.volumes, of_host
-            )._replace(owners=frozenset([owner_of(name, self._services)]))
-            for name, service in self._services.items()
-            if not sharing.is_spread(service)
-        }
+        singles = {}
+        for name, service in self._services.items():
+            if not sharing.is_spread(service):
+                mounts = [mount for mount, _ in self._translated_mounts(name)]
+                single = sharing.group_of(name, service, mounts, self.volumes, of_host)
+                singles[name] = single._replace(owners=frozenset([owner_of(name, self._services)]))
         enabled = self._project.model["services"]
-        sent = [one for name, one in self._all if name in enabled and self._is_sent(one)]
+        sent = [declared for name, declared in self._all_declared if name in enabled and self._is_sent(declared)]
         return ProjectStorage(
             self._paths,
             {directory.volume: directory for directory in self._directories.values()},
             [group for group in merged(singles.values()) if group.volumes or group.paths],
-            sorted({one.mount["source"] for one in sent}),
-            [error for one in sent if (error := missing(self._project, one))],
-            [
-                Absent(name, one.target, self._paths.portable(path))
-                for name, one in self._all
-                if (path := client_path(one, self._paths)) and not os.path.exists(path)
-            ],
+            sorted({declared.mount["source"] for declared in sent}),
+            [error for declared in sent if (error := missing(self._project, declared))],
+            self._absent_mounts(),
             singles,
             of_host,
         )
+
+    def _absent_mounts(self) -> list[Absent]:
+        """Returns the mounts of paths that the client does not have, also of services that are left out."""
+        absent = []
+        for name, declared in self._all_declared:
+            path = client_path(declared, self._paths)
+            if path and not os.path.exists(path):
+                absent.append(Absent(name, declared.target, self._paths.portable(path)))
+        return absent
 
     def _host_paths(self, notices: Notices) -> list[HostPath]:
         """Returns the mounts of host paths of all services, with their labels applied."""
         mounts: dict[str, dict[str, Mounted]] = {}
         live_paths = () if self._project.moved_in is None else self._project.moved_in.live_paths
-        # A service that is left out has no mounts if they are invalid, and its labels must not fail then.
-        for name in (
-            name for name in self._services if self._declared[name] or name not in self._project.disabled
-        ):
-            attached = {one.target: host_path_of(mount, self.volumes) for mount, one in self._attached(name)}
+        for name in self._services:
+            # A service that is left out has no mounts if they are invalid, and its labels must not fail then.
+            if name in self._project.disabled and not self._declared[name]:
+                continue
+            attached = {
+                declared.target: host_path_of(mount, self.volumes)
+                for mount, declared in self._translated_mounts(name)
+            }
             mounts[name] = {}
-            for one in self._declared[name]:
-                path, is_of_client = attached.get(one.target, ""), bool(client_path(one, self._paths))
-                mounts[name][one.target] = Mounted(path, one.is_writable, is_of_client, path in live_paths)
+            for declared in self._declared[name]:
+                path, is_of_client = attached.get(declared.target, ""), bool(client_path(declared, self._paths))
+                mounts[name][declared.target] = Mounted(
+                    path, declared.is_writable, is_of_client, path in live_paths
+                )
         spread = {name for name, service in self._services.items() if sharing.is_spread(service)}
         return host_paths(self._services, mounts, spread, notices)
 
-    def _is_sent(self, one: Declared) -> bool:
+    def _is_sent(self, declared: Declared) -> bool:
         """Returns whether the mount is of a client's path that is sent as secrets, instead of becoming a
         volume.
         """
-        path = client_path(one, self._paths)
+        path = client_path(declared, self._paths)
         return bool(path) and path not in self._directories
 
-    def _labels(self, mount: Config) -> dict[str, str]:
+    def _volume_labels(self, mount: Config) -> dict[str, str]:
         """Returns the labels of the volume that a translated mount names. Empty for other kinds of mounts."""
         return self.volumes[mount["source"]].get("labels", {}) if mount["type"] == "volume" else {}
 
-    def _attached(self, name: str) -> Iterator[tuple[Config, Declared]]:
+    def _translated_mounts(self, name: str) -> Iterator[tuple[Config, Declared]]:
         """Yields the service's translated mounts, each with the declared mount that it comes from.
 
         A client's path that is sent as secrets yields no mount for itself. Each directory in a client's path that
         is a volume yields a mount, unless another mount covers it.
         """
-        targets = [one.target for one in self._declared[name]]
-        for one in self._declared[name]:
-            path = client_path(one, self._paths)
+        targets = [declared.target for declared in self._declared[name]]
+        for declared in self._declared[name]:
+            path = client_path(declared, self._paths)
             if not path:
-                yield self._translated(one), one
+                yield self._translated(declared), declared
                 continue
-            covered = [target for target in targets if is_below(target, one.target)]
+            covered = [target for target in targets if is_below(target, declared.target)]
             for directory in self._directories.values():
                 if is_within(directory.path, path):
-                    target = posixpath.normpath(f"{one.target}/{os.path.relpath(directory.path, path)}")
+                    target = posixpath.normpath(f"{declared.target}/{os.path.relpath(directory.path, path)}")
                     if not any(is_within(target, other) for other in covered):
-                        yield self._of_directory(directory, target, one), one
+                        yield self._directory_mount(directory, target, declared), declared
 
-    def _of_directory(self, directory: Directory, target: str, one: Declared) -> Config:
+    def _directory_mount(self, directory: Directory, target: str, declared: Declared) -> Config:
         """Returns the mount of the volume that stands for a client's directory, and adds that volume to
         ``volumes``.
         """
         self.volumes[directory.volume] = {"name": directory.volume, "labels": {SOURCE_LABEL: directory.portable}}
         mount = {"type": "volume", "source": directory.volume, "target": target, "volume": {"nocopy": True}}
-        return mount if one.is_writable else {**mount, "read_only": True}
+        return mount if declared.is_writable else {**mount, "read_only": True}
 
-    def _translated(self, one: Declared) -> Config:
+    def _translated(self, declared: Declared) -> Config:
         """Returns the translation of a mount that is not of a client's path. An anonymous volume gets a name, and
         a volume that ``volumes`` lacks is added there.
         """
-        mount = one.mount
+        mount = declared.mount
         if mount["type"] == "bind":
             return {**mount, "bind": {"create_host_path": True, **mount.get("bind", {})}}
         if mount["type"] == "tmpfs":
@@ -201,37 +210,43 @@ class _Mounts:
             self.volumes.setdefault(source, {"name": f"{self._project.name}_{source}"})
             return mount
         # An anonymous volume would be removed with its task, at every update.
-        is_shared = any(other.keys == one.keys and user != one.owner for user, other in self._all)
-        name = f"{anonymous_name(self._project.name, one.owner, one.target)}.{'1' if is_shared else sharing.SLOT}"
+        is_shared = any(
+            other.keys == declared.keys and user != declared.owner for user, other in self._all_declared
+        )
+        slot = "1" if is_shared else sharing.SLOT
+        name = f"{anonymous_name(self._project.name, declared.owner, declared.target)}.{slot}"
         self.volumes[name] = {"name": name, "labels": mount.get("volume", {}).get("labels", {})}
         return {**mount, "source": name}
 
-    def _send(self, name: str, service: Config) -> None:
+    def _add_sent_paths(self, name: str, service: Config) -> None:
         """Adds to the service the secrets that carry the files and read-only directories which it mounts from the
         client. Raises InvalidValue if they are too large or cannot be read.
         """
-        declared = [one for one in self._declared[name] if self._is_sent(one)]
+        sent_mounts = [declared for declared in self._declared[name] if self._is_sent(declared)]
         modes = {
-            one.target: DIRECTORY_MODE if is_directory(one.mount["source"]) else FILE_MODE for one in declared
+            declared.target: DIRECTORY_MODE if is_directory(declared.mount["source"]) else FILE_MODE
+            for declared in sent_mounts
         }
         for kind, start in (("secrets", SECRETS_FOLDER), ("configs", "/")):
             given = (reference.get("target", reference["source"]) for reference in service.get(kind, ()))
             modes |= {posixpath.normpath(posixpath.join(start, target)): FILE_MODE for target in given}
         modes |= {mount["target"]: DIRECTORY_MODE for mount in service["volumes"]}
         found: list[Sent] = []
-        for one in declared:
-            path = one.mount["source"]
+        for declared in sent_mounts:
+            path = declared.mount["source"]
             # The engine cannot create mount points in a read-only directory.
-            inner = {posixpath.relpath(at, one.target): modes[at] for at in modes if is_below(at, one.target)}
+            inner = {
+                posixpath.relpath(at, declared.target): modes[at] for at in modes if is_below(at, declared.target)
+            }
             try:
                 found.append(self.sent.send(path, self._paths.portable(path), inner, found))
             except TooLargeToSend as exc:
-                raise one.error(f"{exc}: {self._remedy_for_size(name, self._paths.portable(path))}") from exc
+                raise declared.error(f"{exc}: {self._remedy_for_size(name, self._paths.portable(path))}") from exc
             except ValueError as exc:
-                raise one.error(str(exc)) from exc
-            service["secrets"] = [*service.get("secrets", ()), *found[-1].references(one.target)]
+                raise declared.error(str(exc)) from exc
+            service["secrets"] = [*service.get("secrets", ()), *found[-1].references(declared.target)]
             if found[-1].file is None:
-                service.setdefault("secret_archives", []).append(one.target)
+                service.setdefault("secret_archives", []).append(declared.target)
 
     def _remedy_for_size(self, name: str, portable: str) -> str:
         """Returns what to do about a path that is too large to send to the service called ``name``."""
@@ -244,13 +259,13 @@ class _Mounts:
             )
         return "build it into the image, or copy it to a host and mount it by its absolute path"
 
-    def _notices(self, one: Declared) -> Iterator[str]:
+    def _notices(self, declared: Declared) -> Iterator[str]:
         """Yields the notices about how this mount differs in a swarm from Docker Compose."""
-        mount, path = one.mount, client_path(one, self._paths)
+        mount, path = declared.mount, client_path(declared, self._paths)
         if mount["type"] == "volume" and not mount.get("source"):
-            yield f"the anonymous volume at {one.target} gets a name, so that it survives updates"
+            yield f"the anonymous volume at {declared.target} gets a name, so that it survives updates"
         elif path:
-            yield from self._client_notices(one, path)
+            yield from self._client_notices(declared, path)
         elif mount["type"] == "bind":
             if mount.get("bind", {}).get("selinux"):
                 yield f"{mount['source']} is not relabelled: with SELinux, run chcon -Rt container_file_t on it"
@@ -259,17 +274,17 @@ class _Mounts:
                 relative = os.path.relpath(mount["source"], self._paths.directory)
                 yield f"{mount['source']} is a path of the host; write ./{relative} for the one on this machine"
 
-    def _client_notices(self, one: Declared, path: str) -> Iterator[str]:
+    def _client_notices(self, declared: Declared, path: str) -> Iterator[str]:
         """Yields the notices about how the mount of a client's path differs in a swarm from Docker Compose."""
         shown = self._paths.portable(path)
-        if propagation := one.mount.get("bind", {}).get("propagation"):
+        if propagation := declared.mount.get("bind", {}).get("propagation"):
             yield f"the propagation {propagation} of {shown} is ignored: it needs an absolute path of the host"
         if path in self._directories:
             volume = self._directories[path].volume
             yield f"{shown} is writable, so it becomes the volume {volume}; nothing is copied back"
         elif not os.path.exists(path):
             yield f"{shown} does not exist, and is mounted as an empty directory"
-        elif one.is_writable:
+        elif declared.is_writable:
             yield f"{shown} is sent as a secret, and is read-only; to write to it, mount its directory"
         elif any(is_below(path, outer) for outer in self._directories):
             yield f"{shown} is sent as a secret, which lacks what services write to the directory around it"
