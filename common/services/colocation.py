@@ -7,7 +7,8 @@ Two members are in one *group*, and so run on one host, if:
 3. they use the same data on a host's disk, or
 4. a chain of such links connects them through other members.
 
-A service that asks for several hosts shares no data in this sense, as each of its hosts has its own.
+A service that asks for several hosts (``needs_several_hosts``, or a global service) has a separate volume on each
+host. So mounting a volume of the same name as another service does not by itself link the two.
 
 The callers differ on purpose:
 
