@@ -1,4 +1,6 @@
-"""The agent of a node: puts together its session with the leader, its tasks and its engine."""
+"""Builds the agent of a node from its parts: the session with the leader, the tasks, the engine's monitor, and the
+features that answer the leader's queries.
+"""
 
 import asyncio
 import os
@@ -71,24 +73,26 @@ from pyswarm.proto.v1 import dispatcher_pb2
 log = get_logger("agent")
 
 DATABASE = "tasks.db"
-#: The folder for layers on their way to other hosts.
+#: The directory for image layers on their way to other hosts, and for the lists of images that pyswarm has added
+#: here.
 IMAGES = "images"
 #: The directory with a file for each pause of a backup that has not ended.
 PAUSES = "pauses"
 WITHDRAWN_TIMEOUT_S = 2.0
 LINGER_S = 0.2
-#: How long a user's container waits for its network.
+#: How long a standalone container waits until its network is set up on this host.
 ATTACH_TIMEOUT_S = 20.0
 _LATER = "joining or initialising a swarm on this host removes them"
 
 
 class Agent:
-    """Runs this node's share of the cluster's tasks. Stopping it leaves the containers running.
+    """Runs this node's share of the cluster's tasks. Stopping the agent leaves the containers running.
 
-    When the leader says that this node was removed from the cluster, its tasks are stopped and no manager is asked
-    any more; ``on_removed`` is awaited first, with the leader's reason. ``on_conflict`` is called when the leader
-    refuses the session as another host is this node. ``etcd_version`` returns the version of this node's etcd, if
-    it is a manager with one. ``proofs`` show which nodes of this swarm the host was before.
+    When the leader says that this node was removed from the cluster, the agent awaits ``on_removed`` with the
+    leader's reason, stops its tasks, and contacts no manager any more. ``on_conflict`` is called when the leader
+    refuses the session because another host has this node's identity. ``etcd_version`` returns the version of this
+    node's etcd, if the node is a manager that runs etcd. ``proofs`` show which nodes of this swarm the host was
+    before.
     """
 
     def __init__(
@@ -127,7 +131,8 @@ class Agent:
         self._metrics = AgentMetrics(collectors)
         if isinstance(engine, DockerEngine):
             engine.set_observer(self._metrics.observe_call)
-        # The journal's writer has an owner of its own, as it goes on until all who use the journal have stopped.
+        # The journal's writer has its own task group, because it must run until all users of the journal have
+        # stopped.
         self._tasks = TaskGroupOwner("agent")
         self._writing = TaskGroupOwner("agent")
         self._journal = TaskJournal(
@@ -230,11 +235,12 @@ class Agent:
         )
         self._started = False
         self._role_error = ""
-        #: Why the HTTPS proxy does not work; otherwise empty.
+        #: The reason why the HTTPS proxy does not work; empty if it works.
         self.proxy_error = ""
         self._wireguard_key = self._wireguard_error = ""
 
     def _query_handlers(self, proofs: Sequence[NodeProof], run_dir: str) -> QueryHandlers:
+        """Returns a registry with the handlers of all queries that the leader can send to this node."""
         handlers = QueryHandlers()
         for feature in (self._volumes, self._jobs, self._syncs, self._repositories, self._links, self._usage):
             feature.register_queries(handlers)
@@ -251,7 +257,9 @@ class Agent:
         return handlers
 
     async def start(self) -> None:
-        """Takes up what an earlier agent left, then looks for engine and leader."""
+        """Loads the tasks that an earlier agent stored, and starts the background loops, which watch the engine
+        and the host and connect to the leader.
+        """
         self._worker.load(await self._journal.open())
         self._started = True
         self._backup_disk.remove_unfinished()
@@ -267,7 +275,10 @@ class Agent:
         self._tasks.spawn(self._run_session(), "session")
 
     async def _run_session(self) -> None:
-        # The first thing the leader hears should be what this host has.
+        """Keeps a session with the leader until this node is removed from the swarm, and then stops the node's
+        tasks and published ports. If another host has this node's identity, it only calls ``on_conflict``.
+        """
+        # The first description that the leader gets should already have the facts about the engine and the host.
         await self._health.asked()
         await self._host.refresh()
         try:
@@ -285,6 +296,7 @@ class Agent:
             log.warning("published ports stay open on this host until it leaves the swarm", reason=str(exc))
 
     async def _serve_leader(self, identity: TLSIdentity, addr: str) -> None:
+        """Serves the leader's requests for logs and its queries, for as long as one session lasts."""
         self._synchronous.report()
         await until_first_ends(self._logs.serve(identity, addr), self._queries.serve(identity, addr))
 
@@ -304,8 +316,8 @@ class Agent:
             self._metrics.close()
 
     async def leave(self, managers: Sequence[str]) -> str:
-        """Stops the agent for good, removes this node's containers and networks, and tells ``managers`` that it
-        left.
+        """Takes this node out of the swarm: stops the agent for good, removes the node's containers and networks,
+        and notifies ``managers``.
 
         Returns a warning for the user that says what could not be removed and why, or an empty string.
         """
@@ -330,7 +342,9 @@ class Agent:
         return warning
 
     async def _withdraw(self, managers: Sequence[str]) -> bool:
-        """Stops traffic to this node's tasks before they are stopped. Returns whether a manager was told."""
+        """Tells the managers that this node is leaving, and waits briefly until other hosts send no more traffic
+        to its tasks. Returns whether a manager was notified.
+        """
         if not managers:
             return False
         if reason := await send_leave_notice(self._identity, managers, {}):
@@ -339,7 +353,7 @@ class Agent:
         with suppress(TimeoutError):
             async with asyncio.timeout(WITHDRAWN_TIMEOUT_S):
                 await self._overlay.until_withdrawn()
-                # Other hosts hear of it at the same moment, and requests may still be under way.
+                # Other hosts learn of the withdrawal at the same moment, and requests may still be under way.
                 await self._clock.sleep(LINGER_S)
         return True
 
@@ -350,8 +364,11 @@ class Agent:
             log.warning("left the swarm without removing the overlay's devices", reason=str(exc))
 
     async def attach(self, options: AttachOptions) -> ContainerAttachment:
-        """Reserves a place on a network for a container that a user is about to create here. Raises the leader's
-        refusal, or Unavailable."""
+        """Reserves an address on an overlay network for a standalone container, and returns the container's
+        network settings once the network is set up on this host.
+
+        Raises the leader's refusal, or Unavailable.
+        """
         task_id = await self._session.attach(options)
         try:
             async with asyncio.timeout(ATTACH_TIMEOUT_S):
@@ -375,55 +392,66 @@ class Agent:
 
     @property
     def image_removal(self) -> ImageRemoval:
-        """Removes this host's images for users."""
+        """The object that removes and prunes this host's images when a user asks for that."""
         return self._images.removal
 
     def detach(self, place_id: str) -> None:
-        """Gives back a place for which no container was created."""
+        """Releases a network attachment that ``attach`` reserved, if no container has used it."""
         self._worker.detach(place_id)
 
     def set_identity(self, identity: TLSIdentity) -> None:
-        """Uses a renewed certificate."""
+        """Switches to a renewed certificate, and reopens the session with it."""
         self._identity = identity
         self._credentials = credentials_in(identity)
         self._session.set_identity(identity)
 
     def removed(self, reason: str) -> None:
-        """Gives up this node's tasks, as it was removed from the cluster."""
+        """Notes that this node was removed from the cluster. The agent then ends its session for good and stops
+        its tasks.
+        """
         self._session.removed(reason)
 
     @property
     def nat_warning(self) -> str:
-        """Why other nodes cannot reach this node's containers; otherwise empty."""
+        """The leader's warning that NAT keeps other nodes from reaching this node's containers, or an empty
+        string.
+        """
         return self._session.nat_warning
 
     def move(self, underlay_addr: str, data_path_addr: str = "") -> None:
-        """Takes another address for this host, and tells the leader at once."""
+        """Switches to new addresses of this host, and reopens the session so that the leader learns of them at
+        once.
+        """
         self._host.move(data_path_addr or underlay_addr)
         self._session.move(underlay_addr, data_path_addr)
 
     @property
     def managers(self) -> Sequence[str]:
-        """The addresses at which it looks for the leader (``ip:port``)."""
+        """The managers' addresses (``ip:port``) at which the agent looks for the leader."""
         return self._session.managers
 
     def add_managers(self, managers: Sequence[str]) -> None:
-        """Also tries to reach the swarm's managers at these addresses (``ip:port``)."""
+        """Adds manager addresses (``ip:port``) at which the agent looks for the leader."""
         self._session.add_managers(managers)
 
     def set_role_error(self, reason: str) -> None:
-        """Tells the managers why this node does not yet do what its role says; an empty ``reason``: it does."""
+        """Reports to the managers why this node does not work in its role (manager or worker) yet. An empty
+        ``reason`` clears the error.
+        """
         if reason != self._role_error:
             self._role_error = reason
             self._description_changed()
 
     def applied(self, fence: tuple[int, int], *, asked: bool) -> None:
-        """Notes that the leader's writes up to ``fence`` are in effect here; ``asked``: the leader waits to hear
-        so."""
+        """Records that this host has applied the overlay map up to ``fence``, which is the leader's Raft term and
+        index. ``asked`` means that the leader waits for the confirmation, which is then sent at once.
+        """
         self._applied.put(fence, asked=asked)
 
     def set_draining(self, task_ids: frozenset[str]) -> None:
-        """Notes which withdrawn tasks still have requests from this host's proxy."""
+        """Tells the leader which tasks are out of load balancing but still have open requests from this host's
+        proxy.
+        """
         self._applied.set_draining(task_ids)
 
     @property
@@ -433,12 +461,14 @@ class Agent:
 
     @property
     def error(self) -> str:
-        """Why there is no session, or empty."""
+        """The reason why there is no session with the leader, or an empty string."""
         return self._session.error
 
     @property
     def description(self) -> NodeDescription:
-        """What this node says about itself."""
+        """The description that this node reports to the leader: facts about its host and engine, and its current
+        errors.
+        """
         description = with_format(self._host.added_to(self._health.description), NEWEST_FORMAT)
         description = with_public_addrs(with_credentials(description, self._credentials), self._host.public_addrs)
         engine_error = description.engine_error or self.disk_error
@@ -453,26 +483,33 @@ class Agent:
         )
 
     def set_wireguard(self, key: str, error: str) -> None:
-        """Reports this host's public WireGuard key, or why it has none."""
+        """Reports this host's public WireGuard key to the leader, or the ``error`` that explains why there is no
+        key.
+        """
         self._wireguard_key, self._wireguard_error = key, error
         self._description_changed()
 
     def set_proxy_error(self, reason: str) -> None:
-        """Reports why the HTTPS proxy does not work; an empty ``reason``: it does."""
+        """Reports to the leader why the HTTPS proxy does not work. An empty ``reason`` clears the error."""
         self.proxy_error = reason
         self._description_changed()
 
     @property
     def disk_error(self) -> str:
-        """Why this node cannot record its tasks, and so starts none; otherwise empty."""
+        """The reason why this node cannot write its task database, and therefore starts no tasks; empty if it
+        can.
+        """
         return self._journal.error
 
     @property
     def statuses(self) -> dict[str, TaskStatus]:
-        """What was last observed of each task."""
+        """The last observed status of each task of this node, by task ID."""
         return self._worker.statuses
 
     async def _engine_up(self) -> None:
+        """Has logs, volumes and tasks checked again after the engine has become available, and creates the egress
+        network.
+        """
         self._logs.engine_up()
         self._volumes.foreign_use.request_scan()
         await self._worker.engine_up()
@@ -485,6 +522,7 @@ class Agent:
             log.warning("cannot create the egress network yet", reason=str(exc))
 
     def _engine_event(self, event: EngineEvent) -> None:
+        """Passes an event of the engine on to the parts of the agent that it concerns."""
         if event.task_id:
             self._logs.engine_event(event)
         elif event.action == "die":

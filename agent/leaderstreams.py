@@ -1,4 +1,4 @@
-"""Streams from the leader that last as long as the session with it."""
+"""Keeps a stream from the leader open for as long as the session lasts, and reconnects when it breaks."""
 
 from collections.abc import Awaitable, Callable
 
@@ -11,7 +11,7 @@ from pyswarm.proto.errors import error_from_rpc
 
 log = get_logger("agent")
 
-#: Wait before a broken stream is opened again while its session goes on.
+#: The delay before a broken stream is opened again while its session goes on.
 RETRY_S = 1.0
 
 
@@ -22,9 +22,8 @@ async def keep_listening(
     listen: Callable[[grpc.aio.Channel], Awaitable[None]],
     what: str,
 ) -> None:
-    """Calls ``listen`` with a connection of its own to the leader at ``addr``, and again whenever it breaks.
-
-    Runs until cancelled. ``what`` is the log message for a broken connection.
+    """Calls ``listen`` with a new gRPC channel to the leader at ``addr``, and again after a delay whenever it
+    returns or the channel breaks. Runs until cancelled. ``what`` is the log message for a broken channel.
     """
     while True:
         try:

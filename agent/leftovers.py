@@ -1,4 +1,6 @@
-"""Removes what an earlier membership left on this host, as when its engine was down while it left the swarm."""
+"""Removes what an earlier membership in a swarm left on this host, as when the engine was down while the host left
+the swarm.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -20,15 +22,15 @@ from pyswarm.overlay.api import (
 log = get_logger("agent")
 
 _GRACE_S = 10.0
-#: Between tries to remove a network, as the engine may still be cleaning up a container on it.
+#: The delays between attempts to remove a network, because the engine may still be cleaning up a container on it.
 _PAUSES_S = (0.2, 0.8, 2.0)
 
 
 class LeftoverEngine(Protocol):
-    """What is needed of the engine; ``DockerEngine`` is the real one."""
+    """The operations of the engine that are needed to remove leftovers. ``DockerEngine`` implements them."""
 
     async def all_of_ours(self) -> Sequence[ContainerInfo]:
-        """Every container pyswarm made for a task."""
+        """Returns all containers that pyswarm created for tasks."""
         ...
 
     async def stop(self, name: str, grace_s: float) -> None:
@@ -40,7 +42,7 @@ class LeftoverEngine(Protocol):
         ...
 
     async def network_ids(self) -> Sequence[str]:
-        """The cluster networks that have a local network here."""
+        """Returns the IDs of the cluster networks that have a bridge network in this engine."""
         ...
 
     async def remove_network(self, network_id: str) -> None:
@@ -48,7 +50,7 @@ class LeftoverEngine(Protocol):
         ...
 
     async def remove_egress(self) -> None:
-        """Removes the network that leads out of the host, if pyswarm made it."""
+        """Removes the egress network, through which containers reach the outside, if pyswarm created it."""
         ...
 
 
@@ -71,12 +73,17 @@ async def remove_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
 
 
 async def stop_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
-    """Cuts this host's containers off from the swarm and stops them. What they have written stays."""
+    """Removes this host's overlay devices and proxy, and stops the containers of its tasks. The containers and
+    their data stay.
+    """
     await _remove_data_plane(run_dir)
     await asyncio.gather(*(engine.stop(each.id, _GRACE_S) for each in await engine.all_of_ours()))
 
 
 async def _remove_data_plane(run_dir: Path) -> None:
+    """Removes the HTTPS proxy, the relays, the overlay's devices and the tunnel that an earlier membership
+    left.
+    """
     await remove_leftover_proxy(run_dir)
     await remove_leftover_relays(run_dir)
     if devices := await remove_leftover_devices():
@@ -90,7 +97,9 @@ async def _end(engine: LeftoverEngine, container: ContainerInfo) -> None:
 
 
 async def _tried(work: Callable[[], Awaitable[None]], what: str, pauses_s: Sequence[float] = _PAUSES_S) -> None:
-    """Does the work, after each pause again if it was refused."""
+    """Calls ``work``, and retries it after each of the delays in ``pauses_s`` while it fails. The last failure is
+    only logged, but EngineUnavailable is raised at once.
+    """
     for pause_s in (*pauses_s, None):
         try:
             await work()

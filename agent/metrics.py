@@ -11,7 +11,7 @@ _CALL_BUCKETS = (0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0,
 
 
 class AgentMetrics:
-    """The agent's metrics, registered with ``collectors``."""
+    """The agent's Prometheus metrics, which are registered with ``collectors``."""
 
     def __init__(self, collectors: CollectorRegistry) -> None:
         self.tasks = Gauge("pyswarm_agent_tasks", "Tasks on this node by state.", ["state"], registry=collectors)
@@ -35,7 +35,7 @@ class AgentMetrics:
         self._collectors = collectors
 
     def close(self) -> None:
-        """Unregisters all of them, so that the agent of a later membership can register its own."""
+        """Unregisters the metrics, so that the agent of a later membership in a swarm can register its own."""
         for collector in (
             self.tasks,
             self.session_connected,
@@ -46,12 +46,15 @@ class AgentMetrics:
             self._collectors.unregister(collector)
 
     def observe_call(self, name: str, seconds: float) -> None:
-        """Records a call to the engine."""
+        """Records the duration of a call to the engine."""
         self.engine_call_seconds.labels(name).observe(seconds)
 
     def count_tasks(self, states: Callable[[], Iterable[TaskState]]) -> None:
-        """Sets the function that gives the state of each task. It is called when somebody reads the metrics, maybe
-        in another thread: while many tasks start, there is a change every few milliseconds."""
+        """Makes the gauge of tasks by state count the states that ``states`` returns.
+
+        ``states`` is called only when somebody reads the metrics, possibly in another thread. The gauge is not
+        updated at each change, because there is one every few milliseconds while many tasks start.
+        """
         for state in TaskState:
             self.tasks.labels(state.value).set_function(partial(_count, states, state))
 

@@ -1,4 +1,6 @@
-"""Which function answers each of the leader's queries. The features of the agent register theirs."""
+"""The registry of the functions that answer the leader's queries. Each feature of the agent registers its own
+handlers.
+"""
 
 import inspect
 from collections.abc import Awaitable, Callable
@@ -9,7 +11,7 @@ from pyswarm.proto.queries import Query, Reply, Request, decode_body, encode_bod
 
 
 class QueryHandlers:
-    """The handlers of one node."""
+    """Dispatches each of the leader's queries to the handler that is registered for its name."""
 
     def __init__(self) -> None:
         self._by_name: dict[str, Callable[[bytes], Awaitable[bytes]]] = {}
@@ -17,7 +19,7 @@ class QueryHandlers:
     def register(
         self, query: Query[Request, Reply], handler: Callable[[Request], Awaitable[Reply] | Reply]
     ) -> None:
-        """Has ``handler`` answer ``query``. It runs on the event loop, so it must not block."""
+        """Registers ``handler`` to answer ``query``. The handler runs on the event loop, so it must not block."""
 
         async def handle(body: bytes) -> bytes:
             try:
@@ -30,7 +32,9 @@ class QueryHandlers:
         self._by_name[query.name] = handle
 
     async def handle(self, name: str, body: bytes) -> bytes:
-        """The encoded reply to a query. Raises the handler's error, or InvalidArgument."""
+        """Runs the handler of the query ``name``, and returns its encoded reply. Raises the handler's error, or
+        InvalidArgument for an unknown or unreadable query.
+        """
         handle = self._by_name.get(name)
         if handle is None:
             raise InvalidArgument(f'this node does not support "{name}"; it may run an older version')

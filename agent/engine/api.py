@@ -1,4 +1,6 @@
-"""What the agent needs of an engine: a small protocol, so that tests can use a double."""
+"""The interface that the agent needs of a Docker Engine, with its data types. It is a protocol, so that tests can
+use a fake engine.
+"""
 
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
@@ -11,7 +13,7 @@ from pyswarm.common.types import NodeDescription, PortConfig, RegistryAuth, Task
 from pyswarm.overlay.api import LocalNetwork
 
 NODE_LABEL = "com.docker.swarm.node.id"
-#: For registries that ask for no credentials.
+#: The empty credentials, for registries that need no login.
 NO_AUTH = RegistryAuth()
 #: The action of the event that an engine sends after it has read its configuration again.
 RELOADED = "reload"
@@ -20,8 +22,9 @@ VOLUME_REMOVED = "volume-destroy"
 
 
 class Attachment(msgspec.Struct, frozen=True):
-    """An address of a container in a network: ``addr`` without mask; ``mac`` may be empty. ``options`` are for the
-    engine's driver."""
+    """A container's connection to one overlay network. ``addr`` is its IP address without a prefix length, ``mac``
+    may be empty, and ``options`` are passed to the engine's network driver.
+    """
 
     network: LocalNetwork
     addr: str
@@ -30,14 +33,16 @@ class Attachment(msgspec.Struct, frozen=True):
 
 
 class FileMount(msgspec.Struct, frozen=True):
-    """A file or folder of this host that the container sees at ``target``, and cannot change."""
+    """A read-only bind mount of the host's file or directory ``source`` at ``target`` in a container."""
 
     source: str
     target: str
 
 
 class ContainerMount(msgspec.Struct, frozen=True):
-    """What a container has at ``target``. ``volume`` is the name of a volume, and ``source`` its directory."""
+    """One mount of an existing container, at the path ``target``. ``volume`` is the name of the mounted volume, if
+    there is one, and ``source`` is the mounted path on the host.
+    """
 
     target: str
     volume: str = ""
@@ -45,8 +50,9 @@ class ContainerMount(msgspec.Struct, frozen=True):
 
 
 class MountUser(msgspec.Struct, frozen=True, kw_only=True):
-    """A container and a ``source`` that it mounts: the name of a volume, or a path of the host. A volume with
-    ``o: bind`` counts as both."""
+    """A container together with one ``source`` that it mounts, which is the name of a volume or a path of the
+    host. A volume with ``o: bind`` gives two instances, one with its name and one with its path.
+    """
 
     container_id: str
     container_name: str
@@ -61,16 +67,17 @@ class MountUser(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """A container as the engine last knew it. ``started``: its process has run, or was tried, at least once.
+    """The state of a container at the moment when the engine was asked.
 
-    ``egress_addr`` is its address on the egress bridge, from which it asks for names; empty without one. ``ports``
-    are those published on its host, ``macs`` its MAC addresses by the engine's names of its networks; both only
-    while it runs. ``bridge_addr`` is its address on the engine's default bridge, if it has one.
+    ``started`` means that the engine has started the container, or tried to, at least once. ``egress_addr`` is the
+    container's address on the egress bridge, from which it sends DNS queries, and ``bridge_addr`` is its address
+    on the engine's default bridge; either may be empty. ``ports`` are the ports that it publishes on its host, and
+    ``macs`` are its MAC addresses by network name; both are set only while it runs.
     """
 
     id: str
     name: str
-    #: Empty unless pyswarm has made the container for a task.
+    #: The ID of the task for which pyswarm created the container; empty for any other container.
     task_id: str
     #: A paused container counts as running.
     running: bool = False
@@ -79,7 +86,7 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     pid: int = 0
     egress_addr: str = ""
     bridge_addr: str = ""
-    #: Whether it has the capability NET_ADMIN; None if it was not inspected.
+    #: Whether the container has the capability NET_ADMIN; None if it was not inspected.
     net_admin: bool | None = None
     ports: tuple[PortConfig, ...] = ()
     macs: Mapping[str, str] = {}
@@ -93,7 +100,7 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     health: str = ""
     #: The last line that the last health check printed, if that check failed.
     complaint: str = ""
-    #: The rest is known once it was inspected. The times are in seconds since 1970.
+    #: The remaining fields are set only if the container was inspected. The times are in seconds since 1970.
     exposes_port: bool = False
     has_health_check: bool = False
     mounts: tuple[ContainerMount, ...] = ()
@@ -104,8 +111,11 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EngineEvent(msgspec.Struct, frozen=True):
-    """An event of a container: a task's, or, with an empty ``task_id``, a user's own. Without a container, the
-    event is about the engine itself or a volume."""
+    """An event that the engine has reported.
+
+    ``task_id`` is set for an event of a task's container, and empty for a standalone container and for the events
+    of networks. ``container_id`` is empty if the event is about the engine itself or a volume.
+    """
 
     task_id: str
     action: str
@@ -113,15 +123,16 @@ class EngineEvent(msgspec.Struct, frozen=True):
 
 
 class ExecProcess(msgspec.Struct, frozen=True):
-    """A process that a user started in a container."""
+    """A process that a user started in a container with ``exec``."""
 
     pid: int
     container_id: str
 
 
 class LogQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Which part of a log to read. Times are seconds[.nanoseconds] since the epoch, or empty; ``tail`` -1 is
-    all."""
+    """The options for reading a container's log. ``since`` and ``until`` are seconds[.nanoseconds] since the
+    epoch, or empty. A ``tail`` of -1 means all lines.
+    """
 
     stdout: bool = True
     stderr: bool = True
@@ -134,20 +145,27 @@ class LogQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Engine(Protocol):
-    """A Docker Engine. Each call raises ``EngineError``; a retryable one when the engine cannot be reached."""
+    """The operations that the agent needs of a Docker Engine. Each call may raise ``EngineError``, which is
+    retryable when the engine cannot be reached.
+    """
 
-    #: What it has, for exchange with other hosts.
+    #: The engine's images, for exchanging them with other hosts.
     image_store: ImageStore
 
     async def describe(self) -> NodeDescription:
-        """Describes the host as the engine knows it; also used to find out whether the engine answers."""
+        """Returns the description of the host and its engine. The agent also calls it to find out whether the
+        engine answers.
+        """
         ...
 
     async def ensure_image(
         self, image: str, auth: RegistryAuth = NO_AUTH, otherwise: Otherwise | None = None
     ) -> None:
-        """Makes sure that the image is on this host; pulls it with the credentials ``auth`` if it is not. If no
-        registry gives it, ``otherwise`` has to bring it. Raises NoSuchImage, and what ``otherwise`` raises."""
+        """Makes sure that the image is on this host, and pulls it with the credentials ``auth`` if it is not.
+
+        If the pull fails, the fallback ``otherwise`` is called to get the image. Raises NoSuchImage, and the
+        errors of the fallback.
+        """
         ...
 
     async def pull_image(self, image: str, auth: RegistryAuth) -> None:
@@ -155,8 +173,9 @@ class Engine(Protocol):
         ...
 
     async def ensure_network(self, network: LocalNetwork, stack: str = "") -> None:
-        """Makes sure that a cluster network, which belongs to ``stack``, has its local bridge network. Raises
-        NameConflict if somebody else's network has the name."""
+        """Makes sure that the engine has a bridge network for a cluster network, which belongs to ``stack``.
+        Raises NameConflict if a network that pyswarm did not create has the name.
+        """
         ...
 
     async def remove_network(self, network_id: str) -> None:
@@ -164,12 +183,13 @@ class Engine(Protocol):
         ...
 
     async def remove_egress(self) -> None:
-        """Removes the network that leads out of the host, if there is one; it is created again when it is
-        needed."""
+        """Removes the egress network, through which containers reach the outside, unless standalone containers use
+        it. It is created again when it is needed.
+        """
         ...
 
     async def network_ids(self) -> Sequence[str]:
-        """The cluster networks that have a local network here."""
+        """Returns the IDs of the cluster networks that have a bridge network in this engine."""
         ...
 
     async def create(
@@ -181,10 +201,12 @@ class Engine(Protocol):
         mounts: Sequence[FileMount] = (),
         image: LocalImage | None = None,
     ) -> ContainerInfo:
-        """Creates the task's container, attached to its networks and not started, or adopts that of an earlier
-        try. ``egress``: also attach it to the network that leads out of the host, if it has overlay networks.
-        With ``image``, the container is made from that, whatever the name in the task means by now.
-        Raises NameConflict when another container has the name.
+        """Creates the task's container and connects it to its networks, without starting it. A container from an
+        earlier attempt for the same task is reused.
+
+        With ``egress``, a container that has overlay networks is also connected to the egress network. With
+        ``image``, the container is created from exactly that image, even if the task's image name refers to
+        another image by now. Raises NameConflict when another container has the name.
         """
         ...
 
@@ -193,19 +215,21 @@ class Engine(Protocol):
         ...
 
     async def inspect(self, name: str) -> ContainerInfo:
-        """The container as it is now. Raises NoSuchContainer."""
+        """Returns the current state of a container. Raises NoSuchContainer."""
         ...
 
     async def interruption(self, name: str) -> str:
-        """Says what stopped a container that has ended; empty if it ended by itself. Raises NoSuchContainer."""
+        """Returns a message that says what stopped an exited container, such as a user's signal or the engine's
+        shutdown. The message is empty if the container ended by itself. Raises NoSuchContainer.
+        """
         ...
 
     async def image_ports(self, name: str) -> Sequence[int]:
-        """The TCP ports that a container's image exposes. Raises NoSuchContainer."""
+        """Returns the TCP ports that a container's image exposes. Raises NoSuchContainer."""
         ...
 
     async def disk_usage(self, name: str) -> int:
-        """The bytes in a container's writable layer."""
+        """Returns the size of a container's writable layer, in bytes."""
         ...
 
     async def cut_off(self, name: str) -> None:
@@ -222,15 +246,19 @@ class Engine(Protocol):
         ...
 
     async def remove(self, name: str, *, with_volumes: bool = False) -> None:
-        """Removes a container, running or not, if it exists. Its anonymous volumes may have data to keep."""
+        """Removes a container, running or not, if it exists. Its anonymous volumes may have data to keep, so they
+        are removed only if ``with_volumes`` is set.
+        """
         ...
 
     async def containers(self, node_id: str) -> Sequence[ContainerInfo]:
-        """Every container created for a task of this node. Their exit codes are not filled in."""
+        """Returns all containers that were created for tasks of this node. Their exit codes are not filled in."""
         ...
 
     async def attached(self, network: str, addr: str) -> ContainerInfo | None:
-        """The container, running or not, that was given ``addr`` on the engine's network of that name."""
+        """Returns the container, running or not, that has the address ``addr`` on the named network; None if there
+        is no such container.
+        """
         ...
 
     async def disconnect(self, network: str, container_id: str) -> None:
@@ -238,7 +266,9 @@ class Engine(Protocol):
         ...
 
     async def ensure_egress(self) -> str:
-        """Makes sure that the network that leads out of the host exists; returns the engine's name for it."""
+        """Makes sure that the egress network exists, through which containers reach the outside, and returns its
+        name.
+        """
         ...
 
     def events(self, since_s: float) -> AsyncIterator[EngineEvent]:
@@ -246,31 +276,36 @@ class Engine(Protocol):
         ...
 
     def logs(self, name: str, query: LogQuery) -> AsyncGenerator[bytes, None]:
-        """A container's log in frames, to its present end or, when following, until the container ends.
+        """Yields a container's log as frames, up to its current end or, when following, until the container ends.
 
         Raises NoSuchContainer, LogsUnreadable, and EngineUnavailable when the connection breaks.
         """
         ...
 
     async def connect(self) -> socket.socket:
-        """A connection to the engine's API, for a user of another host. Raises EngineUnavailable."""
+        """Opens a raw connection to the engine's API, for a user on another host. Raises EngineUnavailable."""
         ...
 
     async def exec_process(self, exec_id: str) -> ExecProcess | None:
-        """A process that a user started in a container; None if it has ended. Raises NotFound, and Unavailable
-        before it runs."""
+        """Returns the process of an ``exec`` instance, or None if the process has ended. Raises NotFound for an
+        unknown ID, and Unavailable if the process has not started yet.
+        """
         ...
 
     async def volumes(self, name: str = "") -> Sequence[VolumeInfo]:
-        """The volumes of this host, or the one called ``name``, each with the containers that use it."""
+        """Returns all volumes of this host, or only the volume called ``name``, each with the containers that use
+        it.
+        """
         ...
 
     async def create_volume(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
-        """Creates a volume of the driver ``local``, unless one has the name, and returns it."""
+        """Creates a volume of the driver ``local``, unless a volume of that name exists, and returns the
+        volume.
+        """
         ...
 
     async def remove_volume(self, name: str, *, force: bool) -> None:
-        """Removes a volume with its data. Raises NotFound, unless ``force``, and VolumeInUse."""
+        """Removes a volume with its data. Raises VolumeInUse, and NotFound unless ``force`` is set."""
         ...
 
     async def mount_users(self) -> Sequence[MountUser]:
@@ -278,9 +313,9 @@ class Engine(Protocol):
         ...
 
     async def volume_sizes(self) -> Mapping[str, int]:
-        """Bytes in each volume whose size the engine knows, by name."""
+        """Returns the size in bytes of each volume whose size the engine knows, by name."""
         ...
 
     async def close(self) -> None:
-        """Closes the connection."""
+        """Closes the connections to the engine."""
         ...

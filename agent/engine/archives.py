@@ -1,8 +1,8 @@
-"""Reads the archives that engines save images as, and writes archives that they load.
+"""Reads the image archives of ``docker save``, and writes archives for ``docker load``.
 
-An engine has no call for a single layer, so layers are picked out of an archive of the whole image. They are known
-by the digest of their uncompressed form, which is the same for all engines: some save them compressed, and some do
-not name them. Blocks; use a thread.
+An engine has no call for a single layer, so layers are picked out of an archive of the whole image. A layer is
+identified by the digest of its uncompressed form, which is the same for all engines: some engines save layers
+compressed, and some do not name them. Reading an archive blocks, so do it in a thread.
 """
 
 import gzip
@@ -20,7 +20,7 @@ from typing import IO, Any, NamedTuple
 from pyswarm.agent.engine.errors import EngineError
 from pyswarm.common.docker.image_content import content_configured
 
-#: A file in an archive that is larger than this is a layer. Configurations have some ten kilobytes.
+#: The size above which a file in an archive is taken for a layer. Configurations have tens of kilobytes.
 MAX_CONFIGURATION_BYTES = 4 * 1024 * 1024
 _CHUNK_BYTES = 1024 * 1024
 _GZIP, _ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
@@ -28,7 +28,9 @@ _BLOCK_BYTES = 512
 
 
 class SavedLayer(NamedTuple):
-    """A layer, uncompressed. ``file`` is at its beginning, and gone once it is closed."""
+    """An uncompressed image layer in a temporary file. ``file`` is positioned at its beginning, and is deleted
+    when it is closed.
+    """
 
     digest: str
     size: int
@@ -36,7 +38,7 @@ class SavedLayer(NamedTuple):
 
 
 class ImageLayer(NamedTuple):
-    """A layer's digest, and the bytes of its uncompressed archive."""
+    """The digest of an image layer, and the size in bytes of its uncompressed archive."""
 
     digest: str
     size: int
@@ -45,8 +47,12 @@ class ImageLayer(NamedTuple):
 def parts_of(
     archive: IO[bytes], layers: tuple[str, ...], wanted: Container[str], folder: Path
 ) -> Iterator[SavedLayer | bytes]:
-    """Yields the configuration of the image with these ``layers``, and those of them that are ``wanted``, in any
-    order. Each layer is in ``folder`` until the next is asked for."""
+    """Reads a saved image, and yields its configuration file and the layers whose digests are in ``wanted``, in
+    any order.
+
+    ``layers`` are the digests of all of the image's layers, by which its configuration is recognised. Each layer
+    stays in a temporary file in ``folder`` until the caller asks for the next part.
+    """
     with tarfile.open(fileobj=archive, mode="r|", bufsize=_CHUNK_BYTES) as files:
         for member in files:
             # Engines save a layer that an image has twice as a link to the first.
@@ -67,8 +73,11 @@ def parts_of(
 
 
 def _is_configuration(text: bytes, layers: tuple[str, ...]) -> bool:
-    """Only the layers are compared, because an engine shows other settings than the file has: it drops those that
-    it does not know, and corrects the case of keys."""
+    """Returns whether ``text`` is the configuration file of the image with these layers.
+
+    Only the layers are compared, because an engine shows other settings than the file has: it drops the settings
+    that it does not know, and corrects the case of keys.
+    """
     try:
         return content_configured(text).layers == layers
     except (ValueError, AttributeError):
@@ -76,7 +85,9 @@ def _is_configuration(text: bytes, layers: tuple[str, ...]) -> bool:
 
 
 def _decompressed(file: Any, target: IO[bytes]) -> tuple[str, int]:
-    """Writes a layer to ``target`` without its compression; returns the digest and size of that."""
+    """Writes a layer to ``target`` without its compression, and returns the digest and size of the written
+    data.
+    """
     beginning = file.peek(4)[:4]
     damaged: tuple[type[Exception], ...] = (EOFError, zlib.error, gzip.BadGzipFile)
     if beginning == _ZSTD:
@@ -95,6 +106,7 @@ def _decompressed(file: Any, target: IO[bytes]) -> tuple[str, int]:
 
 
 def _copied(source: IO[bytes], target: IO[bytes]) -> tuple[str, int]:
+    """Copies ``source`` to ``target``, and returns the SHA-256 digest and the size of the data."""
     digest, size = hashlib.sha256(), 0
     while chunk := source.read(_CHUNK_BYTES):
         digest.update(chunk)
@@ -109,8 +121,11 @@ async def loadable(
     present: int,
     read: Callable[[ImageLayer], AsyncIterator[bytes]],
 ) -> AsyncIterator[bytes]:
-    """Yields an archive of the image for an engine, which is to call it ``name``, if that is given. The first
-    ``present`` layers are left out, as the engine has them."""
+    """Yields the chunks of a tar archive from which an engine can load an image, tagged as ``name`` unless that is
+    empty.
+
+    The first ``present`` layers are left out, because the engine has them. ``read`` yields the bytes of a layer.
+    """
     paths = [f"{layer.digest.partition(':')[2]}/layer.tar" for layer in layers]
     manifest = [{"Config": "config.json", "RepoTags": [name] if name else None, "Layers": paths}]
     yield _packed("manifest.json", json.dumps(manifest).encode())
@@ -128,7 +143,9 @@ async def loadable(
 
 
 async def reference_to(descriptor: Mapping[str, Any]) -> AsyncIterator[bytes]:
-    """Yields an archive that only refers to an image which containerd's image store has, and gives it no name."""
+    """Yields a tar archive without layers or tags, which only refers to an image that containerd's image store has
+    already.
+    """
     manifest = {field: descriptor[field] for field in ("mediaType", "digest", "size")}
     yield _packed("oci-layout", b'{"imageLayoutVersion": "1.0.0"}')
     yield _packed("index.json", json.dumps({"schemaVersion": 2, "manifests": [manifest]}).encode())
@@ -136,6 +153,7 @@ async def reference_to(descriptor: Mapping[str, Any]) -> AsyncIterator[bytes]:
 
 
 def _packed(path: str, content: bytes) -> bytes:
+    """Returns one file as an entry of a tar archive: header, content and padding."""
     return _header(path, len(content)) + content + _padding(len(content))
 
 

@@ -28,7 +28,9 @@ Observe = Callable[[str, float], None]
 
 
 class EngineClient:
-    """An engine at a ``unix://`` or ``tcp://`` URL. ``observe`` gets the name and seconds of each call."""
+    """A client for the API of the engine at a ``unix://`` or ``tcp://`` URL. ``observe`` is called with the name
+    and the duration in seconds of each call.
+    """
 
     def __init__(self, url: str, *, call_timeout_s: float = CALL_TIMEOUT_S) -> None:
         self.url = url
@@ -41,12 +43,14 @@ class EngineClient:
 
     @property
     def base_url(self) -> str:
-        """Where paths of the API begin."""
+        """The HTTP URL that precedes the API's paths, including the API version."""
         host = "http://engine" if self.url.startswith("unix://") else self.url.replace("tcp://", "http://", 1)
         return "{}/v{}.{}".format(host, *self.api)
 
     def session(self) -> aiohttp.ClientSession:
-        """Connections to the engine beside those of ``docker``: as many as are needed, each for one request."""
+        """Returns a new HTTP session for the engine, separate from the pool of ``docker``. It opens a connection
+        for each request, without a limit.
+        """
         return self._session(limit=0, force_close=True)
 
     def _session(self, **pooling: Any) -> aiohttp.ClientSession:
@@ -58,7 +62,9 @@ class EngineClient:
         return aiohttp.ClientSession(connector=connector, timeout=_TIMEOUT, response_class=LimitedClientResponse)
 
     async def connect(self) -> socket.socket:
-        """Opens a connection for somebody who speaks the API there. Raises EngineUnavailable."""
+        """Opens a raw socket to the engine's API, on which the caller speaks HTTP itself. Raises
+        EngineUnavailable.
+        """
         unix = self.url.startswith("unix://")
         sock = socket.socket(socket.AF_UNIX if unix else socket.AF_INET, socket.SOCK_STREAM)
         sock.setblocking(False)
@@ -67,7 +73,7 @@ class EngineClient:
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 await asyncio.get_running_loop().sock_connect(sock, address)
-        except OSError as exc:  # a TimeoutError as well
+        except OSError as exc:  # This includes TimeoutError.
             sock.close()
             raise cannot_connect(self.url) from exc
         except asyncio.CancelledError:
@@ -77,7 +83,7 @@ class EngineClient:
 
     @property
     def docker(self) -> aiodocker.Docker:
-        """The client; made at first use, since it belongs to the running loop."""
+        """The aiodocker client. It is created at first use, because it belongs to the running event loop."""
         if self._docker is None:
             session = self._session()
             self._docker = aiodocker.Docker(
@@ -90,9 +96,11 @@ class EngineClient:
         return self._docker
 
     async def negotiate(self, *, timeout_s: float | None = None) -> Mapping[str, Any]:
-        """Asks the engine which versions it speaks, and speaks one of them; returns its ``GET /version``."""
+        """Asks the engine which API versions it supports, and chooses the version for later calls. Returns the
+        response to ``GET /version``.
+        """
         async with self.call("version", timeout_s=timeout_s):
-            # aiodocker's own way would have other calls use the engine's newest version meanwhile.
+            # With aiodocker's own negotiation, concurrent calls would use the engine's newest version meanwhile.
             answer: Mapping[str, Any] = await self.docker._query_json("version", versioned_api=False)
             newest = str(answer.get("ApiVersion", "1.41"))
             self.api = choose_api(newest, str(answer.get("MinAPIVersion", newest)))
@@ -102,7 +110,9 @@ class EngineClient:
 
     @asynccontextmanager
     async def call(self, name: str, *, timeout_s: float | None = None) -> AsyncIterator[None]:
-        """Around calls to the engine: times them, ends them after ``timeout_s``, and turns errors into ours."""
+        """Wraps a block of calls to the engine: measures its duration, cancels it after ``timeout_s`` or the
+        default timeout, and translates its errors into EngineError.
+        """
         limit = self._call_timeout_s if timeout_s is None else timeout_s
         loop = asyncio.get_running_loop()
         started = loop.time()
@@ -138,7 +148,7 @@ class EngineRefusal(EngineError):
 
 
 def translated(exc: DockerError, url: str) -> EngineError:
-    """Turns an error of aiodocker into one of ours."""
+    """Returns the EngineError that corresponds to an error of aiodocker."""
     if exc.status == _NOT_CONNECTED:
         return cannot_connect(url)
     if exc.status == 503 or "shutting down" in exc.message.lower():
@@ -147,7 +157,7 @@ def translated(exc: DockerError, url: str) -> EngineError:
 
 
 def cannot_connect(url: str) -> EngineUnavailable:
-    """The error for an engine that accepts no connection."""
+    """Returns the error to raise when the engine at ``url`` accepts no connection."""
     path = url.removeprefix("unix://")
     if url.startswith("unix://") and not os.path.exists(path):
         return EngineUnavailable(
@@ -157,7 +167,9 @@ def cannot_connect(url: str) -> EngineUnavailable:
 
 
 def error_text(message: str) -> str:
-    """The engine's words on one line. aiodocker unpacks only bodies whose content type names no charset."""
+    """Returns the engine's error message on one line, unpacked from JSON if necessary. aiodocker unpacks only
+    bodies whose content type names no charset.
+    """
     if message.startswith("{"):
         with suppress(ValueError, AttributeError):
             message = str(json.loads(message).get("message", message))

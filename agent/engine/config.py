@@ -1,4 +1,4 @@
-"""From a task to the engine's ``POST /containers/create``. Pure."""
+"""Builds the body of the engine's ``POST /containers/create`` from a task. Pure."""
 
 import math
 import re
@@ -28,12 +28,14 @@ from pyswarm.common.docker.labels import (
 from pyswarm.common.docker.traefik import is_routed
 from pyswarm.common.types import Task
 
-#: Of a range, only the first port matters.
+#: An exposed port or range of ports, with its protocol. Only the first port of a range matters.
 _EXPOSED = re.compile(r"([0-9]{1,5})(?:-[0-9]+)?(?:/(tcp|udp))?")
 
 
 def labels(task: Task) -> dict[str, str]:
-    """The labels by which clients, and the agent after a restart, know a task's container."""
+    """Returns the labels of a task's container: those of its spec, and the labels by which clients and a restarted
+    agent recognise the task.
+    """
     return {
         **task.spec.container_spec.labels,
         NODE_LABEL: task.node_id,
@@ -54,8 +56,9 @@ def container_config(
     *,
     egress: bool = True,
 ) -> dict[str, Any]:
-    """The request's body. ``egress``: the container is also on the network that leads out, if it has overlay
-    networks."""
+    """Returns the body of the request that creates a task's container. With ``egress``, a container that has
+    overlay networks is also on the egress network.
+    """
     spec = task.spec.container_spec
     host = _host_config(task, attachments, mounts, egress=egress)
     config: dict[str, Any] = {
@@ -94,7 +97,11 @@ def container_config(
 
 
 def _ports_for_traefik(task: Task) -> list[str]:
-    """Unless a label names the port, Traefik takes the lowest that the container exposes."""
+    """Returns the published and declared ports (``80/tcp``) that the container of a Compose task must expose if
+    Traefik routes to it; empty for other tasks.
+
+    Unless a label names the port, Traefik uses the lowest port that the container exposes.
+    """
     if PROJECT_LABEL not in task.service_labels or not is_routed(task.spec.container_spec.labels):
         return []
     declared = (_EXPOSED.fullmatch(each) for each in task.service_labels.get(EXPOSE_LABEL, "").split(","))
@@ -109,7 +116,7 @@ def _host_config(
 ) -> dict[str, Any]:
     spec = task.spec.container_spec
     host: dict[str, Any] = {
-        # The cluster decides what runs here, so the engine brings nothing back by itself.
+        # The cluster decides what runs here, so the engine must not restart containers by itself.
         "RestartPolicy": {"Name": "no"},
         "ReadonlyRootfs": spec.read_only,
         **limits(task.spec.resources),

@@ -1,4 +1,4 @@
-"""Reads what the engine shows of a container."""
+"""Converts the engine's JSON about a container into a ``ContainerInfo``."""
 
 from collections.abc import Mapping, Set
 from datetime import datetime
@@ -19,7 +19,7 @@ _NEVER = "0001-01-01T00:00:00Z"
 
 
 def info_of(shown: Mapping[str, Any]) -> ContainerInfo:
-    """The container as the engine inspects it."""
+    """Converts the result of inspecting a container into a ContainerInfo."""
     state = shown.get("State") or {}
     network = shown.get("NetworkSettings") or {}
     attached = network.get("Networks") or {}
@@ -58,7 +58,9 @@ def info_of(shown: Mapping[str, Any]) -> ContainerInfo:
 
 
 def info_of_listed(container: DockerContainer) -> ContainerInfo:
-    """The container as the engine lists it, which is with fewer details."""
+    """Converts an entry of the engine's container list into a ContainerInfo. The list has fewer details than an
+    inspection.
+    """
     name = container_name(container["Names"])
     return ContainerInfo(
         id=container.id,
@@ -72,12 +74,16 @@ def info_of_listed(container: DockerContainer) -> ContainerInfo:
 
 
 def without_pause(info: ContainerInfo, paused_for_backup: Set[str]) -> ContainerInfo:
-    """A backup's pause does not count as one. The task then stays in its service, so new connections wait for the
-    pause's end instead of being refused."""
+    """Returns ``info`` with ``paused`` cleared if it is a backup that has paused the container.
+
+    The task then stays in its service's load balancing, so new connections wait for the end of the pause instead
+    of being refused.
+    """
     return replace(info, paused=False) if info.id in paused_for_backup else info
 
 
 def _mounts(shown: Mapping[str, Any]) -> tuple[ContainerMount, ...]:
+    """Returns the mounts of an inspected container, including those in ``HostConfig.Tmpfs``."""
     listed = (
         ContainerMount(str(mount["Destination"]), str(mount.get("Name", "")), str(mount.get("Source", "")))
         for mount in shown.get("Mounts") or ()

@@ -1,4 +1,4 @@
-"""From the engine's ``GET /info`` to what a node says about itself. Pure."""
+"""Builds a node's description from the engine's ``GET /info``. Pure."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -16,7 +16,9 @@ PLUGIN_TYPES = ("Volume", "Network", "Log")
 
 
 def description(info: Mapping[str, Any], *, hostname: str, api_version: str) -> NodeDescription:
-    """The hostname is the host's own, as in Docker; ``api_version`` is the one in use."""
+    """Returns a node's description, given the engine's ``GET /info``. ``hostname`` is the host's own name, as in
+    Docker, and ``api_version`` is the API version that the agent uses.
+    """
     return NodeDescription(
         hostname=hostname,
         platform=Platform(architecture=str(info.get("Architecture", "")), os=str(info.get("OSType", "linux"))),

@@ -1,13 +1,14 @@
-"""Finds options that an engine accepted and then left out, as its host's kernel lacks something. Pure.
+"""Finds container options that an engine accepted and then dropped, because its host's kernel does not support
+them. Pure.
 
-The engine only warns of that, but a task must not run without what it asked for.
+The engine only warns of a dropped option, but a task must not run without what it asked for.
 """
 
 from collections.abc import Mapping
 from typing import Any
 
-#: The keys of ``HostConfig`` that an engine may leave out, and what users call them. A memory limit's default swap
-#: and the limit of processes are not among them, as Docker's own services run without them too.
+#: The keys of ``HostConfig`` that an engine may drop, each with the option's name for users. A memory limit's
+#: default swap and the limit of processes are not listed, because Docker's own services run without them too.
 _OPTIONS = {
     "BlkioWeight": "blkio-weight",
     "BlkioDeviceReadBps": "device-read-bps",
@@ -24,12 +25,14 @@ _OPTIONS = {
 
 
 def can_be_discarded(wanted: Mapping[str, Any]) -> bool:
-    """Whether an engine may leave out something that is ``wanted``."""
+    """Returns whether the ``HostConfig`` in ``wanted`` has an option that an engine may silently drop."""
     return not _OPTIONS.keys().isdisjoint(wanted)
 
 
 def discarded(wanted: Mapping[str, Any], shown: Mapping[str, Any]) -> list[str]:
-    """The options in ``wanted`` that a container, as the engine shows it, does not have."""
+    """Returns the names of the options that the engine has dropped: those of the requested ``HostConfig``
+    (``wanted``) that the container's actual ``HostConfig`` (``shown``) lacks.
+    """
     return [option for key, option in _OPTIONS.items() if key in wanted and _differs(wanted[key], shown.get(key))]
 
 

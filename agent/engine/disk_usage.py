@@ -9,7 +9,8 @@ from pyswarm.common.text import is_number
 
 
 async def upper_dir_bytes(shown: Mapping[str, Any]) -> int | None:
-    """The allocated bytes in the overlay directory of an inspected container; None if it has none on this host.
+    """Measures the writable layer (overlayfs upper directory) of an inspected container with ``du``, and returns
+    the allocated bytes. Returns None if there is no such directory on this host, or ``du`` cannot run.
 
     The engine's own ``SizeRw`` takes twice the processor time, and counts the holes of sparse files.
     """

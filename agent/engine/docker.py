@@ -1,4 +1,4 @@
-"""A real Docker Engine behind the agent's protocol."""
+"""Implements the agent's ``Engine`` protocol with a real Docker Engine."""
 
 import asyncio
 import json
@@ -67,7 +67,8 @@ from pyswarm.common.nodes.engine_support import unsupported_message, with_lackin
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo
 from pyswarm.overlay.api import EngineView, LocalNetwork
 
-#: More starts at once only compete for the host's cores, and each of them takes longer.
+#: How many containers are started, or created, at a time. More would only compete for the host's cores, and each
+#: would take longer.
 PARALLEL_STARTS = 4
 PARALLEL_MEASUREMENTS = 2
 PING_TIMEOUT_S = 5.0
@@ -80,7 +81,9 @@ _EVENTS = (
 
 
 class DockerEngine:
-    """The engine at ``url``. Connects at the first call; a restarted engine needs no new object."""
+    """The adapter for the Docker Engine at ``url``. It connects at the first call, and keeps working after the
+    engine has restarted.
+    """
 
     def __init__(self, url: str, *, timeouts: PullTimeouts = PULL_TIMEOUTS) -> None:
         self._client = EngineClient(url)
@@ -101,11 +104,15 @@ class DockerEngine:
         self.root_dir = ""
 
     def set_observer(self, observe: Observe) -> None:
-        """Calls ``observe`` with the name and seconds of each call."""
+        """Registers ``observe``, which is then called with the name and the duration in seconds of each call to
+        the engine.
+        """
         self._client.observe = observe
 
     async def describe(self) -> NodeDescription:
-        """Describes host and engine. The hostname is the host's own, as in Docker."""
+        """Returns the description of the host and its engine, including the options that the host does not
+        support. The hostname is the host's own, as in Docker.
+        """
         await self._client.negotiate(timeout_s=PING_TIMEOUT_S)
         info = await self.info()
         self._interruptions.live_restore = bool(info.get("LiveRestoreEnabled"))
@@ -116,7 +123,9 @@ class DockerEngine:
         return with_lacking(described, lacking_options(info))
 
     async def check_usable(self) -> None:
-        """Raises, in words for the user, when this engine cannot serve a pyswarm node."""
+        """Raises an error with a message for the user if this engine cannot serve a pyswarm node: it does not
+        answer, or it is part of Docker's own swarm.
+        """
         await self._client.negotiate(timeout_s=PING_TIMEOUT_S)
         info = await self.info()
         state = (info.get("Swarm") or {}).get("LocalNodeState", "inactive")
@@ -128,7 +137,7 @@ class DockerEngine:
             )
 
     async def info(self) -> Mapping[str, Any]:
-        """``GET /info``."""
+        """Returns the engine's response to ``GET /info``."""
         async with self._client.call("info", timeout_s=PING_TIMEOUT_S):
             return await self._client.docker.system.info()
 
@@ -141,7 +150,7 @@ class DockerEngine:
         await self._images.ensure(image, auth, otherwise)
 
     async def pull_image(self, image: str, auth: RegistryAuth) -> None:
-        """Pulls the image."""
+        """Pulls the image, even if this host has an image of that name."""
         await self._images.pull(image, auth)
 
     # --- networks ---
@@ -155,11 +164,11 @@ class DockerEngine:
         await self._networks.remove(network_id)
 
     async def remove_egress(self) -> None:
-        """Removes the network that leads out of the host, if there is one."""
+        """Removes the egress network, if pyswarm created it and no standalone container uses it."""
         await self._networks.remove_egress()
 
     async def network_ids(self) -> Sequence[str]:
-        """The cluster networks that have a local network here."""
+        """Returns the IDs of the cluster networks that have a bridge network in this engine."""
         return await self._networks.ids()
 
     # --- containers ---
@@ -173,8 +182,12 @@ class DockerEngine:
         mounts: Sequence[FileMount] = (),
         image: LocalImage | None = None,
     ) -> ContainerInfo:
-        """Creates a container, then connects it to networks that the create call could not name, the egress bridge
-        last."""
+        """Creates the task's container, or reuses the container of an earlier attempt, and connects it to the
+        networks that the create call could not name. The egress network is connected last.
+
+        If the engine has dropped an option or refuses a network, the container is removed again and EngineError is
+        raised. Raises NameConflict when another container has the name.
+        """
         name = task.container_name
         check_engine(task, self._client.api, self._client.engine_version)
         config = container_config(task, attachments, self._client.api, mounts, egress=egress)
@@ -198,7 +211,8 @@ class DockerEngine:
             if info.task_id != task.id:
                 raise NameConflict(f"the container name {name} is taken by a container of something else")
             if info.started:
-                return info  # from an earlier try: its networks were complete before it was started
+                # An earlier attempt created the container, and connected all networks before it started it.
+                return info
             try:
                 if left_out := discarded(config["HostConfig"], host):
                     raise EngineError(unsupported_message(left_out))
@@ -213,16 +227,23 @@ class DockerEngine:
     async def _create_with_quota(
         self, name: str, config: Mapping[str, Any], found: LocalImage | None, limit_bytes: int
     ) -> str:
-        """Like ``_create``, with a disk quota if the engine's file system supports one. Each storage driver
-        refuses in other words, so any refusal counts; one with another cause recurs."""
+        """Creates a container with a disk quota of ``limit_bytes``, or without a quota if the limit is 0 or the
+        engine refuses it. Returns the container's ID, or an empty string if the name is taken.
+
+        Each storage driver refuses a quota in other words, so any refusal leads to the second attempt. A refusal
+        with another cause recurs there.
+        """
         if limit_bytes:
             with suppress(EngineRefusal):
                 return await self._create(name, with_disk_quota(config, limit_bytes), found)
         return await self._create(name, config, found)
 
     async def _create(self, name: str, config: Mapping[str, Any], found: LocalImage | None) -> str:
-        """The id of the new container; empty if there is one of that name. Raises ImageGone when the image was
-        removed since it was last seen, and NoSuchImage."""
+        """Creates a container, and returns its ID, or an empty string if a container of that name exists.
+
+        Raises ImageGone if the image was removed since it was last seen, and NoSuchImage if it is missing
+        otherwise.
+        """
         image = str(config["Image"])
         if found is None:
             config = {**config, "Image": self._images.name_here(image)}
@@ -244,6 +265,9 @@ class DockerEngine:
     async def _connect(
         self, container_id: str, present: set[str], attachments: Sequence[Attachment], egress: bool
     ) -> None:
+        """Connects a container to each of its networks that is not in ``present``, and to the egress network
+        last.
+        """
         for attachment in attachments:
             if attachment.network.name not in present:
                 settings = endpoint(attachment, self._client.api)
@@ -265,6 +289,7 @@ class DockerEngine:
                 raise _container_error(exc, name) from exc
 
     async def _show(self, name: str) -> Mapping[str, Any]:
+        """Returns the engine's raw inspection of a container. Raises NoSuchContainer."""
         try:
             async with self._client.call("container_inspect"):
                 return await self._container(name).show()
@@ -272,20 +297,24 @@ class DockerEngine:
             raise _container_error(exc, name) from exc
 
     async def inspect(self, name: str) -> ContainerInfo:
-        """The container as it is now."""
+        """Returns the current state of a container. A pause for a backup is not reported as a pause."""
         before = set(self._paused_for_backup)
         return without_pause(info_of(await self._show(name)), before | self._paused_for_backup)
 
     async def interruption(self, name: str) -> str:
-        """Says what stopped a container that has ended; empty if it ended by itself."""
+        """Returns a message that says what stopped an exited container, or an empty string if it ended by
+        itself.
+        """
         return await self._interruptions.of(await self._show(name))
 
     async def image_ports(self, name: str) -> Sequence[int]:
-        """The TCP ports that a container's image exposes. Those of the container include its published ones."""
+        """Returns the TCP ports that a container's image exposes. The image is inspected, because the container's
+        own list also has its published ports.
+        """
         return await self._images.tcp_ports(str((await self._show(name))["Image"]))
 
     async def disk_usage(self, name: str) -> int:
-        """The bytes in a container's writable layer."""
+        """Returns the size of a container's writable layer, in bytes."""
         async with self._measuring:
             used_bytes = await upper_dir_bytes(await self._show(name))
             if used_bytes is not None:
@@ -294,8 +323,9 @@ class DockerEngine:
                 return int((await self._container(name).show(size="1")).get("SizeRw") or 0)
 
     async def cut_off(self, name: str) -> None:
-        """Disconnects a container from every local network that stands for a cluster network, known to us or
-        not."""
+        """Disconnects a container from all cluster networks, including those that the agent no longer knows. Does
+        nothing if the container is gone.
+        """
         try:
             attached = (await self._show(name))["NetworkSettings"]["Networks"]
             for network in await self._networks.names():
@@ -328,16 +358,18 @@ class DockerEngine:
             async with self._client.call("container_remove"):
                 await self._container(name).delete(force=True, v=with_volumes)
         except EngineRefusal as exc:
-            # 409: another removal of it is under way.
+            # Status 409 means that another removal of the container is under way.
             if exc.status not in (404, 409):
                 raise
 
     async def containers(self, node_id: str) -> Sequence[ContainerInfo]:
-        """The containers of this node's tasks, found by label. The engine's list has no exit codes."""
+        """Returns the containers of this node's tasks, found by label. The engine's list has no exit codes."""
         return await self._tasks_with_label(f"{NODE_LABEL}={node_id}")
 
     async def all_of_ours(self) -> Sequence[ContainerInfo]:
-        """Every container that pyswarm made for a task of any node: on a host in no swarm, the leftovers."""
+        """Returns all containers that pyswarm created for tasks, under any node ID. On a host that is in no swarm,
+        these are leftovers.
+        """
         return await self._tasks_with_label(OURS_LABEL)
 
     async def _tasks_with_label(self, label: str) -> Sequence[ContainerInfo]:
@@ -349,7 +381,9 @@ class DockerEngine:
         ]
 
     async def firewall_view(self) -> EngineView:
-        """The containers and ports that the engine's iptables rules may name."""
+        """Returns the engine's version, and the addresses and ports of its running containers, which its iptables
+        rules may name.
+        """
         if not self._client.engine_version:
             await self._client.negotiate(timeout_s=PING_TIMEOUT_S)
         async with self._client.call("container_list", timeout_s=PING_TIMEOUT_S):
@@ -358,7 +392,9 @@ class DockerEngine:
         return EngineView(self._client.engine_version, containers_of(listed))
 
     async def attached(self, network: str, addr: str) -> ContainerInfo | None:
-        """Finds a container by the address it was given, which the engine's list has for stopped ones as well."""
+        """Returns the container that was given the fixed address ``addr`` on a network, or None. The engine's list
+        has that address for stopped containers as well.
+        """
         filters = json.dumps({"network": [network]})
         async with self._client.call("container_list"):
             found = await self._client.docker.containers.list(all=True, filters=filters)
@@ -376,13 +412,17 @@ class DockerEngine:
         await self._networks.disconnect(network, container_id)
 
     async def ensure_egress(self) -> str:
-        """Makes sure that the network that leads out of the host exists; returns its name."""
+        """Makes sure that the egress network exists, through which containers reach the outside, and returns its
+        name.
+        """
         await self._networks.ensure_egress(recreate=True)
         return EGRESS
 
     async def events(self, since_s: float) -> AsyncIterator[EngineEvent]:
-        """The engine's events about the life, health and networks of containers, and those that say that a volume
-        was removed or that the engine has read its configuration again."""
+        """Yields the engine's events from ``since_s`` (epoch) on: those about the life cycle, health and networks
+        of containers, the removal of a volume, and a reload of the engine's configuration. Raises
+        EngineUnavailable when the stream ends.
+        """
         filters = {"type": ["container", "network", "volume", "daemon"], "event": _EVENTS}
         stream = self._client.docker.events
         subscriber: Any = stream.subscribe(create_task=False)  # type: ignore[no-untyped-call]
@@ -415,8 +455,9 @@ class DockerEngine:
         return await self._client.connect()
 
     async def exec_process(self, exec_id: str) -> ExecProcess | None:
-        """A process that a user started in a container; None if it has ended. Raises Unavailable before it
-        runs."""
+        """Returns the process of an ``exec`` instance, or None if the process has ended. Raises NotFound for an
+        unknown ID, and Unavailable if the process has not started yet.
+        """
         try:
             async with self._client.call("exec_inspect"):
                 shown: Any = await self._client.docker._query_json(
@@ -426,7 +467,7 @@ class DockerEngine:
             if exc.status == 404:
                 raise NotFound(f"No such exec instance: {exec_id}") from exc
             raise
-        # The engine says "Running" as soon as it begins to start the process, with 0 for its number.
+        # The engine says "Running" as soon as it begins to start the process, while the PID is still 0.
         if shown["Running"] and shown["Pid"]:
             return ExecProcess(int(shown["Pid"]), str(shown["ContainerID"]))
         if shown["ExitCode"] is None:
@@ -434,7 +475,9 @@ class DockerEngine:
         return None
 
     async def volumes(self, name: str = "") -> Sequence[VolumeInfo]:
-        """The volumes of this host, with the containers that use them."""
+        """Returns all volumes of this host, or only the volume called ``name``, with the containers that use
+        them.
+        """
         return await self._volumes.all(name)
 
     async def create_volume(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
@@ -446,7 +489,9 @@ class DockerEngine:
         await self._volumes.remove(name, force=force)
 
     def pauses(self, records: Path) -> EnginePauses:
-        """Pauses this engine's containers for backups, with a file in ``records`` for each pause."""
+        """Returns an object that pauses this engine's containers for backups. It keeps a file in the directory
+        ``records`` for each pause.
+        """
         return EnginePauses(self._client, records, self._paused_for_backup)
 
     async def mount_users(self) -> Sequence[MountUser]:
@@ -454,7 +499,7 @@ class DockerEngine:
         return await self._volumes.mount_users()
 
     async def volume_sizes(self) -> Mapping[str, int]:
-        """Bytes in each volume, by name."""
+        """Returns the size in bytes of each volume whose size the engine knows, by name."""
         return await self._volumes.sizes()
 
     async def close(self) -> None:
@@ -464,8 +509,11 @@ class DockerEngine:
 
 
 def _event_of(event: Mapping[str, Any]) -> EngineEvent | None:
-    """Translates an event; None if it is of no use here: a task's container was created, a client attached to
-    a user's own, a network changed, or a volume was created."""
+    """Converts a raw event of the engine into an EngineEvent.
+
+    Returns None for events that the agent does not need: the creation of a task's container, a client attaching to
+    a standalone container, a network event without a container, and any volume event but a removal.
+    """
     actor, action = event.get("Actor") or {}, str(event.get("Action", ""))
     about = actor.get("Attributes") or {}
     if event.get("Type") == "daemon":

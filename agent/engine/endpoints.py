@@ -1,4 +1,4 @@
-"""A container's networks, published ports and name servers in the engine's terms. Pure."""
+"""Translates a container's networks, published ports and name servers to and from the engine's API. Pure."""
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -9,13 +9,14 @@ from pyswarm.common.types import ENGINE_NETWORKS, PortConfig, Task
 from pyswarm.common.types.container import DNSConfig
 from pyswarm.overlay.api import name_servers
 
-#: From this version of its API on, one call creates a container on several networks, with a MAC address for each.
-#: Before, the MAC address always followed from the IP address.
+#: The first API version in which one call creates a container on several networks, with a MAC address for each. In
+#: earlier versions, the MAC address always follows from the IP address.
 MAC_API = (1, 44)
 
-#: Containers with overlay networks reach the outside, and are published, through this network. Only under this
-#: name does the engine keep its addresses out of /etc/hosts, where software looks for the address to tell its
-#: peers (ADR 0004). On hosts that were in Docker's own swarm it exists already, and is used as it is.
+#: The name of the egress network, through which containers with overlay networks reach the outside and are
+#: published. Only under this name does the engine keep the network's addresses out of /etc/hosts, where software
+#: looks for the address to tell its peers (ADR 0004). On hosts that were in Docker's own swarm the network exists
+#: already, and is used as it is.
 EGRESS = "docker_gwbridge"
 
 #: How the engine writes that a port is published on all addresses.
@@ -24,7 +25,9 @@ _TCP_PORT = re.compile("([0-9]{1,5})(?:/tcp)?", re.IGNORECASE)
 
 
 def endpoint(attachment: Attachment, api: tuple[int, int]) -> dict[str, Any]:
-    """The settings of one network's endpoint."""
+    """Returns the engine's endpoint settings for one network of a container: IP address, MAC address and driver
+    options.
+    """
     settings: dict[str, Any] = {"IPAMConfig": {"IPv4Address": attachment.addr}}
     if attachment.mac and api >= MAC_API:
         settings["MacAddress"] = attachment.mac
@@ -34,7 +37,9 @@ def endpoint(attachment: Attachment, api: tuple[int, int]) -> dict[str, Any]:
 
 
 def endpoints(attachments: Sequence[Attachment], api: tuple[int, int], *, egress: bool) -> dict[str, Any]:
-    """The networks that a container is created on: all of them, or only the first if the API accepts one."""
+    """Returns the ``EndpointsConfig`` for creating a container, by network name. It has all of the container's
+    networks, or only the first if the API version accepts only one.
+    """
     if api < MAC_API:
         attachments, egress = attachments[:1], False
     found = {attachment.network.name: endpoint(attachment, api) for attachment in attachments}
@@ -42,7 +47,9 @@ def endpoints(attachments: Sequence[Attachment], api: tuple[int, int], *, egress
 
 
 def port_bindings(task: Task) -> dict[str, list[dict[str, str]]]:
-    """The ports of mode ``host``, as the engine wants them; it chooses a number where none is given."""
+    """Returns the engine's ``PortBindings`` for a task's ports of mode ``host``. The engine chooses the host port
+    where the task has none.
+    """
     bindings: dict[str, list[dict[str, str]]] = {}
     for port in task.ports:
         if port.publish_mode == "host":
@@ -53,14 +60,17 @@ def port_bindings(task: Task) -> dict[str, list[dict[str, str]]]:
 
 
 def exposed_tcp_ports(exposed: Iterable[str]) -> list[int]:
-    """The TCP ports among an image's ``ExposedPorts``. The image's author may have written anything there."""
+    """Returns the valid TCP port numbers among an image's ``ExposedPorts``, sorted. The image's author may have
+    written anything there.
+    """
     numbers = {int(found[1]) for key in exposed if (found := _TCP_PORT.fullmatch(key))}
     return sorted(number for number in numbers if 0 < number < 2**16)
 
 
 def host_ports(shown: Mapping[str, Any]) -> tuple[PortConfig, ...]:
-    """The ports of this host that lead to a container, from the engine's ``NetworkSettings.Ports``; each once,
-    whether it is published for IPv4, IPv6 or both."""
+    """Returns the ports that a container publishes on this host, given the engine's ``NetworkSettings.Ports``. A
+    port that is published on all IPv4 and all IPv6 addresses is listed once.
+    """
     found: dict[PortConfig, None] = {}
     for key, bindings in shown.items():
         target, _, protocol = key.partition("/")
@@ -80,8 +90,11 @@ def host_ports(shown: Mapping[str, Any]) -> tuple[PortConfig, ...]:
 
 
 def network_mode(task: Task, attachments: Sequence[Attachment]) -> str:
-    """The network the container is created on: the cluster's first, or one of the engine's own, or none.
-    For a sidecar it is that of its owner."""
+    """Returns the ``NetworkMode`` of a task's container.
+
+    A sidecar shares the network namespace of its owner's container. Any other task gets its first overlay network,
+    or else the engine's own network that its spec names, or else an empty string for the engine's default.
+    """
     if task.spec.pyswarm.network_service:
         return f"container:{task.network_container}"
     if attachments:
@@ -90,8 +103,11 @@ def network_mode(task: Task, attachments: Sequence[Attachment]) -> str:
 
 
 def dns(spec: DNSConfig, attachments: Sequence[Attachment], *, egress: bool) -> dict[str, Any]:
-    """The part of ``HostConfig`` about names. On an overlay network the engine's resolver, which knows only
-    containers of this host, forwards to the cluster's, and that one asks the user's servers."""
+    """Returns the DNS settings of a container's ``HostConfig``: name servers, search domains and options.
+
+    On an overlay network the engine's resolver, which knows only the containers of this host, forwards to the
+    cluster's resolver, which in turn asks the user's servers.
+    """
     ours = name_servers(attachments[0].network.gateway, egress=egress) if attachments else ()
     servers = list(ours or spec.nameservers)
     found = {"Dns": servers, "DnsSearch": list(spec.search), "DnsOptions": list(spec.options)}
@@ -99,7 +115,9 @@ def dns(spec: DNSConfig, attachments: Sequence[Attachment], *, egress: bool) -> 
 
 
 def extra_hosts(lines: Sequence[str]) -> list[str]:
-    """``NAME:IP`` for each name of lines ``IP NAME...``."""
+    """Converts lines of a hosts file (``IP NAME...``) into the engine's ``ExtraHosts``, with one ``NAME:IP`` for
+    each name.
+    """
     found = []
     for line in lines:
         addr, *names = line.split() or [""]

@@ -6,7 +6,9 @@ from pyswarm.common.errors import FailedPrecondition, PyswarmError
 
 
 class EngineError(PyswarmError):
-    """The engine refused what was asked; asking again gives the same answer."""
+    """An operation on the engine has failed. Unless a subclass is retryable, a retry would fail in the same
+    way.
+    """
 
     code: ClassVar[str] = "engine"
 
@@ -19,7 +21,9 @@ class EngineUnavailable(EngineError):
 
 
 class NoSuchImage(EngineError):
-    """The image is not on this host, and no registry gave it. The message is Docker's, then what the pull said."""
+    """The image is not on this host, and could not be pulled. The message is Docker's, followed by the reason why
+    the pull failed.
+    """
 
     http_status: ClassVar[int] = 404
 
@@ -39,7 +43,7 @@ class ImageGone(EngineError):
 
 
 class PullQueued(EngineError):
-    """The engine has not pulled an image yet, as it is busy with others. A later try may succeed."""
+    """The engine has not pulled an image yet, because it is busy with other pulls. A retry may succeed."""
 
     http_status: ClassVar[int] = 503
     retryable: ClassVar[bool] = True
@@ -58,17 +62,19 @@ class NoSuchContainer(EngineError):
 
 
 class LogsUnreadable(EngineError):
-    """The container's logs go where the engine cannot read them back from."""
+    """The container's log driver does not let the engine read its logs back."""
 
 
 class NetworkBusy(EngineError):
-    """A container is still on the network, or its end is still being cleaned up."""
+    """A network cannot be removed, because a container is still on it or the engine is still cleaning up after
+    one.
+    """
 
     http_status: ClassVar[int] = 403
 
 
 class NameConflict(EngineError):
-    """The name belongs to something that pyswarm did not make."""
+    """The name of a container or network is taken by something else on this host."""
 
     http_status: ClassVar[int] = 409
 

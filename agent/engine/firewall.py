@@ -1,4 +1,4 @@
-"""The containers and ports that the engine's iptables rules may name, from its list of containers. Pure."""
+"""Extracts from the engine's container list the addresses and ports that its iptables rules may name. Pure."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
@@ -10,7 +10,7 @@ _ANY = "0.0.0.0"  # noqa: S104 - compared, not bound
 
 
 def containers_of(listed: Iterable[Mapping[str, Any]]) -> tuple[EngineContainer, ...]:
-    """The running containers in the engine's list, with their IPv4 addresses and ports."""
+    """Returns the IPv4 addresses and the ports of each container in the engine's list."""
     return tuple(EngineContainer(frozenset(_addresses(each)), frozenset(_ports(each))) for each in listed)
 
 

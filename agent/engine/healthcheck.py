@@ -13,7 +13,9 @@ _DEFAULT_RETRIES = 3
 
 
 def healthcheck_config(given: HealthConfig) -> dict[str, Any]:
-    """The ``Healthcheck`` of ``POST /containers/create``. Fields that are left out come from the image."""
+    """Returns the ``Healthcheck`` for ``POST /containers/create``. Unset fields are left out, so the image's
+    values apply.
+    """
     found: dict[str, Any] = {
         "Test": list(given.test),
         "Interval": given.interval_ns,
@@ -26,10 +28,11 @@ def healthcheck_config(given: HealthConfig) -> dict[str, Any]:
 
 
 def health_status(state: Mapping[str, Any], check: Mapping[str, Any]) -> str:
-    """The health as the engine names it; empty without a health check.
+    """Returns a container's health (``starting``, ``healthy`` or ``unhealthy``), or an empty string if it has no
+    health check.
 
-    The engine also says ``unhealthy`` whenever it stops checking, at a pause or at the container's end. That
-    counts only if enough checks have failed.
+    The engine also says ``unhealthy`` whenever it stops checking, at a pause or at the container's end. This
+    function returns ``starting`` instead, unless enough checks in a row have failed.
     """
     health = state.get("Health") or {}
     found = str(health.get("Status") or "")
@@ -39,7 +42,9 @@ def health_status(state: Mapping[str, Any], check: Mapping[str, Any]) -> str:
 
 
 def failure_output(state: Mapping[str, Any]) -> str:
-    """The last line of a failed health check: before it, programs print their progress or a traceback."""
+    """Returns the last line that a container's latest health check printed, if that check failed; otherwise an
+    empty string. Earlier lines are usually progress messages or a traceback.
+    """
     checks = (state.get("Health") or {}).get("Log") or ()
     if not checks or not checks[-1].get("ExitCode"):
         return ""

@@ -1,4 +1,4 @@
-"""A container's limits, its confinement and its access to the host, as parts of ``HostConfig``. Pure."""
+"""Builds the parts of a container's ``HostConfig`` for its resource limits, security options and devices. Pure."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -14,7 +14,7 @@ _NO_NEW_PRIVILEGES = ("no-new-privileges", "no-new-privileges=true", "no-new-pri
 
 
 def limits(given: ResourceRequirements) -> dict[str, Any]:
-    """Memory, swap, CPU and processes."""
+    """Returns the ``HostConfig`` fields that limit memory, swap, CPU and the number of processes."""
     found: dict[str, Any] = {}
     if given.limits.memory_bytes:
         found["Memory"] = given.limits.memory_bytes
@@ -32,7 +32,7 @@ def limits(given: ResourceRequirements) -> dict[str, Any]:
 
 
 def kernel_settings(spec: ContainerSpec) -> dict[str, Any]:
-    """Capabilities, ulimits and kernel parameters."""
+    """Returns the ``HostConfig`` fields for capabilities, ulimits and sysctls."""
     found: dict[str, Any] = {
         "CapAdd": list(spec.capability_add),
         "CapDrop": list(spec.capability_drop),
@@ -43,7 +43,9 @@ def kernel_settings(spec: ContainerSpec) -> dict[str, Any]:
 
 
 def has_net_admin(host_config: Mapping[str, Any]) -> bool:
-    """Whether the engine gives a container NET_ADMIN. An added ``ALL`` gives way to a dropped capability."""
+    """Returns whether a container with this ``HostConfig`` has the capability NET_ADMIN. Dropping NET_ADMIN
+    overrides adding ``ALL``, and a privileged container always has the capability.
+    """
     added, dropped = (
         {name.upper().removeprefix("CAP_") for name in host_config.get(key) or ()} for key in ("CapAdd", "CapDrop")
     )
@@ -52,7 +54,9 @@ def has_net_admin(host_config: Mapping[str, Any]) -> bool:
 
 
 def confinement(privileges: Privileges, security_opt: Sequence[str]) -> dict[str, Any]:
-    """Security options from Docker's API and from pyswarm's own options, combined."""
+    """Returns the ``HostConfig`` fields for seccomp, AppArmor, SELinux, no-new-privileges and masked paths. It
+    combines the ``privileges`` of Docker's API with pyswarm's own ``security_opt``.
+    """
     options = [option for option in security_opt if option not in (*_NO_NEW_PRIVILEGES, _OPEN_PATHS)]
     if privileges.no_new_privileges or any(option in _NO_NEW_PRIVILEGES for option in security_opt):
         options.append("no-new-privileges")
@@ -80,26 +84,31 @@ def _label_options(given: SELinuxContext) -> list[str]:
 
 
 def plain_options(spec: TaskSpec) -> dict[str, Any]:
-    """The options of ``common.values.plain_options`` that are set."""
+    """Returns the ``HostConfig`` fields for the options that ``spec`` sets and that are passed to the engine
+    unchanged. ``common.values.plain_options`` lists these options.
+    """
     values = {option.engine_field: option.value_in(spec) for option in PLAIN_OPTIONS if option.engine_field}
     return {field: value for field, value in values.items() if value}
 
 
 def with_disk_quota(config: Mapping[str, Any], limit_bytes: int) -> dict[str, Any]:
-    """A container's configuration with a hard quota for its writable layer."""
+    """Returns a container's configuration with a hard quota for its writable layer."""
     return {**config, "HostConfig": {**config["HostConfig"], "StorageOpt": {"size": str(limit_bytes)}}}
 
 
 def with_cpus_at_most(config: dict[str, Any], nano_cpus: int) -> dict[str, Any]:
-    """A container's configuration for a host with ``nano_cpus``, 0 if not known. The engine refuses a higher
-    limit, although the container could not reach it."""
+    """Returns a container's configuration with its CPU limit capped at the host's ``nano_cpus``; unchanged if that
+    is 0 (unknown). The engine refuses a higher limit, although the container could not reach it.
+    """
     if not 0 < nano_cpus < config["HostConfig"].get("NanoCpus", 0):
         return config
     return {**config, "HostConfig": {**config["HostConfig"], "NanoCpus": nano_cpus}}
 
 
 def devices(given: HostOptions) -> dict[str, Any]:
-    """The host's devices in the container, and the limits of their use."""
+    """Returns the ``HostConfig`` fields that map host devices into a container, and that limit its block I/O
+    rates.
+    """
     found: dict[str, Any] = {
         "Devices": [
             {
@@ -122,7 +131,9 @@ def _rates(given: Sequence[DeviceRate]) -> list[dict[str, Any]]:
 
 
 def resource_env(given: Sequence[GenericResource]) -> list[str]:
-    """Variables as Docker sets them: ``DOCKER_RESOURCE_GPU=g1,g2``, or a number for what is only counted."""
+    """Returns the environment variables that tell a container its generic resources, as Docker sets them:
+    ``DOCKER_RESOURCE_GPU=g1,g2`` for named resources, or a number for counted resources.
+    """
     values: dict[str, list[str]] = {}
     for resource in given:
         if (named := resource.named_resource_spec) is not None:

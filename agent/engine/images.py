@@ -1,7 +1,7 @@
 """Finds images on the host, or pulls them with the credentials for their registry.
 
-Each pull has a connection of its own for as long as it lasts. aiodocker's own pull is not used: it would name
-another registry in the credentials than the one they were made for.
+Each pull has its own connection. aiodocker's pull is not used, because it would replace the registry's name in the
+credentials with another one.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ _POLL_INTERVAL_S = 5.0
 
 
 class EngineImages:
-    """The images of one engine."""
+    """Pulls images into one engine, and remembers which images the engine has."""
 
     def __init__(self, client: EngineClient, timeouts: PullTimeouts, local: LocalImages) -> None:
         self._local = local
@@ -38,11 +38,13 @@ class EngineImages:
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
         #: Images that were on this host when last looked for. Most tasks use one of them.
         self._seen: dict[str, None] = {}
-        #: The ids of images that the engine does not know by their names.
+        #: The engine's image IDs by name, for images that the engine does not know under that name.
         self._ids: dict[str, str] = {}
 
     async def ensure(self, image: str, auth: RegistryAuth, otherwise: Otherwise | None) -> None:
-        """Pulls the image, unless it was on this host when last looked for. One pull of an image at a time."""
+        """Pulls the image, unless it is on this host or was when last checked. If the pull fails, the fallback
+        ``otherwise`` is called to get the image. Calls for the same image run one at a time.
+        """
         async with self._locks.setdefault(image, asyncio.Lock()):
             if image in self._seen or await self._has(image):
                 return
@@ -57,15 +59,17 @@ class EngineImages:
                 raise NoSuchImage(image, "the registry gave something else")
 
     def name_here(self, image: str) -> str:
-        """What the engine calls an image."""
+        """Returns the reference by which this engine knows an image: the name itself, or the image's ID if it was
+        loaded without that name.
+        """
         return self._ids.get(image, image)
 
     async def lost(self, image: str) -> bool:
-        """Whether the image was removed from this host since it was last seen."""
+        """Returns whether the image was on this host when last checked, and has been removed since."""
         return image in self._seen and not await self._has(image)
 
     async def tcp_ports(self, image_id: str) -> list[int]:
-        """The TCP ports that an image exposes; none if it was removed by force."""
+        """Returns the TCP ports that an image exposes; an empty list if the image was removed by force."""
         try:
             async with self._client.call("image_inspect"):
                 shown = await self._client.docker.images.inspect(image_id)
@@ -76,6 +80,7 @@ class EngineImages:
         return exposed_tcp_ports((shown.get("Config") or {}).get("ExposedPorts") or ())
 
     async def _has(self, image: str) -> bool:
+        """Asks the engine whether it has the image, and remembers the answer."""
         self._seen.pop(image, None)
         try:
             async with self._client.call("image_inspect"):
@@ -89,7 +94,9 @@ class EngineImages:
         return True
 
     async def pull(self, image: str, auth: RegistryAuth) -> None:
-        """Pulls the image, whatever this host has. Raises NoSuchImage if the registry does not give it."""
+        """Pulls the image, even if this host has it. Raises NoSuchImage if the pull fails, or if the registry's
+        rate limit has recently refused it.
+        """
         loop = asyncio.get_running_loop()
         if reason := self._limits.refusal(image, auth, loop.time()):
             raise NoSuchImage(image, reason)
@@ -120,7 +127,9 @@ class EngineImages:
             self._pulls.end(pull, loop.time())
 
     async def _next(self, lines: AsyncGenerator[bytes, None], pull: Pull, image: str) -> bytes | None:
-        """The next line, or None at the end. Raises NoSuchImage or PullQueued after too long a silence."""
+        """Returns the next progress line of a pull, or None at its end. Raises NoSuchImage or PullQueued if the
+        pull makes no progress for too long.
+        """
         loop = asyncio.get_running_loop()
         reading = asyncio.ensure_future(anext(lines, None))
         try:
@@ -131,8 +140,7 @@ class EngineImages:
                     raise (
                         PullQueued(image, silence.reason) if silence.waits else NoSuchImage(image, silence.reason)
                     )
-                # Looked at again now and then, as other pulls may end meanwhile and change how long this one may
-                # wait.
+                # The deadline is recomputed at intervals, because other pulls may end meanwhile and change it.
                 await asyncio.wait([reading], timeout=min(left_s, _POLL_INTERVAL_S))
                 if reading.done():
                     return reading.result()
@@ -141,7 +149,7 @@ class EngineImages:
             await asyncio.gather(reading, return_exceptions=True)
 
     async def _lines(self, image: str, auth: RegistryAuth) -> AsyncGenerator[bytes, None]:
-        """The engine's progress messages of a pull, line by line."""
+        """Starts a pull, and yields the engine's progress messages line by line."""
         # Without a tag the engine would pull every tag of the image.
         params = {"fromImage": with_tag(image)}
         headers = {"X-Registry-Auth": auth.value} if auth.value else {}

@@ -1,4 +1,4 @@
-"""What the agent needs of an engine to exchange images with other hosts."""
+"""The interface that the agent needs of an engine to exchange images with other hosts, and to remove images."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Container, Sequence
 from pathlib import Path
@@ -11,8 +11,9 @@ from pyswarm.agent.engine.errors import NoSuchImage
 from pyswarm.common.docker.image_content import ImageContent
 from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
 
-#: Brings an image from elsewhere, after no registry gave it for this reason. Returns the engine's id for it if it
-#: could not get its name, which is so for names with a registry's digest. Raises PyswarmError.
+#: A fallback that gets an image from elsewhere, given the error of the failed pull. It returns the engine's ID of
+#: the image if the image could not get its name, as with a name that has a registry's digest, and otherwise an
+#: empty string. It raises PyswarmError.
 Otherwise = Callable[[NoSuchImage], Awaitable[str]]
 
 
@@ -28,25 +29,30 @@ class LocalImage(msgspec.Struct, frozen=True):
 
 
 class DiskSpace(NamedTuple):
-    """Of the file system with the engine's images."""
+    """The free and total bytes of the file system that holds the engine's images."""
 
     free_bytes: int
     total_bytes: int
 
 
 class ImageStore(Protocol):
-    """The images of an engine. Each call raises ``EngineError``."""
+    """The operations that find, export, load and remove the images of an engine. Each call may raise
+    ``EngineError``.
+    """
 
     #: Called with the id and the name of each image that a pull has added.
     on_added: Callable[[str, str], None]
 
     async def find(self, name: str, key: str = "") -> LocalImage | None:
-        """The image of that name, if this host has one. With a ``key`` it is the one with that content, which may
-        have lost the name to another."""
+        """Returns this host's image of that name, or None. With a ``key``, which is the digest of an image's
+        content, it returns the image with that content, even if another image has taken the name.
+        """
         ...
 
     async def is_incomplete(self, name: str) -> bool:
-        """Whether the engine lists an image of that name but lacks parts of it, so that it cannot be saved."""
+        """Returns whether the engine lists an image of that name but lacks parts of it, so that it cannot be
+        saved.
+        """
         ...
 
     async def retain(self, image: LocalImage) -> None:
@@ -54,46 +60,57 @@ class ImageStore(Protocol):
         ...
 
     def assume(self, image_id: str, content: ImageContent) -> None:
-        """Takes an image to have this content from now on, however the engine shows it."""
+        """Records the content of an image, which from now on overrides what the engine reports about the image."""
         ...
 
     def parts(
         self, image: LocalImage, wanted: Container[str], folder: Path
     ) -> AsyncGenerator[SavedLayer | bytes, None]:
-        """The image's configuration and those of its layers that are ``wanted``, in any order. They pass through
-        files in ``folder``."""
+        """Exports an image, and yields its configuration file and the layers whose digests are in ``wanted``, in
+        any order. The layers pass through temporary files in ``folder``.
+        """
         ...
 
     async def present(self, layers: Sequence[str]) -> int:
-        """How many of an image's layers, counted from the first, an archive for this engine can leave out."""
+        """Returns how many of an image's layers, counted from the first, the engine has already, so that an
+        archive can leave them out.
+        """
         ...
 
     async def all(self, wanted: ImageFilter) -> Sequence[ImageInfo]:
-        """The images that pass the filters."""
+        """Returns the images that match the filters."""
         ...
 
     async def every(self) -> Sequence[ImageInfo]:
-        """All images, including intermediate ones."""
+        """Returns all images, including intermediate images."""
         ...
 
     async def prune(self, wanted: ImageFilter, needed: Collection[str] = ()) -> ImagesPruned:
-        """Removes the images that pass the filters and that no container uses, except the ``needed`` ids."""
+        """Removes the images that match the filters and that no container uses, except those whose IDs are in
+        ``needed``.
+        """
         ...
 
     async def remove_unused(self, image_ids: Sequence[str], spared: Container[str]) -> Sequence[str]:
-        """Removes those of the images that no container uses and no other image is built on, with the steps of
-        their builds except the ``spared`` ids. Returns the ids of those that are gone."""
+        """Removes each of the given images that no container uses and no other image is built on, together with
+        its intermediate parent images that are not in ``spared``. Returns the given IDs whose images are gone.
+        """
         ...
 
     async def space(self) -> DiskSpace | None:
-        """None if the engine's directory cannot be seen from here."""
+        """Returns the free and total space of the engine's disk, or None if this process cannot see the engine's
+        directory.
+        """
         ...
 
     async def prune_build_cache(self, unused_for_h: int) -> int:
-        """Removes BuildKit's cache that has not been used for so long; returns the bytes that it freed."""
+        """Removes BuildKit's cache that has not been used for ``unused_for_h`` hours, and returns the freed
+        bytes.
+        """
         ...
 
     async def load(self, archive: AsyncIterator[bytes], name: str) -> LocalImage:
-        """Adds the image in an archive, which has this ``name`` there, or none. Nothing of it stays if that
-        fails."""
+        """Loads an image archive into the engine, and returns the image. ``name`` is the tag in the archive, or
+        empty. A failed load leaves nothing of the image behind.
+        """
         ...

@@ -23,8 +23,9 @@ ENGINE_STOPPED = "the container ended when the engine or its host stopped"
 
 
 def stop_signal_in(events: Iterable[Mapping[str, Any]], stop_signal: str) -> str:
-    """Returns the number of the first signal in a container's events that asked it to stop; empty if none did.
-    ``stop_signal`` is the container's own, as a name or a number."""
+    """Returns the number of the first signal in a container's events that asked it to stop, or an empty string if
+    there was none. ``stop_signal`` is the container's configured stop signal, as a name or a number.
+    """
     own = stop_signal.upper().removeprefix("SIG")
     harmless = {str(s.value) for s in _NOT_FOR_STOPPING if own not in (s.name.removeprefix("SIG"), str(s.value))}
     sent = (str(event["Actor"]["Attributes"].get("signal", "")) for event in events if event["Action"] == "kill")
@@ -32,7 +33,9 @@ def stop_signal_in(events: Iterable[Mapping[str, Any]], stop_signal: str) -> str
 
 
 class Interruptions:
-    """Asks one engine what ended its containers."""
+    """Finds out whether a signal or the engine's shutdown stopped a container, or the container ended by
+    itself.
+    """
 
     def __init__(self, client: EngineClient) -> None:
         self._client = client
@@ -41,11 +44,15 @@ class Interruptions:
         self._stopped_with_live_restore = False
 
     def engine_lost(self) -> None:
-        """Remembers the setting with which the engine went away, because it may come back with another one."""
+        """Records whether live-restore was enabled when the engine became unreachable, because the engine may come
+        back with another setting.
+        """
         self._stopped_with_live_restore = self.live_restore
 
     async def of(self, shown: Mapping[str, Any]) -> str:
-        """Returns what stopped a container that has ended, given its inspection; empty if it ended by itself."""
+        """Returns a message that says what stopped an exited container, given its inspection. The message is empty
+        if the container ended by itself.
+        """
         state = shown["State"]
         events = await self._events(shown["Id"], _seconds(state["StartedAt"]))
         if number := stop_signal_in(events, shown["Config"].get("StopSignal") or ""):
@@ -57,6 +64,9 @@ class Interruptions:
         return ENGINE_STOPPED if started_s is None or started_s > _seconds(state["FinishedAt"]) else ""
 
     async def _events(self, container_id: str, since_s: float) -> list[Any]:
+        """Returns a container's ``kill`` and ``die`` events since ``since_s``, as far as the engine still has
+        them.
+        """
         now_s = time.time()
         query = {
             "filters": json.dumps({"container": [container_id], "event": ["kill", "die"]}),

@@ -1,6 +1,7 @@
-"""The images that an engine has, and their way in and out as archives.
+"""Lists, exports, loads and removes the images of a real engine.
 
-``images`` gets images from registries. This is for images that come from other hosts, and go there.
+This module handles the images that are exchanged with other hosts as archives. ``images.py`` pulls images from
+registries.
 """
 
 import asyncio
@@ -62,19 +63,22 @@ _NOT_UNPACKED = re.compile(r"^Error unpacking image (\S+): (.*)", re.MULTILINE)
 
 
 class LocalImages:
-    """The images of a real engine."""
+    """Implements ``ImageStore`` for a real engine: finds, exports, loads and removes its images."""
 
     def __init__(self, client: EngineClient) -> None:
         self._client = client
         self.on_added: Callable[[str, str], None] = lambda _image_id, _name: None
-        #: By the ids of images, as of the last list.
+        #: The cached content of each image, by ID. Each full listing drops the images that are gone.
         self._contents: dict[str, ImageContent] = {}
-        #: By the ids of images that the engine shows otherwise than the engine that they came from.
+        #: The true content, by ID, of the images that this engine shows differently from the engine that they came
+        #: from.
         self._assumed: dict[str, ImageContent] = {}
 
     async def find(self, name: str, key: str = "") -> LocalImage | None:
-        """The image of that name, if this host has one that can be passed on. With a ``key`` it is the one with
-        that content, whatever its name is by now."""
+        """Returns this host's image of that name, or None if there is no such image or its content cannot be
+        determined. With a ``key``, which is the digest of an image's content, it returns the image with that
+        content, whatever its name is by now.
+        """
         image = await self._named(name)
         if not key or (image is not None and image.content.key == key):
             return image
@@ -82,7 +86,9 @@ class LocalImages:
         return await self._named(other.id) if other is not None else None
 
     async def every(self) -> Sequence[ImageInfo]:
-        """Lists all images. An earlier build is an intermediate image if a later one only added steps to it."""
+        """Returns all images, including intermediate images. An earlier build becomes an intermediate image if a
+        later build only added steps to it.
+        """
         async with self._client.call("image_list"):
             listed: Any = await self._client.docker.images.list(all="1", digests="1")
         ids = {each["Id"] for each in listed}
@@ -90,6 +96,7 @@ class LocalImages:
         return [_info_of(each, await self._content(each["Id"])) for each in listed]
 
     async def _named(self, name: str) -> LocalImage | None:
+        """Returns the image with this name or ID; None if it is missing or its content cannot be determined."""
         shown = await self._inspect(name)
         try:
             content = self._assumed.get(shown.get("Id", "")) or content_shown(shown)
@@ -98,7 +105,7 @@ class LocalImages:
         return _image_of(shown, content)
 
     async def _inspect(self, name: str) -> Mapping[str, Any]:
-        """The image as the engine shows it; empty if there is none."""
+        """Returns the engine's raw inspection of an image; empty if there is no such image."""
         if not is_image_reference(name):
             # The name becomes a part of the request's path.
             return {}
@@ -111,14 +118,20 @@ class LocalImages:
             raise
 
     async def is_incomplete(self, name: str) -> bool:
-        """Containerd's image store does not pull a layer that it has unpacked already, and then shows the image
-        without a root file system."""
+        """Returns whether the engine lists an image of that name without a root file system.
+
+        This happens with containerd's image store, which does not pull a layer that it has unpacked already.
+        """
         shown = await self._inspect(name)
         return bool(shown) and not (shown.get("RootFS") or {}).get("Type")
 
     async def retain(self, image: LocalImage) -> None:
-        """With containerd's image store, BuildKit deletes the image whose name it takes, even while containers use
-        it. Loading a reference to the image gives it the hidden name that dangling images have."""
+        """Makes sure that the image survives as a dangling image when a new build takes its name.
+
+        With containerd's image store, BuildKit deletes the image whose name it takes, even while containers use
+        it. Loading a reference to the image gives it the hidden name that dangling images have. Other stores need
+        nothing.
+        """
         async with self._client.call("image_inspect"):
             # Only that store has descriptors, and only newer versions of the API than ours show them.
             shown: Any = await self._client.docker._query_json(f"images/{image.id}/json", versioned_api=False)
@@ -127,12 +140,14 @@ class LocalImages:
                 await self._load(reference_to(descriptor))
 
     def assume(self, image_id: str, content: ImageContent) -> None:
-        """Takes an image to have this content from now on."""
+        """Records the content of an image, which from now on overrides what the engine reports about the image."""
         remember(self._assumed, image_id, content, MAX_REMEMBERED_IMAGES)
         self._contents.pop(image_id, None)
 
     async def all(self, wanted: ImageFilter) -> Sequence[ImageInfo]:
-        """The images that pass the filters. Those that are named in a filter need not be here."""
+        """Returns the images that match the filters. The result is empty if a filter names an image that this host
+        lacks.
+        """
         try:
             async with self._client.call("image_list"):
                 listed: Any = await self._client.docker.images.list(filters=_lists(wanted), digests="1")
@@ -143,14 +158,20 @@ class LocalImages:
         return [_info_of(each, await self._content(each["Id"])) for each in listed]
 
     async def _content(self, image_id: str) -> ImageContent | None:
-        """The content of an image, which is what its id stands for."""
+        """Returns the content of the image with this ID, or None if it cannot be determined. The result is cached,
+        because the content of an ID never changes.
+        """
         if image_id not in self._contents and (image := await self._named(image_id)) is not None:
             self._contents[image_id] = image.content
         return self._contents.get(image_id)
 
     async def prune(self, wanted: ImageFilter, needed: Collection[str] = ()) -> ImagesPruned:
-        """Removes images one by one: an engine's own prune spares none, and also takes names from images that are
-        used."""
+        """Removes the images that match the filters and that no container uses, except those whose IDs are in
+        ``needed``.
+
+        The images are removed one by one, because the engine's own prune cannot spare any, and also untags images
+        that are in use.
+        """
         staying = {*needed, *await self._used()}
         every = await self.every()
         before, removed = await self._size(), list[str]()
@@ -167,12 +188,18 @@ class LocalImages:
         return ImagesPruned(removed=tuple(removed), reclaimed_bytes=max(before - await self._size(), 0))
 
     async def _used(self) -> set[str]:
+        """Returns the IDs of the images that containers use, running or not."""
         async with self._client.call("container_list"):
             containers = await self._client.docker.containers.list(all=True)
         return {str(container["ImageID"]) for container in containers}
 
     async def remove_unused(self, image_ids: Sequence[str], spared: Container[str]) -> Sequence[str]:
-        """Removes parents one by one, as the engine would also take a user's base image that has lost its tag."""
+        """Removes each of the given images that no container uses and no other image is built on, together with
+        its intermediate parent images that are not in ``spared``. Returns the given IDs whose images are gone.
+
+        Parents are removed one by one, because the engine would also remove a user's base image that has lost its
+        tag.
+        """
         used, images = await self._used(), {image.id: image for image in await self.every()}
 
         async def remove(image: ImageInfo) -> bool:
@@ -194,7 +221,9 @@ class LocalImages:
 
     @asynccontextmanager
     async def pulling(self, name: str) -> AsyncIterator[None]:
-        """Around a pull: calls ``on_added``, unless the host had the image already under any name."""
+        """Wraps a pull of ``name``, and afterwards calls ``on_added``, unless the host already had the image under
+        any name.
+        """
         async with self._client.call("image_list"):
             before = {each["Id"] for each in await self._client.docker.images.list(all="1")}
         yield
@@ -203,7 +232,9 @@ class LocalImages:
             self.on_added(image_id, name)
 
     async def space(self) -> DiskSpace | None:
-        """The space of the engine's root directory."""
+        """Returns the free and total space of the file system with the engine's root directory; None if it cannot
+        be read.
+        """
         async with self._client.call("info"):
             info: Any = await self._client.docker.system.info()
         try:
@@ -213,25 +244,29 @@ class LocalImages:
         return DiskSpace(usage.free, usage.total)
 
     async def prune_build_cache(self, unused_for_h: int) -> int:
-        """The engine keeps what a running build uses."""
+        """Removes the build cache that has not been used for ``unused_for_h`` hours, and returns the freed bytes.
+        The engine keeps what a running build uses.
+        """
         params = {"filters": json.dumps({"until": {f"{unused_for_h}h": True}})}
         async with self._client.call("build_prune", timeout_s=_SAVE_IDLE_TIMEOUT_S):
             answer: Any = await self._client.docker._query_json("build/prune", method="POST", params=params)
         return int(answer.get("SpaceReclaimed") or 0)
 
     async def _remove(self, name: str, *, keeps_parents: bool = False) -> list[str]:
-        """Removes an image or one of its names; returns what was removed."""
+        """Removes an image or one of its names. Returns lines such as ``untagged: NAME`` and ``deleted: ID``, or
+        an empty list if the engine refuses.
+        """
         try:
             async with self._client.call("image_remove", timeout_s=_REMOVE_TIMEOUT_S):
                 gone: Any = await self._client.docker.images.delete(name, noprune=keeps_parents)
         except EngineRefusal as exc:
-            # A container has begun to use it since it was listed, or its last name has gone with it.
+            # A container has begun to use the image since it was listed, or the image went with an earlier name.
             log.info("an image was not pruned", image=name, reason=str(exc))
             return []
         return [f"{what.lower()}: {which}" for each in gone for what, which in each.items()]
 
     async def _size(self) -> int:
-        """The bytes of all layers; 0 if the engine takes too long to tell."""
+        """Returns the total size of all image layers in bytes; 0 if the engine does not answer in time."""
         try:
             async with self._client.call("system_df", timeout_s=SIZES_TIMEOUT_S):
                 answer: Any = await self._client.docker._query_json("system/df", method="GET")
@@ -240,8 +275,9 @@ class LocalImages:
         return int(answer.get("LayersSize") or 0)
 
     async def present(self, layers: Sequence[str]) -> int:
-        """Counts the layers that other images have in the same order. Containerd's image store needs all of
-        them."""
+        """Returns how many of an image's layers, counted from the first, the engine has already in the same order,
+        so that an archive can leave them out. Returns 0 for containerd's image store, which needs all layers.
+        """
         async with self._client.call("info"):
             info: Any = await self._client.docker.system.info()
         if ["driver-type", "io.containerd.snapshotter.v1"] in (info.get("DriverStatus") or ()):
@@ -252,7 +288,9 @@ class LocalImages:
     async def parts(
         self, image: LocalImage, wanted: Container[str], folder: Path
     ) -> AsyncGenerator[SavedLayer | bytes, None]:
-        """Has the engine save the image, and picks out what is asked for."""
+        """Has the engine save the image, and yields its configuration file and the layers whose digests are in
+        ``wanted``. The layers pass through temporary files in ``folder``.
+        """
         path = f"/v{'.'.join(map(str, self._client.api))}/images/{quote(image.id, safe='')}/get"
         sock = await self._client.connect()
         found = _parts(sock, path, image.content.layers, wanted, folder)
@@ -268,13 +306,18 @@ class LocalImages:
             with suppress(OSError):
                 sock.shutdown(socket.SHUT_RDWR)
             if step is not None:
-                # The thread ends now, as the engine's answer does.
+                # The thread ends now, because its socket was shut down.
                 await asyncio.gather(step, return_exceptions=True)
             found.close()
             sock.close()
 
     async def load(self, archive: AsyncIterator[bytes], name: str) -> LocalImage:
-        """Sends the archive to the engine, which unpacks it once it has all of it."""
+        """Loads an image archive into the engine, and returns the image. ``name`` is the tag in the archive, or
+        empty.
+
+        If the engine cannot unpack the image, the image is removed, the name returns to the image that had it
+        before, and EngineError is raised.
+        """
         before = await self._inspect(name)
         failures: list[PyswarmError] = []
 
@@ -309,7 +352,7 @@ class LocalImages:
                 await self._client.docker.images.tag(image_id, repository, tag=tag)
 
     async def _load(self, archive: AsyncIterator[bytes]) -> str:
-        """Returns what the engine has printed."""
+        """Sends an archive to the engine's ``POST /images/load``, and returns the end of the engine's output."""
         said = ""
         async with (
             self._client.session() as session,
@@ -333,7 +376,9 @@ class LocalImages:
 def _parts(
     sock: socket.socket, path: str, layers: tuple[str, ...], wanted: Container[str], folder: Path
 ) -> Generator[SavedLayer | bytes, None, None]:
-    """Asks the engine at the other end of ``sock`` for an archive, and yields parts of it. Blocks."""
+    """Requests a saved image from the engine at the other end of ``sock``, and yields the image's configuration
+    file and its ``wanted`` layers. Blocks.
+    """
     sock.settimeout(_SAVE_IDLE_TIMEOUT_S)
     connection = http.client.HTTPConnection("engine")
     connection.sock = sock
@@ -361,7 +406,7 @@ def _image_of(shown: Mapping[str, Any], content: ImageContent) -> LocalImage:
 
 
 def _seconds(time_text: object) -> float:
-    """An engine's time in seconds since 1970; 0 if it has none."""
+    """Converts a timestamp of the engine to seconds since 1970; 0 if it is missing or invalid."""
     try:
         return max(datetime.fromisoformat(str(time_text)).timestamp(), 0.0)
     except ValueError:
@@ -371,8 +416,12 @@ def _seconds(time_text: object) -> float:
 def prunable(
     images: Sequence[ImageInfo], used: Container[str], wanted: ImageFilter, now_s: float
 ) -> Iterator[ImageInfo]:
-    """The images that pass the filters, and that neither a container uses nor anybody wants to keep. The newest
-    come first, as they may be built on older ones. Raises InvalidArgument for a filter that cannot be read."""
+    """Yields the images that a prune may remove: they match the filters, their IDs are not in ``used``, and they
+    have no name in ``wanted.keep``.
+
+    The newest images come first, because they may be built on older images. Raises InvalidArgument for an invalid
+    filter.
+    """
     filters = wanted.filters
     dangling = filters.get("dangling", ("true",))[-1].lower()
     only_dangling = dangling in ("1", "t", "true")
@@ -395,7 +444,7 @@ def prunable(
 
 
 def ancestors_of(image_id: str, images: Sequence[ImageInfo]) -> set[str]:
-    """The ids of an image's parent, of that one's parent, and so on."""
+    """Returns the IDs of an image's parent, its parent's parent, and so on."""
     parents, found = {image.id: image.parent for image in images}, set[str]()
     while (image_id := parents.get(image_id, "")) and image_id not in found:
         found.add(image_id)
@@ -407,7 +456,9 @@ def _lists(wanted: ImageFilter) -> dict[str, list[str]]:
 
 
 def _tags(image: Mapping[str, Any]) -> tuple[str, ...]:
-    """Containerd's image store also lists the digest by which an image was pulled among its tags."""
+    """Returns an image's real tags, without ``<none>:<none>`` and without digests. Containerd's image store lists
+    the digest by which an image was pulled among its tags.
+    """
     return tuple(name for name in image.get("RepoTags") or () if name != _NAMELESS and "@" not in name)
 
 
@@ -426,5 +477,5 @@ def _info_of(listed: Mapping[str, Any], content: ImageContent | None) -> ImageIn
 
 
 def _in_common(one: Sequence[str], other: Sequence[str]) -> int:
-    """How many digests at their beginnings are the same."""
+    """Returns the length of the common prefix of two lists of layer digests."""
     return sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], zip(one, other, strict=False)))

@@ -12,8 +12,12 @@ _PROBE = "pyswarm-log-settings"
 
 
 class LogRotation:
-    """The API does not show an engine's ``log-opts``, and a container's own would replace them. So they are read
-    from a container that is never started, once after each start of the engine."""
+    """Adds log rotation to the containers of tasks if the engine's default would let their logs grow without
+    limit.
+
+    The API does not show an engine's ``log-opts``, and a container's own options would replace them. So they are
+    read from a probe container that is never started, once after each start of the engine.
+    """
 
     def __init__(self, client: EngineClient) -> None:
         self._client = client
@@ -25,7 +29,9 @@ class LogRotation:
         self._is_unlimited = None
 
     async def applied_to(self, config: Mapping[str, Any]) -> Mapping[str, Any]:
-        """A container's configuration, with rotation unless it or the engine has a setting."""
+        """Returns a container's configuration with log rotation added, unless the container has its own log
+        settings or the engine's default limits logs already.
+        """
         if any(config["HostConfig"].get("LogConfig", {}).values()):
             return config
         async with self._probing:
@@ -36,9 +42,12 @@ class LogRotation:
         return {**config, "HostConfig": {**config["HostConfig"], "LogConfig": ROTATED}}
 
     async def _engine_default(self, image: str) -> Mapping[str, Any]:
+        """Returns the ``LogConfig`` that the engine gives a container by default, by creating and removing a probe
+        container.
+        """
         containers = self._client.docker.containers
         probe: dict[str, Any] = {"Image": image, "Entrypoint": ["true"], "HostConfig": {"NetworkMode": "none"}}
-        # An agent that was killed may have left one.
+        # An agent that was killed may have left its probe container behind.
         await self._remove_probe()
         try:
             async with self._client.call("container_create"):
@@ -55,5 +64,7 @@ class LogRotation:
 
 
 def is_unlimited(log_config: Mapping[str, Any]) -> bool:
-    """Whether logs with these settings grow without end. Other drivers rotate, or keep the logs elsewhere."""
+    """Returns whether logs with these settings grow without limit, which is so for ``json-file`` without
+    ``max-size``. Other drivers rotate logs, or keep them elsewhere.
+    """
     return log_config["Type"] == "json-file" and "max-size" not in (log_config.get("Config") or {})

@@ -1,7 +1,8 @@
-"""Container logs from the engine, as frames of whole lines with their times.
+"""Reads container logs from the engine, as frames of whole lines with their timestamps.
 
-Logs have connections of their own: one that is followed holds its connection for as long as it is read, and other
-calls must not wait for it. Nothing is read ahead of the caller, so a slow reader slows the engine down.
+Logs have their own connections, because a followed log holds its connection for as long as it is read, and other
+calls must not wait for that connection. Nothing is read ahead of the caller, so a slow reader slows the engine
+down.
 """
 
 import re
@@ -25,7 +26,8 @@ from pyswarm.common.docker.log_frames import (
     frame,
 )
 
-#: Lines that exist already come without a pause, unless the engine searches through many that were not asked for.
+#: The read timeout for a log that is not followed. Existing lines come without a pause, unless the engine searches
+#: through many lines that were not asked for.
 IDLE_TIMEOUT_S = 60.0
 _TIME = re.compile(rb"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}(Z|[+-]\d\d:\d\d) ")
 
@@ -39,8 +41,9 @@ class EngineLogs:
         self._session: aiohttp.ClientSession | None = None
 
     async def read(self, name: str, query: LogQuery) -> AsyncGenerator[bytes, None]:
-        """Yields whole frames as they come. Raises NoSuchContainer, LogsUnreadable, EngineUnavailable or
-        EngineError."""
+        """Yields a container's log as whole frames, as they arrive. Raises NoSuchContainer, LogsUnreadable,
+        EngineUnavailable or EngineError.
+        """
         params = {
             "stdout": str(int(query.stdout)),
             "stderr": str(int(query.stderr)),
@@ -88,8 +91,9 @@ class EngineLogs:
 
 
 def _refusal(name: str, status: int, body: str) -> EngineError:
+    """Returns the error to raise for the engine's error response to a request for logs."""
     text = error_text(body)
-    # 409: the container is being removed.
+    # Status 409 means that the container is being removed.
     if status in (404, 409):
         return NoSuchContainer(name)
     if status == 501 or "does not support reading" in text:
@@ -106,8 +110,9 @@ class FramedLogParser:
         self._rest = b""
 
     def feed(self, data: bytes) -> bytes:
-        """Returns the frames that are complete now. Raises EngineError with the engine's message when it sent
-        one."""
+        """Adds received bytes, and returns the frames that are now complete, with their timestamps in UTC. Raises
+        EngineError if the engine sent an error message or a line that is too long.
+        """
         data = self._rest + data if self._rest else data
         position, size, is_plain = 0, len(data), True
         while (start := position + HEADER_BYTES) <= size:
@@ -128,21 +133,22 @@ class FramedLogParser:
         return frames if is_plain else _in_utc(frames)
 
     def end(self) -> bytes:
-        """Called at the end of the log: a frame that was cut short is dropped."""
+        """Returns no bytes at the end of the log, so an incomplete last frame is dropped."""
         return b""
 
 
 class TtyLogParser:
-    """Parses the log of a container with a terminal: lines, each with its time, without frames.
+    """Parses the log of a container with a terminal, which comes as plain lines with timestamps, and turns it into
+    frames.
 
-    The engine splits long lines into parts, and puts a time before each.
+    The engine splits long lines into parts, and puts a timestamp before each part.
     """
 
     def __init__(self) -> None:
         self._rest = b""
 
     def feed(self, data: bytes) -> bytes:
-        """Returns the lines that are complete now, as frames."""
+        """Adds received bytes, and returns the lines that are now complete, as frames."""
         self._rest += data
         frames = []
         while (size := self._first_line()) and self._rest:
@@ -151,7 +157,9 @@ class TtyLogParser:
         return _in_utc(b"".join(frames))
 
     def _first_line(self) -> int:
-        """The length of the first line; 0 while it is not known yet."""
+        """Returns the length of the first buffered line, or of the first part of a split line; 0 if it is not
+        complete yet.
+        """
         newline = self._rest.find(b"\n") + 1
         if part := _next_part(self._rest, newline or len(self._rest)):
             return part
@@ -160,16 +168,20 @@ class TtyLogParser:
         return newline
 
     def end(self) -> bytes:
-        """Returns what is left at the end of the log: a line without its line feed."""
+        """Returns the log's last line as a frame if it had no line feed, and otherwise no bytes. Call it at the
+        end of the log.
+        """
         text, self._rest = self._rest, b""
         return _in_utc(frame(STDOUT, text)) if text else b""
 
 
 def _next_part(text: bytes, end: int) -> int:
-    """Where the second part of the line at the start of ``text`` begins, before ``end``; 0 if there is none.
+    """Returns the offset of the second part of a long line that the engine has split, or 0 if no second part
+    begins before ``end``. The line is at the start of ``text``.
 
-    Text that only looks like a time is not taken for one: a part's time is exactly one part further, or it is the
-    same as the first. A part is longer if it has details, or if the log driver has replaced invalid characters.
+    Each part begins with a timestamp. To avoid mistaking the program's output for one, a timestamp counts only if
+    it is exactly one part's length further, or equals the first. A part is longer than usual if it has details, or
+    if the log driver has replaced invalid characters.
     """
     if (time := _TIME.match(text)) is None:
         return 0
@@ -178,8 +190,9 @@ def _next_part(text: bytes, end: int) -> int:
 
 
 def _in_utc(frames: bytes) -> bytes:
-    """The same frames with times in UTC, as one log driver uses its host's time zone. Text without a time belongs
-    to the line before."""
+    """Returns the frames with their timestamps converted to UTC, because one log driver uses its host's time zone.
+    A frame without a timestamp gets that of the frame before it, and is dropped if there is none.
+    """
     result: list[bytes] = []
     position, time, stream = 0, b"", STDOUT
     while position < len(frames):
@@ -198,7 +211,9 @@ def _in_utc(frames: bytes) -> bytes:
 
 
 def _utc(time: bytes) -> bytes:
-    """``2026-01-02T03:04:05.000000006+01:00`` -> ``2026-01-02T02:04:05.000000006Z``."""
+    """Converts a timestamp to UTC: ``2026-01-02T03:04:05.000000006+01:00`` becomes
+    ``2026-01-02T02:04:05.000000006Z``.
+    """
     text = time.decode()
     moment = datetime.fromisoformat(text[:19] + text[29:]).astimezone(UTC)
     return f"{moment:%Y-%m-%dT%H:%M:%S}{text[19:29]}Z".encode()

@@ -1,4 +1,4 @@
-"""Mounts as the engine's API describes them. Pure."""
+"""Translates mounts into the format of the engine's API. Pure."""
 
 from typing import Any
 
@@ -9,7 +9,9 @@ from pyswarm.common.types.container import BindOptions, Mount, TmpfsOptions, Vol
 
 
 def file_mount(given: FileMount) -> dict[str, Any]:
-    """A read-only bind mount. As a mount, not a bind, for which the engine would create a missing source."""
+    """Returns the entry of ``HostConfig.Mounts`` for a read-only bind mount. ``HostConfig.Binds`` is not used,
+    because there the engine would create a missing source.
+    """
     return {
         "Type": "bind",
         "Source": given.source,
@@ -20,8 +22,12 @@ def file_mount(given: FileMount) -> dict[str, Any]:
 
 
 def tmpfs_text(given: Mount) -> str:
-    """The value for ``HostConfig.Tmpfs``, if the mount has options that belong there: a mount takes ``exec`` only
-    from engine 27 on, and never an owner. Empty for any other mount."""
+    """Returns the options of a tmpfs mount as a value for ``HostConfig.Tmpfs``, or an empty string if the mount
+    belongs in ``HostConfig.Mounts``.
+
+    ``Tmpfs`` is needed for some options: an entry of ``Mounts`` accepts ``exec`` only from engine 27 on, and never
+    an owner.
+    """
     tmpfs = given.tmpfs_options or TmpfsOptions()
     options = ["=".join(option) for option in tmpfs.options]
     if not options or not all(map(PLAIN_TMPFS_OPTION.fullmatch, options)):
@@ -35,7 +41,9 @@ def tmpfs_text(given: Mount) -> str:
 
 
 def user_mount(given: Mount) -> dict[str, Any]:
-    """A mount from the service's spec. Sources that the spec wants created exist by now."""
+    """Returns the entry of ``HostConfig.Mounts`` for a mount of the service's spec. The agent has already created
+    the sources that the spec wants created.
+    """
     found: dict[str, Any] = {"Type": given.type, "Target": given.target, "ReadOnly": given.read_only}
     if given.source:
         found["Source"] = given.source

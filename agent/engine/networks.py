@@ -1,4 +1,4 @@
-"""The engine's networks that represent cluster networks, and the host's egress network."""
+"""Manages the engine's bridge networks that represent cluster networks, and the host's egress network."""
 
 import asyncio
 import ipaddress
@@ -26,7 +26,9 @@ _BRIDGE_OPTION = "com.docker.network.bridge.name"
 
 
 class LocalNetworks:
-    """Creates and removes the engine's networks, found again by label, so that nothing about them is stored."""
+    """Creates and removes the engine's bridge networks for cluster networks, and the egress network. It finds them
+    again by their labels, so the agent stores nothing about them.
+    """
 
     def __init__(self, client: EngineClient) -> None:
         self._client = client
@@ -35,8 +37,12 @@ class LocalNetworks:
         self._egress_seen = False
 
     async def ensure(self, network: LocalNetwork, stack: str) -> None:
-        """Makes sure that the network exists with exactly these settings. Removes an unused network of pyswarm
-        that is in its way, and an unused network of its name that Docker Compose has made for ``stack``."""
+        """Makes sure that the engine has the network with these settings.
+
+        It first removes pyswarm's networks that conflict with the new network, and an unused network of the same
+        name that Docker Compose created for ``stack``. Raises NameConflict if any other network has the name, and
+        NetworkBusy if a conflicting network is in use.
+        """
         async with self._lock:
             wanted = bridge_network_options(network)
             for shown in await self._list():
@@ -68,7 +74,9 @@ class LocalNetworks:
         log.info("removed an unused network of Docker Compose", network=name)
 
     async def _foreign_containers(self, name: str) -> list[str]:
-        """Returns the names of users' containers on a network. The engine itself protects only those that run."""
+        """Returns the names of the standalone containers on a network, running or not. The engine itself refuses
+        to remove a network only while running containers are on it.
+        """
         async with self._client.call("container_list"):
             found = await self._client.docker.containers.list(all=True, filters=json.dumps({"network": [name]}))
         # The filter also takes the name for the beginning of another network's ID.
@@ -76,8 +84,12 @@ class LocalNetworks:
         return sorted(info.name for info in map(info_of_listed, connected) if not info.task_id)
 
     async def ensure_egress(self, *, recreate: bool = False) -> None:
-        """Makes sure that the network that leads out of the host exists. Containers do not see each other on it.
-        With ``recreate`` the engine is asked even if it had the network, as somebody may have pruned it since."""
+        """Makes sure that the egress network exists, through which containers reach the outside but not each
+        other.
+
+        Normally the engine is asked only until the network has been seen. With ``recreate`` it is asked again,
+        because somebody may have pruned the network since.
+        """
         if self._egress_seen and not recreate:
             return
         async with self._lock:
@@ -95,10 +107,10 @@ class LocalNetworks:
             self._egress_seen = True
 
     async def connect(self, name: str, container_id: str, settings: Mapping[str, Any]) -> None:
-        """Connects a container that has not been started."""
+        """Connects a container that has not been started to the network ``name``."""
         try:
             async with self._client.call("network_connect"):
-                # Without aiodocker's get(), for which the engine lists everything that is on the network.
+                # aiodocker's get() is avoided, because it makes the engine list everything that is on the network.
                 network = DockerNetwork(self._client.docker, name)  # type: ignore[no-untyped-call]
                 await network.connect({"Container": container_id, "EndpointConfig": dict(settings)})
         except EngineRefusal as exc:
@@ -106,8 +118,9 @@ class LocalNetworks:
             raise
 
     def refused(self, exc: EngineRefusal) -> None:
-        """Notes that a container was not connected or started, perhaps as somebody removed the network that leads
-        out."""
+        """Forgets that the egress network exists if the engine's error says that it is missing, so that
+        ``ensure_egress`` creates it again.
+        """
         if exc.status == 404 and EGRESS in str(exc):
             self._egress_seen = False
 
@@ -129,7 +142,7 @@ class LocalNetworks:
                     await self._delete(shown["Id"])
 
     async def remove_egress(self) -> None:
-        """Removes the network that leads out of the host, unless users' own containers are still on it."""
+        """Removes the egress network if pyswarm created it, unless standalone containers are still on it."""
         async with self._lock:
             self._egress_seen = False
             for shown in await self._list():
@@ -138,15 +151,15 @@ class LocalNetworks:
                 if await self._foreign_containers(shown["Name"]):
                     log.info("keeping the egress network, as containers use it", network=shown["Name"])
                     continue
-                with suppress(NetworkBusy):  # a container was connected since the list
+                with suppress(NetworkBusy):  # A container may have been connected since the check.
                     await self._delete(shown["Id"])
 
     async def names(self) -> Sequence[str]:
-        """The engine's names of the networks that stand for cluster networks."""
+        """Returns the names of the engine's networks that represent cluster networks."""
         return [shown["Name"] for shown in await self._list() if cluster_network_of(_labels(shown))]
 
     async def ids(self) -> Sequence[str]:
-        """The ids of the cluster networks that have a local network here."""
+        """Returns the IDs of the cluster networks that have a bridge network in this engine."""
         owners = [cluster_network_of(_labels(shown)) for shown in await self._list()]
         return [owner for owner in owners if owner]
 
@@ -175,14 +188,16 @@ def _labels(shown: Mapping[str, Any]) -> Mapping[str, str]:
 
 
 def _configs(described: Mapping[str, Any]) -> Sequence[Mapping[str, str]]:
-    """The subnets of a network, of which one may be for IPv6."""
+    """Returns a network's IPAM configurations, one for each subnet. One of them may be for IPv6."""
     return (described.get("IPAM") or {}).get("Config") or ()
 
 
 def is_as_made(shown: Mapping[str, Any], name: str, wanted: Mapping[str, Any]) -> bool:
-    """Whether a network is what the engine makes of ``wanted``. It may have further options: engines add the
-    host's ``default-network-opts``, which may have changed since, and newer engines report more of each
-    network."""
+    """Returns whether an existing network has the name, subnet, gateway and options that ``wanted`` asks for.
+
+    The network may have further options: engines add the host's ``default-network-opts``, which may have changed
+    since, and newer engines report more about each network.
+    """
     (config,) = _configs(wanted)
     return (
         shown["Name"] == name
@@ -194,7 +209,9 @@ def is_as_made(shown: Mapping[str, Any], name: str, wanted: Mapping[str, Any]) -
 
 
 def in_the_way(shown: Mapping[str, Any], name: str, wanted: Mapping[str, Any]) -> bool:
-    """Whether the engine would refuse the new network because of this one."""
+    """Returns whether an existing network (``shown``) prevents creating the ``wanted`` network, because it has the
+    same name, the same bridge device or an overlapping subnet.
+    """
     if shown["Name"] == name:
         return True
     if (shown.get("Options") or {}).get(_BRIDGE_OPTION) == wanted["Options"][_BRIDGE_OPTION]:

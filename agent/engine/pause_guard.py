@@ -1,4 +1,4 @@
-"""Pauses containers, and unpauses them whatever becomes of the daemon.
+"""A helper process that pauses containers, and unpauses them even if the daemon dies.
 
 ``python pause_guard.py ENGINE_URL RECORD SECONDS`` pauses the containers whose IDs are in the file RECORD, and
 prints a line. It unpauses them when its standard input ends or SECONDS have passed, and then removes RECORD. With
@@ -16,14 +16,16 @@ import time
 from contextlib import suppress
 from datetime import datetime
 
-#: The containers were unpaused before standard input ended.
+#: The exit code that says that the time ran out, so the containers were unpaused before standard input ended.
 EXIT_TIMEOUT = 3
 _CALL_TIMEOUT_S = 30.0
 _UNPAUSE_TIMEOUT_S = 120.0
 _RETRY_INTERVAL_S = 0.5
-#: With cgroup v1, runc gives up within a second if a process waits for its disk, as a busy database often does.
+#: The error of a pause that is worth retrying. With cgroup v1, runc gives up within a second if a process waits
+#: for its disk, as a busy database often does.
 _FREEZE_FAILED = "unable to freeze"
-#: How long a pause waits for health checks and repeats such failures, in all. The host's other pauses wait too.
+#: How long a pause may be delayed in all, by waiting for health checks and by retries. The host's other pauses
+#: wait too.
 _MAX_DELAY_S = 10.0
 #: No pause begins this shortly before a health check.
 _CHECK_MARGIN_S = 1.0
@@ -34,6 +36,7 @@ _ENGINE_ERRORS = (OSError, http.client.HTTPException)
 
 
 def _call(url: str, method: str, path: str) -> tuple[int, str]:
+    """Sends a request to the engine, and returns the status and the body of the response."""
     is_unix = url.startswith("unix://")
     connection = http.client.HTTPConnection(
         "engine" if is_unix else url.removeprefix("tcp://"), timeout=_CALL_TIMEOUT_S
@@ -51,11 +54,14 @@ def _call(url: str, method: str, path: str) -> tuple[int, str]:
 
 
 def _is_check_due(url: str, container: str, unpaused_s: float) -> bool:
-    """Whether a health check runs, or is about to. Each begins an interval after the end of the last, or of a
-    pause."""
+    """Returns whether a container's health check is running or about to start.
+
+    A check starts one interval after the end of the previous check or of the last pause, which ended at
+    ``unpaused_s``.
+    """
     with suppress(
         *_ENGINE_ERRORS, KeyError, TypeError, ValueError
-    ):  # no check, or the pause will report the error
+    ):  # The container has no health check, or the pause will report the error.
         found = json.loads(_call(url, "GET", f"/containers/{container}/json")[1])
         checks = found["State"]["Health"]["Log"]
         last_s = datetime.fromisoformat(checks[-1]["End"] if checks else found["State"]["StartedAt"]).timestamp()
@@ -65,7 +71,9 @@ def _is_check_due(url: str, container: str, unpaused_s: float) -> bool:
 
 
 def _pause(url: str, containers: list[str]) -> tuple[list[str], str]:
-    """Returns the containers that were paused, and the error of the next one if those are not all."""
+    """Pauses the containers in order, up to the first failure. Returns the containers that were paused, and the
+    error message, which is empty if all were paused.
+    """
     for count, container in enumerate(containers):
         try:
             status, text = _call(url, "POST", f"/containers/{container}/pause")
@@ -77,13 +85,18 @@ def _pause(url: str, containers: list[str]) -> tuple[list[str], str]:
 
 
 def _is_released(timeout_s: float) -> bool:
-    """Waits for the end of standard input."""
+    """Waits up to ``timeout_s`` for the daemon to close standard input, which ends the pause. Returns whether it
+    did.
+    """
     poller = select.poll()
     poller.register(0, select.POLLIN)
     return bool(poller.poll(max(0.0, timeout_s) * 1000))
 
 
 def _hold(url: str, containers: list[str], max_s: float) -> int | str:
+    """Pauses all containers, prints a line, and waits until standard input ends or ``max_s`` has passed. Returns
+    the exit code, or an error message. The caller unpauses the containers.
+    """
     last_attempt_s, wait_s = time.monotonic() + _MAX_DELAY_S, 0.0
     unpaused_s = dict.fromkeys(containers, 0.0)
     while not _is_released(wait_s):
@@ -98,7 +111,7 @@ def _hold(url: str, containers: list[str], max_s: float) -> int | str:
         if not error:
             os.write(1, b"paused\n")
             return 0 if _is_released(deadline_s - time.monotonic()) else EXIT_TIMEOUT
-        # All run until the next attempt, so that no pause is longer than allowed.
+        # All containers are unpaused until the next attempt, so that no pause is longer than allowed.
         if not (may_wait and _FREEZE_FAILED in error and all(_unpause(url, each) for each in paused)):
             return error
         unpaused_s |= dict.fromkeys(paused, time.time())
@@ -107,7 +120,7 @@ def _hold(url: str, containers: list[str], max_s: float) -> int | str:
 
 
 def _unpause(url: str, container: str) -> bool:
-    """Returns whether the container is no longer paused."""
+    """Unpauses a container, and returns whether it is no longer paused."""
     with suppress(*_ENGINE_ERRORS):
         status, text = _call(url, "POST", f"/containers/{container}/unpause")
         return status in (204, 404, 409) or "not paused" in text
@@ -115,7 +128,9 @@ def _unpause(url: str, container: str) -> bool:
 
 
 def main(url: str, record: str, max_s: float) -> int | str:
-    """Returns the exit code, or an error."""
+    """Pauses the containers listed in the file ``record`` for at most ``max_s``, then unpauses them and removes
+    the file. Returns the exit code, or an error message.
+    """
     with open(record) as file:
         containers = file.read().split()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):

@@ -1,7 +1,7 @@
-"""Pauses the containers that write to volumes, so that copies show them as they were at one moment.
+"""Pauses the containers that write to volumes, so that a copy shows the volumes as they were at one moment.
 
-Three things end a pause: the agent; a process that outlives the daemon (``pause_guard.py``); and, if that was
-killed too, the next daemon, which finds the pause's record.
+The agent normally ends a pause. If the daemon dies, the guard process (``pause_guard.py``) ends it. If the guard
+was killed too, the next daemon finds the pause's record and ends it.
 """
 
 import asyncio
@@ -31,19 +31,25 @@ class PauseTooShort(FailedPrecondition):
 
 
 class EnginePauses:
-    """``records`` is a directory with a file for each pause that has not ended. ``held`` gets the IDs of the
-    containers for the time of their pause."""
+    """Pauses the containers that write to volumes while the volumes are copied.
+
+    ``records`` is a directory with a file for each pause that has not ended. The IDs of the paused containers are
+    in the set ``held`` for the duration of their pause.
+    """
 
     def __init__(self, client: EngineClient, records: Path, held: set[str] | None = None) -> None:
         self._client = client
         self._records = records
         self._held = set() if held is None else held
         self._active: set[Path] = set()
-        # The end of one pause would end another one of the same container.
+        # Pauses run one at a time, because the end of one pause would also end another pause of the same
+        # container.
         self._one_at_a_time = asyncio.Lock()
 
     async def writers(self, volumes: Set[str]) -> dict[str, bool]:
-        """The running containers that can write to these volumes or paths, by ID, and whether each is paused."""
+        """Returns the running containers that can write to these volumes or host paths, as a mapping from the
+        container's ID to whether it is paused.
+        """
         async with self._client.call("container_list"):
             containers = await self._client.docker.containers.list()
         paths = list(filter(is_path, volumes))
@@ -63,9 +69,11 @@ class EnginePauses:
 
     @asynccontextmanager
     async def paused(self, volumes: Set[str], max_s: float) -> AsyncIterator[None]:
-        """Keeps the volumes' writers paused during the block, and cancels it after ``max_s``.
+        """Keeps the containers that write to the volumes paused during the block. If any were paused for it, the
+        block is cancelled after ``max_s``.
 
-        Raises FailedPrecondition if a volume may have been written to during the block.
+        Raises PauseTooShort if the time does not suffice, and FailedPrecondition if a volume may have been written
+        to during the block.
         """
         or_else = (
             "" if any(map(is_path, volumes)) else ", or give the volume a size, which makes pauses unnecessary"
@@ -91,6 +99,9 @@ class EnginePauses:
 
     @asynccontextmanager
     async def _guarded(self, containers: list[str], max_s: float, too_long: Exception) -> AsyncIterator[None]:
+        """Runs the block while a guard process keeps the containers paused. Raises ``too_long`` if the guard ended
+        the pause after ``max_s``, and FailedPrecondition if the guard failed.
+        """
         if not containers:
             yield
             return
@@ -118,7 +129,7 @@ class EnginePauses:
             raise FailedPrecondition(one_line(error.decode(), _MAX_ERROR_CHARS) or "the pause was interrupted")
 
     async def end_abandoned(self) -> None:
-        """Ends the pauses whose guard was killed."""
+        """Unpauses the containers of pauses whose guard process was killed."""
         for record in set(self._records.glob("*")) - self._active:
             await (await self._start_guard(record, 0)).communicate()
 
@@ -130,5 +141,10 @@ class EnginePauses:
 
 
 def _reaches(mounted: str, path: str) -> bool:
-    """A container that mounts the host's root, as monitoring does, keeps no data there."""
+    """Returns whether a container that mounts the host path ``mounted`` counts as writing to ``path``, because one
+    path is within the other.
+
+    A mount above ``path`` does not count if it is a path that gets no volume, such as the host's root: monitoring
+    tools mount the root, and keep no data there.
+    """
     return is_within(mounted, path) or (is_within(path, mounted) and not why_left_out(mounted))

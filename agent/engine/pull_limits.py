@@ -1,7 +1,7 @@
-"""Holds back pulls that a registry has refused for its rate limit. The caller passes in the time.
+"""Backs off from pulls that a registry has refused because of its rate limit. The caller passes in the time.
 
-Rejected tasks are replaced every few seconds, and each would ask again. Other refusals are not remembered, as
-users correct those and expect the next task to run.
+Rejected tasks are replaced every few seconds, and each new task would pull again. Other refusals are not
+remembered, because users correct their cause and expect the next task to run.
 """
 
 import re
@@ -11,7 +11,7 @@ from pyswarm.common.docker.image import repository_of
 from pyswarm.common.runtime.recent import remember
 from pyswarm.common.types import RegistryAuth
 
-#: The wait doubles with each refusal. The kubelet's has the same bounds.
+#: The first and the longest backoff, which doubles with each refusal. The kubelet has the same bounds.
 FIRST_WAIT_S, MAX_WAIT_S = 10.0, 300.0
 _MOST_REMEMBERED = 1000
 #: The registry protocol's error code, or the text of HTTP's status 429.
@@ -25,18 +25,24 @@ class _Refusal(NamedTuple):
 
 
 class PullLimits:
-    """By repository and credentials: a login has a limit of its own."""
+    """Remembers the pulls that a registry refused because of its rate limit, and how long to back off. It keeps
+    them by repository and credentials, because each login has its own limit.
+    """
 
     def __init__(self) -> None:
         self._refusals: dict[tuple[str, RegistryAuth], _Refusal] = {}
 
     def refusal(self, image: str, auth: RegistryAuth, now_s: float) -> str:
-        """What the registry last said, if it must not be asked yet; else empty."""
+        """Returns the registry's last rate-limit message while the backoff lasts, or an empty string if the image
+        may be pulled.
+        """
         last = self._refusals.get((repository_of(image), auth))
         return last.reason if last is not None and now_s < last.at_s + last.wait_s else ""
 
     def note(self, image: str, auth: RegistryAuth, reason: str, now_s: float) -> None:
-        """Takes the end of a pull; ``reason`` is empty if it has succeeded."""
+        """Records the result of a pull: a rate-limit error starts or doubles the backoff, and any other result
+        clears it. ``reason`` is the pull's error, or empty after a success.
+        """
         key = repository_of(image), auth
         last = self._refusals.pop(key, None)
         if _RATE_LIMIT.search(reason):

@@ -1,8 +1,9 @@
-"""Timeouts for image pulls that make no progress. The caller passes in the time.
+"""Computes the timeouts of image pulls that make no progress. The caller passes in the time.
 
 An engine downloads only a few layers at a time for all its pulls together. A pull that waits for its turn is as
-silent as one whose registry is dead; the two are told apart by what the pull reported before, and by whether
-others make progress. Ending a waiting pull would lose its position in the queue and the layers it has.
+silent as a pull whose registry is dead. The two cases are told apart by what the pull reported before, and by
+whether other pulls make progress. Cancelling a waiting pull would lose its position in the queue and the layers
+that it has downloaded.
 """
 
 import json
@@ -13,15 +14,15 @@ import msgspec
 
 
 class PullTimeouts(msgspec.Struct, frozen=True):
-    """Seconds without any news after which a pull ends."""
+    """The numbers of seconds without progress after which a pull is given up, for each phase of a pull."""
 
-    #: Until the registry answers at all.
+    #: The timeout for the registry's first answer.
     answer_s: float = 30.0
-    #: Within the download of a layer. Engines report each half megabyte, and several downloads may share a slow
-    #: line.
+    #: The timeout during the download of a layer. Engines report each half megabyte, and several downloads may
+    #: share a slow line.
     download_s: float = 120.0
-    #: While it waits for others, counted from the last news of any pull. Pulls that users start by hand are not
-    #: seen.
+    #: The timeout while the pull waits for other pulls, counted from the last progress of any pull. The agent does
+    #: not see the pulls that users start by hand.
     turn_s: float = 600.0
 
 
@@ -29,7 +30,7 @@ PULL_TIMEOUTS = PullTimeouts()
 
 
 class Pull:
-    """What an engine has reported of one pull."""
+    """The progress that the engine has reported for one image pull."""
 
     def __init__(self, now_s: float) -> None:
         self.progress_at_s = now_s
@@ -42,7 +43,9 @@ class Pull:
         return any(status == "Downloading" for status, _ in self._layers.values())
 
     def told(self, line: Mapping[str, Any], now_s: float) -> None:
-        """Takes a line of its progress. With containerd's store the same lines repeat, which is no news."""
+        """Records a progress message of the pull. A message that repeats a layer's last state, as containerd's
+        image store sends them, does not count as progress.
+        """
         layer, said = str(line.get("id") or ""), (str(line.get("status") or ""), line.get("progressDetail"))
         if not layer or self._layers.get(layer) != said:
             self._layers[layer] = said
@@ -50,7 +53,9 @@ class Pull:
 
 
 class PullDeadline(msgspec.Struct, frozen=True):
-    """``end_s`` is when a pull without any news until then is to be ended. ``waits``: no registry is at fault."""
+    """The time ``end_s`` at which a pull is given up if it makes no further progress, and the ``reason`` to report
+    then. ``waits`` means that the pull is only queued in the engine, so the registry is not at fault.
+    """
 
     end_s: float
     reason: str
@@ -58,7 +63,7 @@ class PullDeadline(msgspec.Struct, frozen=True):
 
 
 class Pulls:
-    """The pulls that are under way on one engine."""
+    """Tracks the pulls that are under way on one engine, and computes their deadlines."""
 
     def __init__(self, timeouts: PullTimeouts) -> None:
         self._timeouts = timeouts
@@ -66,19 +71,22 @@ class Pulls:
         self._ended_s = float("-inf")
 
     def begin(self, now_s: float) -> Pull:
-        """Adds a pull."""
+        """Starts to track a new pull, and returns it."""
         pull = Pull(now_s)
         self._under_way.append(pull)
         return pull
 
     def end(self, pull: Pull, now_s: float) -> None:
-        """Removes a pull that succeeded or failed, which lets others have their turn."""
+        """Stops tracking a pull that has succeeded or failed. Its end counts as progress for the pulls that wait
+        for their turn.
+        """
         self._under_way.remove(pull)
         self._ended_s = now_s
 
     def silence(self, pull: Pull, *, manifests_wait: bool) -> PullDeadline:
-        """When to end ``pull`` if there is no more news. ``manifests_wait``: in this engine manifests wait for
-        their turn as layers do."""
+        """Returns the deadline at which ``pull`` is given up if it makes no further progress. ``manifests_wait``
+        means that this engine queues the downloads of manifests as it does those of layers.
+        """
         timeouts = self._timeouts
         if pull.downloads:
             reason = f"the registry has sent nothing for {timeouts.download_s:g} s"
@@ -95,6 +103,8 @@ class Pulls:
 
 
 def parsed(line: bytes) -> Mapping[str, Any]:
-    """Parses a line of an engine's progress; empty if it has no content."""
+    """Parses a line of the engine's progress messages as JSON. The result is empty if the line is blank or not an
+    object.
+    """
     told = json.loads(line) if line.strip() else {}
     return told if isinstance(told, dict) else {}

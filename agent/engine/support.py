@@ -17,7 +17,7 @@ _BY_FIELD = {
     "MemoryLimit": ("limit-memory", "memory-reservation", "memory-swappiness"),
     "SwapLimit": ("memory-swap",),
 }
-#: Block IO has no fields, only warnings, which differ between cgroup v2 and v1.
+#: The options whose lack ``GET /info`` shows only by a warning. The warnings differ between cgroup v2 and v1.
 _BY_WARNING = {
     "blkio-weight": ("No io.weight support",),
     "device-read-bps": ("No io.max (rbps) support", "No blkio throttle.read_bps_device support"),
@@ -28,7 +28,9 @@ _BY_WARNING = {
 
 
 def lacking_options(info: Mapping[str, Any], cgroups: Path = CGROUPS) -> list[str]:
-    """The options that this host lacks. ``info`` is the engine's ``GET /info``; what it omits counts as there."""
+    """Returns the names of the service options that this host's engine or kernel does not support, sorted.
+    ``info`` is the engine's ``GET /info``; a feature that it does not mention counts as supported.
+    """
     return sorted(set(_lacking(info, cgroups)))
 
 
@@ -53,9 +55,10 @@ def _lacking(info: Mapping[str, Any], cgroups: Path) -> Iterator[str]:
 
 
 def cpuset_cpus(cgroups: Path = CGROUPS) -> str:
-    """The CPUs that a cpuset may name, from the files that the engine reads; empty if that is not known.
+    """Returns the list of CPUs that a cpuset may name, such as ``0-3``, from the cgroup files that the engine
+    reads. The result is empty if the files cannot be read.
 
-    The engine's ``NCPU`` does not tell: it leaves out isolated CPUs, which cpusets are made for.
+    The engine's ``NCPU`` cannot be used, because it leaves out isolated CPUs, which cpusets are made for.
     """
     for name in ("cpuset.cpus.effective", "cpuset/cpuset.cpus"):
         with suppress(OSError):

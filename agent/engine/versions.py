@@ -1,11 +1,12 @@
-"""Which version of the engine's API is used, and which options an engine is too old for. Pure."""
+"""Chooses the version of the engine's API, and checks whether an engine is too old for a task's options. Pure."""
 
 from pyswarm.agent.engine.endpoints import MAC_API
 from pyswarm.agent.engine.errors import EngineError
 from pyswarm.common.nodes.engine_support import Api, needs_of, too_old
 from pyswarm.common.types import Task
 
-#: Every engine in use supports it. A newer version is only used for something that needs it.
+#: The default API version, which every engine in use supports. A newer version is used only for something that
+#: needs it.
 API: Api = (1, 41)
 #: The newest version with something that services can ask for.
 NEWEST_API: Api = (1, 46)
@@ -22,14 +23,19 @@ def parse(text: str) -> Api:
 
 
 def choose_api(newest: str, oldest: str) -> Api:
-    """The version to use: up to 1.46 with engines that take MAC addresses, else 1.41 or the nearest supported."""
+    """Returns the API version to use with an engine that supports ``oldest`` to ``newest``.
+
+    An engine that accepts a MAC address for each network (API 1.44) is used with its newest version up to 1.46,
+    and an older engine with 1.41. If the engine does not support that version, the nearest supported version is
+    used.
+    """
     high, low = parse(newest), parse(oldest)
     wanted = min(high, NEWEST_API) if high >= MAC_API else API
     return max(low, min(high, wanted))
 
 
 def manifests_wait(engine_version: str) -> bool:
-    """Whether manifests, like layers, wait for their turn to be downloaded."""
+    """Returns whether an engine of this version queues the downloads of manifests as it does those of layers."""
     major = engine_version.partition(".")[0]
     return major.isdecimal() and int(major) >= 29
 

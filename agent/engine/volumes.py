@@ -1,4 +1,4 @@
-"""The volumes of an engine, and which containers use them."""
+"""Manages the volumes of an engine, and finds the containers that use them."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -17,7 +17,7 @@ from pyswarm.common.docker.recorded_paths import bound_path, normalized
 from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.types import VolumeInfo
 
-#: The engine adds up the sizes of all files in all volumes.
+#: The timeout for asking the engine for sizes. That can take long, as the engine adds up all files in all volumes.
 SIZES_TIMEOUT_S = 2.0
 
 
@@ -28,17 +28,21 @@ class EngineVolumes:
         self._client = client
 
     async def all(self, name: str = "") -> Sequence[VolumeInfo]:
-        """All volumes, or the one called ``name`` if it exists."""
+        """Returns all volumes, or only the volume called ``name`` if it exists, with the containers that use
+        them.
+        """
         used = await self._users()
         async with self._client.call("volume_list"):
-            # The engine's filter also finds volumes that have ``name`` as a part of theirs.
+            # The engine's filter also matches volumes whose name only contains ``name``.
             volumes: Any = self._client.docker.volumes
             answer = await volumes.list(filters={"name": [name]} if name else None)
         found = [_info(shown, used) for shown in answer.get("Volumes") or ()]
         return [volume for volume in found if not name or volume.name == name]
 
     async def _users(self) -> dict[str, dict[str, bool]]:
-        """Name of a volume -> id of each container that mounts it -> whether that runs."""
+        """Returns, for each volume's name, the IDs of the containers that mount the volume, and whether each
+        container runs.
+        """
         async with self._client.call("container_list"):
             containers = await self._client.docker.containers.list(all=True)
         used: dict[str, dict[str, bool]] = {}
@@ -60,14 +64,18 @@ class EngineVolumes:
         return [user for container in containers for user in _mount_users(container, devices)]
 
     async def create(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
-        """Creates a volume of the driver ``local``, unless one has the name, and returns it."""
+        """Creates a volume of the driver ``local``, unless a volume of that name exists, and returns the
+        volume.
+        """
         config = {"Name": name, "DriverOpts": dict(options), "Labels": {**labels, VOLUME_LABEL: ""}}
         async with self._client.call("volume_create"):
             shown: Any = await self._client.docker._query_json("volumes/create", method="POST", data=config)
         return _info(shown, {})
 
     async def remove(self, name: str, *, force: bool) -> None:
-        """Removes a volume. Raises NotFound, unless ``force``, and VolumeInUse, with the engine's message."""
+        """Removes a volume. Raises VolumeInUse, and NotFound unless ``force`` is set, each with the engine's
+        message.
+        """
         try:
             async with self._client.call("volume_remove"):
                 volume: Any = DockerVolume(self._client.docker, quote(name, safe=""))  # type: ignore[no-untyped-call]
@@ -80,7 +88,9 @@ class EngineVolumes:
             raise
 
     async def sizes(self) -> Mapping[str, int]:
-        """Bytes in each volume whose size the engine knows, by name."""
+        """Returns the size in bytes of each volume, by name. Volumes that are empty or whose size the engine does
+        not know are left out.
+        """
         async with self._client.call("system_df", timeout_s=SIZES_TIMEOUT_S):
             answer: Any = await self._client.docker._query_json("system/df", method="GET")
         sizes = {}
@@ -92,7 +102,9 @@ class EngineVolumes:
 
 
 def _mount_users(container: DockerContainer, devices: Mapping[str, str]) -> Iterator[MountUser]:
-    """Yields what one container mounts. ``devices`` has the path of each volume with ``o: bind``."""
+    """Yields a MountUser for each volume and host path that one container mounts. ``devices`` has the host path of
+    each volume with ``o: bind``.
+    """
     name, labels = container_name(container["Names"]), container["Labels"] or {}
     is_task = bool(task_of_container(name, labels))
     for mount in container["Mounts"] or ():

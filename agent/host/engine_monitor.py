@@ -1,4 +1,6 @@
-"""Follows whether the engine answers, and learns what changed while it did not."""
+"""Monitors whether the engine answers, passes on its events, and has everything checked again when it is back
+after an outage.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -17,24 +19,28 @@ log = get_logger("agent")
 
 RETRY_FIRST_S = 0.1
 RETRY_MAX_S = 2.0
-#: Also how long, beyond one call's limit, an engine that hangs with its connections open can go unnoticed.
+#: The interval between audits of all containers. It is also how long, beyond one call's timeout, an engine that
+#: hangs with its connections open can go unnoticed.
 AUDIT_S = 15.0
-#: A host can be renamed, and an engine's labels changed, while both run. Users expect to see that within a minute.
+#: The interval at which the node's description is refreshed. A host can be renamed, and an engine's labels
+#: changed, while both run, and users expect to see that within a minute.
 DESCRIBE_S = 30.0
-#: After this long without an engine, the tasks of its host are to run elsewhere. Restarting an engine with all its
-#: containers takes less.
+#: How long the engine may be unavailable before the host's tasks are rescheduled elsewhere. Restarting an engine
+#: with all its containers takes less.
 ENGINE_TIMEOUT_S = 60.0
-#: The leader waits 15 s for a daemon that restarts, and a call to the engine may take twice as long.
+#: How long the first session waits for the engine's first answer. The leader waits only 15 s for a daemon that
+#: restarts, and a call to the engine may take twice as long.
 FIRST_ANSWER_S = 3.0
-#: Events are asked for from a little before the look at all containers, so that none is missed in between.
+#: How long before the inspection of all containers the event stream begins, so that no event is missed in between.
 _OVERLAP_S = 1.0
 
 
 class EngineMonitor:
-    """Follows the engine's events; when they break off, the engine is absent until it answers again.
+    """Monitors the engine: passes on its events, keeps the node's description current, and detects outages.
 
-    ``on_up`` is awaited each time the engine answers (again), as everything may have changed meanwhile. ``audit``
-    is awaited at intervals while the engine answers, and raises when it does not.
+    When the events break off, the engine counts as down until it answers again. ``on_up`` is awaited each time the
+    engine becomes available, because everything may have changed meanwhile. ``audit`` is awaited at intervals
+    while the engine is up, and must raise if the engine does not answer.
     """
 
     def __init__(
@@ -73,11 +79,13 @@ class EngineMonitor:
         return self._up
 
     async def asked(self) -> None:
-        """Waits until the engine was asked once, with or without an answer, but only briefly for a busy one."""
+        """Waits until the first attempt to reach the engine has succeeded or failed, but for at most
+        ``FIRST_ANSWER_S``.
+        """
         await wait_at_most(self._asked, self._clock, FIRST_ANSWER_S)
 
     async def run(self) -> None:
-        """Follows the engine until cancelled."""
+        """Monitors the engine until cancelled, and reconnects with a backoff whenever it does not answer."""
         retry = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
         while True:
             began_s = self._clock.monotonic()
@@ -107,7 +115,9 @@ class EngineMonitor:
             await self._clock.sleep(retry.next_s())
 
     async def _follow(self, since_s: float) -> None:
-        """Passes events on, and looks at everything at intervals; raises when the engine does not answer."""
+        """Passes on the engine's events, and periodically audits the containers and refreshes the description.
+        Raises when the engine stops answering.
+        """
         await until_first_ends(self._events(since_s), self._audits(), self._descriptions())
 
     async def _events(self, since_s: float) -> None:
@@ -124,7 +134,9 @@ class EngineMonitor:
             await self._audit()
 
     async def _descriptions(self) -> None:
-        """Describes host and engine again at intervals, and when the engine has read its configuration."""
+        """Refreshes the description of host and engine at intervals, and whenever the engine has reloaded its
+        configuration.
+        """
         while True:
             await wait_at_most(self._reloaded, self._clock, DESCRIBE_S)
             self._reloaded.clear()
@@ -135,6 +147,9 @@ class EngineMonitor:
                 log.debug("the engine does not describe itself", reason=str(exc))
 
     def _absent(self, reason: str) -> None:
+        """Marks the engine as down, with ``reason`` in the node's description. After the timeout the description
+        also says that the engine is lost.
+        """
         if self._up:
             log.warning("engine is not usable", reason=reason)
         self._up = False
@@ -147,6 +162,7 @@ class EngineMonitor:
         self._tell(msgspec.structs.replace(self.description, engine_error=reason, engine_lost=lost))
 
     def _tell(self, description: NodeDescription) -> None:
+        """Stores the node's description, and calls ``on_description`` if it has changed."""
         if description != self.description:
             self.description = description
             self._on_description()

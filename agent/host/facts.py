@@ -1,4 +1,6 @@
-"""Facts about the host that a node reports and that may change at any time, such as its ports and routes."""
+"""Polls the facts about the host that a node reports and that may change at any time, such as its ports and
+routes.
+"""
 
 import asyncio
 import os
@@ -28,11 +30,13 @@ from pyswarm.overlay.api import host_routes, overlay_mtu
 
 log = get_logger("agent")
 
-#: Somebody who starts a server and then publishes a port expects the port to be known as taken by then.
+#: The polling interval for ports and routes. Somebody who starts a server and then publishes its port expects the
+#: swarm to know by then that the port is taken.
 POLL_INTERVAL_S = 2.0
-#: The MTU, the public addresses and what is installed hardly ever change.
+#: The polling interval for facts that hardly ever change, such as the MTU, the public addresses and what is
+#: installed.
 SLOW_POLL_INTERVAL_S = 30.0
-#: The kernel's table of mounts grows with the number of containers.
+#: The polling interval for network file systems. The kernel's table of mounts grows with the number of containers.
 _SHARES_INTERVAL_S = 10.0
 _MAX_SHARES = 64
 
@@ -40,8 +44,9 @@ T = TypeVar("T")
 
 
 class WatchedFact(Generic[T]):
-    """Polls one fact about the host. ``seen`` is its last value; ``on_change`` is called when that changes.
-    ``what`` names it in the log when it cannot be read."""
+    """Polls one fact about the host with ``read``. ``seen`` is the last value, and ``on_change`` is called when
+    the value changes. ``what`` names the fact in the log when it cannot be read.
+    """
 
     def __init__(
         self, clock: Clock, what: str, read: Callable[[], Awaitable[T]], first: T, on_change: Callable[[], None]
@@ -52,18 +57,18 @@ class WatchedFact(Generic[T]):
         self._what = what
         self._complained = False
         self.seen = first
-        #: Set it to have the fact read before its time.
+        #: Setting this event has the fact read at once, before the next poll is due.
         self.is_due = asyncio.Event()
 
     async def run(self, every_s: float) -> None:
-        """Polls until cancelled."""
+        """Reads the fact every ``every_s`` seconds, and whenever ``is_due`` is set, until cancelled."""
         while True:
             self.is_due.clear()
             await self.refresh()
             await wait_at_most(self.is_due, self._clock, every_s)
 
     async def refresh(self) -> None:
-        """Reads the fact once."""
+        """Reads the fact once, and calls ``on_change`` if it has changed. After a failure the last value stays."""
         try:
             seen = await self._read()
         except (OSError, ValueError, PyswarmError) as exc:
@@ -77,11 +82,13 @@ class WatchedFact(Generic[T]):
 
 
 class HostFacts:
-    """The host's listening ports, its routes, its MTU, which is at most ``mtu`` unless that is 0, its public
-    addresses, unless ``public_addrs`` names them, its CPUs, its network file systems, and what it has of DRBD.
+    """Polls the facts about the host that go into the node's description: listening ports, routes, MTU, public
+    addresses, CPUs, network file systems, support for DRBD, and whether a reboot is needed.
 
-    ``host_ports`` are the ports, as (protocol, number), that tasks of this node have;
-    ``on_change`` is called when the managers should hear something new."""
+    ``mtu`` is an upper bound for the MTU, unless it is 0. ``public_addrs``, if given, replace the detected
+    addresses. ``host_ports`` returns the ports, as (protocol, number), that this node's tasks publish, which do
+    not count as the host's own. ``on_change`` is called when a fact has changed.
+    """
 
     def __init__(
         self,
@@ -124,11 +131,15 @@ class HostFacts:
         return self._configured_addrs or self._public_addrs.seen
 
     def move(self, underlay_addr: str) -> None:
-        """Uses another address of this host, at which the others reach it from now on."""
+        """Sets the address at which other nodes reach this host from now on. The MTU is determined for that
+        address.
+        """
         self._underlay_addr = underlay_addr
 
     def container_ended(self) -> None:
-        """A service may be waiting for the ports of a user's own container, as when a project moves in."""
+        """Has the listening ports read again at once, because a standalone container has ended. A service may be
+        waiting for that container's ports, as when a Compose project moves into the swarm.
+        """
         self._ports.is_due.set()
 
     async def run(self) -> None:
@@ -159,7 +170,7 @@ class HostFacts:
             await watch.refresh()
 
     def added_to(self, description: NodeDescription) -> NodeDescription:
-        """``description`` with the facts seen last."""
+        """Returns ``description`` with the last polled facts filled in, except the public addresses."""
         description = with_cpuset(with_drbd_support(description, self._drbd.seen), self._cpus.seen)
         return msgspec.structs.replace(
             with_reboot_required(description, self._reboot.seen),
@@ -171,7 +182,9 @@ class HostFacts:
 
 
 def first_description() -> NodeDescription:
-    """Describes the host as far as that is possible without its engine."""
+    """Returns the node's description for the time before the engine has answered: only the hostname and the
+    platform, with an engine error.
+    """
     system = os.uname()
     return NodeDescription(
         hostname=system.nodename,
@@ -181,7 +194,9 @@ def first_description() -> NodeDescription:
 
 
 async def routes_now() -> tuple[HostRoute, ...]:
-    """The host's routes as a node reports them. Raises OverlayError."""
+    """Returns the host's current routes, at most ``MAX_ROUTES``, for the node's description. Raises
+    OverlayError.
+    """
     return (await asyncio.to_thread(host_routes))[:MAX_ROUTES]
 
 
@@ -194,6 +209,8 @@ async def _needs_reboot_now() -> bool:
 
 
 def _shares_now() -> dict[str, str]:
-    """Without those that the engine mounts for its volumes, which come and go with tasks."""
+    """Returns the host's mounted network file systems, as a mapping from mount point to source. Those that the
+    engine mounts for its volumes are left out, because they come and go with tasks.
+    """
     shares = [mount for mount in read_mounts() if mount.is_network and not mount.point.endswith("/_data")]
     return {escaped(mount.point): escaped(mount.source) for mount in shares[:_MAX_SHARES]}

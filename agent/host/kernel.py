@@ -23,10 +23,11 @@ def needs_reboot() -> bool:
 
 
 def has_new_kernel(boot_directory: Path, running_release: str, booted_at_s: float) -> bool:
-    """Returns whether the running kernel was replaced since the boot, or a later one of its flavour installed.
+    """Returns whether, since the boot, the running kernel's file was replaced or a later kernel of the same
+    flavour was installed.
 
-    A later kernel that was there at the boot does not count, as the boot loader has not chosen it. Nor does any
-    kernel on a host whose own is not in the directory, such as a container.
+    A later kernel that was already there at the boot does not count, because the boot loader has not chosen it.
+    The result is False if the running kernel is not in the directory, as in a container.
     """
     if not (boot_directory / f"{_IMAGE_PREFIX}{running_release}").exists():
         return False

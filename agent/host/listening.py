@@ -1,8 +1,9 @@
-"""The ports on which this host itself listens, and which therefore cannot be published; and those of a container.
+"""Finds the ports on which the host's own programs listen, which therefore cannot be published, and the ports on
+which a container listens.
 
-The kernel is asked in the network namespace of this process. Ports that tasks of this node publish in mode
-``host`` are held by a process of the engine; they are not the host's own, and the tasks know them. The
-ports of the HTTPS proxy are left out too.
+For the host, the kernel is asked in the network namespace of this process. A process of the engine holds the ports
+that this node's tasks publish in mode ``host``, so these ports do not count as the host's own. The ports of the
+HTTPS proxy are left out too.
 """
 
 import asyncio
@@ -24,21 +25,23 @@ from pyswarm.common.types.node import MAX_LISTENING
 from pyswarm.overlay.api import PROXY_UID, RELAY_UID, RESOLVER_ADDR, OverlayError, tcp_listeners
 from pyswarm.proto import queries
 
-#: A UDP socket on a port that clients use counts as a server when it lasts this long.
+#: How long a UDP socket on an ephemeral port must exist before it counts as a server.
 LASTING_S = 30.0
 _LISTEN, _UNCONNECTED = "0A", "07"
 #: The sockets of the HTTPS proxy and of the IPv6 relays belong to the swarm, not to the host's own programs.
 _OUR_UIDS = (PROXY_UID, RELAY_UID)
 _PROC = Path("/proc/net")
 _PORT_RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
-#: The kernel prints an address in groups of four bytes, each in reverse order.
+#: The resolver's address as the kernel prints it: in groups of four bytes, each in reverse order.
 _RESOLVER = "".join(f"{int(part):02X}" for part in reversed(RESOLVER_ADDR.split(".")))
 #: 127.0.0.0/8, also mapped into IPv6, and ::1.
 _LOOPBACK = re.compile(r"(0{16}FFFF0000)?.{6}7F|0{24}01000000")
 
 
 class BoundSocket(msgspec.Struct, frozen=True):
-    """A socket that receives what is sent to its port. ``inode`` distinguishes it from an earlier one."""
+    """A listening TCP socket or an unconnected UDP socket. ``inode`` distinguishes it from an earlier socket on
+    the same port.
+    """
 
     protocol: str
     port: int
@@ -46,7 +49,9 @@ class BoundSocket(msgspec.Struct, frozen=True):
 
 
 def bound_sockets(protocol: str, lines: Iterable[str]) -> Iterator[BoundSocket]:
-    """The bound sockets in the lines of ``/proc/net/tcp`` or ``udp`` (or tcp6, udp6). Pure."""
+    """Yields the listening sockets in the lines of ``/proc/net/tcp`` or ``udp`` (or tcp6, udp6), except the
+    swarm's own: those of the resolver, the proxy, the relays and DRBD. Pure.
+    """
     for addr, port, uid, inode in _rows(protocol, lines):
         # The resolver and DRBD listen on addresses of the host that no published port uses.
         if addr != _RESOLVER and uid not in _OUR_UIDS and not _is_for_replication(addr):
@@ -58,9 +63,10 @@ def _is_for_replication(addr: str) -> bool:
 
 
 def _rows(protocol: str, lines: Iterable[str]) -> Iterator[tuple[str, int, int, str]]:
-    """The address, port, user and inode of each bound socket.
+    """Yields the address, port, user ID and inode of each listening socket in the lines of a table in
+    ``/proc/net``.
 
-    In TCP's list the listening sockets come first, so a host's many connections need not be read.
+    In TCP's table the listening sockets come first, so a host's many connections need not be read.
     """
     wanted = _LISTEN if protocol == "tcp" else _UNCONNECTED
     for line in lines:
@@ -76,14 +82,17 @@ def _rows(protocol: str, lines: Iterable[str]) -> Iterator[tuple[str, int, int, 
 
 
 class SocketAges:
-    """Remembers how long UDP sockets have existed. Reads no clock: the caller gives the time."""
+    """Tells UDP servers from short-lived UDP clients by remembering how long each socket has existed. The caller
+    passes in the time.
+    """
 
     def __init__(self) -> None:
         self._since_s: dict[BoundSocket, float] = {}
 
     def servers(self, sockets: Iterable[BoundSocket], client_ports: range, now_s: float) -> Iterator[BoundSocket]:
-        """The sockets without UDP clients, which are those on a client port that are younger than
-        ``LASTING_S``."""
+        """Yields the sockets that count as servers: all except the UDP sockets on an ephemeral port
+        (``client_ports``) that were first seen less than ``LASTING_S`` ago.
+        """
         seen: dict[BoundSocket, float] = {}
         for found in sockets:
             if found.protocol == "udp" and found.port in client_ports:
@@ -95,13 +104,17 @@ class SocketAges:
 
 
 def reported(sockets: Iterable[BoundSocket], ours: Iterable[tuple[str, int]]) -> tuple[str, ...]:
-    """Ports as a node reports them, such as ``tcp/22``, in numerical order and without those in ``ours``. Pure."""
+    """Returns the sockets' ports for the node's description, such as ``tcp/22``, in numerical order and without
+    the ports in ``ours``. Pure.
+    """
     ports = {(found.port, found.protocol) for found in sockets} - {(port, protocol) for protocol, port in ours}
     return tuple(f"{protocol}/{port}" for port, protocol in sorted(ports)[:MAX_LISTENING] if port)
 
 
 def read_sockets() -> tuple[list[BoundSocket], range]:
-    """All bound sockets of this host, and the range of ports that its clients use. Blocks."""
+    """Returns the listening TCP and UDP sockets of the host's own programs, and the kernel's range of ephemeral
+    ports. Blocks.
+    """
     found = [*_read_list("udp", "udp"), *_read_list("udp", "udp6")]
     for family, name in ((socket.AF_INET, "tcp"), (socket.AF_INET6, "tcp6")):
         try:
@@ -123,12 +136,14 @@ def _read_list(protocol: str, name: str) -> list[BoundSocket]:
 
 
 def container_listeners(pid: int) -> set[ListeningPort]:
-    """The listening TCP sockets in the network namespace of a process. Blocks."""
+    """Returns the listening TCP ports in the network namespace of a process. Blocks."""
     return set(_listeners(pid, "tcp"))
 
 
 def reachable_ports(pid: int, protocols: Iterable[str]) -> set[tuple[str, int]]:
-    """The ports in the network namespace of a process at which others reach it, as (protocol, number). Blocks."""
+    """Returns the ports, as (protocol, number), that listen on an address other than loopback in the network
+    namespace of a process. Blocks.
+    """
     known = {"tcp", "udp"}.intersection(protocols)
     return {(protocol, one.port) for protocol in known for one in _listeners(pid, protocol) if not one.is_loopback}
 
@@ -148,7 +163,9 @@ def _lines(path: Path) -> Iterator[str]:
 
 
 class ListeningPorts:
-    """Finds the host's own ports. ``ours`` are those, as (protocol, number), that tasks of this node have."""
+    """Finds the ports on which the host's own programs listen. ``ours`` returns the ports, as (protocol, number),
+    that this node's tasks publish, which are left out.
+    """
 
     def __init__(
         self,
@@ -162,13 +179,15 @@ class ListeningPorts:
         self._lasting = SocketAges()
 
     async def now(self) -> tuple[str, ...]:
-        """The ports as a node reports them. Raises OSError or ValueError when they cannot be read."""
+        """Returns the ports on which the host's own programs listen now, such as ``tcp/22``. Raises OSError or
+        ValueError when they cannot be read.
+        """
         sockets, client_ports = await asyncio.to_thread(self._read)
         return reported(self._lasting.servers(sockets, client_ports, self._clock.monotonic()), self._ours())
 
 
 def register_listeners_query(handlers: QueryHandlers, engine: Engine) -> None:
-    """Lets the leader ask on which ports a container listens."""
+    """Registers the handler of the leader's query for the TCP ports on which a container listens."""
 
     async def listeners(container_id: str) -> list[ListeningPort]:
         container = await engine.inspect(container_id)

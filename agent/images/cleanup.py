@@ -1,4 +1,18 @@
-"""Frees the engine's disk of superseded images and old build cache."""
+"""Frees the engine's disk of superseded images and old build cache.
+
+The rules:
+
+- An image is removed only if pyswarm added it to this host, a newer image has its name, and it has no tag that a
+  user chose (``owned.py``).
+- The leader must also name the image, because only the leader knows that no service needs it. A host that is cut
+  off removes no images.
+- An image stays while a container uses it or another image is built on it. Nothing is removed while an image
+  arrives from the swarm.
+- Build cache is removed only when the disk is nearly full, the oldest first, and only on a host where ``compose``
+  builds images.
+
+``removal.py`` has the rules for the removals that users ask for.
+"""
 
 import asyncio
 from collections.abc import Collection, Sequence
@@ -14,33 +28,40 @@ log = get_logger("images")
 #: Below this share of free space, the disk counts as nearly full. The kubelet has the same threshold.
 LOW_SPACE_SHARE = 0.15
 CACHE_CHECK_INTERVAL_S = 300.0
-#: Build cache goes in steps, by the hours since it was last used, until there is enough space.
+#: The ages, in hours since the last use, above which build cache is removed. They are tried in turn until there is
+#: enough space.
 CACHE_AGES_H = (7 * 24, 24, 1)
 
 
 async def is_low_on_space(store: ImageStore) -> bool:
-    """Whether the engine's disk is known to be nearly full."""
+    """Returns whether the engine's disk is known to be nearly full."""
     space = await store.space()
     return space is not None and space.free_bytes < space.total_bytes * LOW_SPACE_SHARE
 
 
 class ImageCleanup:
-    """The leader decides which images no service needs, so a host that is cut off removes none."""
+    """Removes superseded images when the leader asks for it, and old build cache when the disk is nearly full.
+
+    The leader decides which images no service needs, so a host that is cut off removes no images.
+    """
 
     def __init__(self, store: ImageStore, owned: OwnedImages, clock: Clock, taking: asyncio.Lock) -> None:
         self._store = store
         self._owned = owned
         self._clock = clock
-        #: An image that arrives relies on the layers that the host had when the transfer began.
+        #: The lock that is held while an image arrives. The transfer relies on the layers that the host had when
+        #: it began.
         self._taking = taking
 
     async def remove(self, image_ids: Collection[str]) -> None:
-        """Removes those of the images that are still superseded, and that no container uses."""
+        """Removes each of the given images that a newer image still supersedes and that no container uses. Does
+        nothing while an image is arriving from the swarm.
+        """
         if self._taking.locked():
             return
         async with self._taking:
             images = superseded(await self._store.every(), self._owned.names)
-            # The newest first, as they may be built on older ones.
+            # The newest images go first, because they may be built on older images.
             chosen = [image.id for image in reversed(images) if image.id in image_ids]
             removed: Sequence[str] = await self._store.remove_unused(chosen, self._owned.names.keys())
         for image_id in removed:

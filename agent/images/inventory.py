@@ -1,4 +1,6 @@
-"""Tells the leader which images this node has, and gets those that the leader wants here before any task does."""
+"""Tells the leader which images this node has, and prefetches the images that the leader wants here before any
+task needs them.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -17,30 +19,40 @@ from pyswarm.common.types.image import COMING, FAILED, ImageInventory, WantedIma
 
 log = get_logger("images")
 
-#: For how long a failure is reported, so that the leader chooses another node. Then it may try this one again.
+#: How long a failed fetch is reported, so that the leader chooses another node. Afterwards the leader may try this
+#: node again.
 FAILED_FOR_S = 120.0
-#: Each further pull that a registry refuses doubles that time, as registries count pulls.
+#: The upper bound of that time, which doubles with each further pull that a registry refuses, because registries
+#: count pulls.
 MAX_FAILED_FOR_S = 3600.0
-#: A copy in reserve must leave this much for tasks. An engine needs twice an image's size while it loads it.
+#: The disk space that a prefetched image must leave free for tasks. An engine needs twice an image's size while it
+#: loads the image.
 KEEP_FREE_BYTES = 2**30
 
 
 class NodeImages:
-    """Answers the leader's loop for images."""
+    """Answers the leader's queries that list this node's images and that have it prefetch images."""
 
     def __init__(self, engine: Engine, images: SwarmImages) -> None:
         self._engine = engine
         self._images = images
-        #: By name and key. One that has arrived is in the engine's list instead.
+        #: The progress of running and recently failed fetches, by the image's name and content key. An image that
+        #: has arrived is in the engine's list instead.
         self._fetching: dict[tuple[str, str], TransferProgress] = {}
         #: For how long the last refused pull of an image was reported, by its name.
         self._refused_for_s: dict[str, float] = {}
-        #: One pull at a time, so that each sees the space that the one before has left.
+        #: Pulls run one at a time, so that each pull sees the disk space that the previous pull has left.
         self._pulling = asyncio.Lock()
 
     async def inventory(self, _request: None) -> ImageInventory:
-        """Lists all images: the leader names none, as a key lets a node download the image."""
-        # Read before the list, so that an image that arrives meanwhile is in one of the two.
+        """Returns all images of this node, the IDs of the superseded images, and the progress of fetches. It also
+        updates the record of the images that pyswarm has added here.
+
+        The leader's request names no images, because knowing an image's content key lets a node download the
+        image.
+        """
+        # The fetches are read before the images, so that an image that arrives meanwhile is in one of the two
+        # lists.
         arrivals = tuple(
             replace(each.arrival(), name=name, key=key) for (name, key), each in self._fetching.items()
         )
@@ -58,13 +70,18 @@ class NodeImages:
         )
 
     def fetch(self, images: Sequence[WantedImage]) -> None:
-        """Begins to get the images that are not on their way yet."""
+        """Starts to fetch each of the images in the background, unless it is being fetched or has recently
+        failed.
+        """
         for image in images:
             if (image.name, image.key) not in self._fetching:
                 progress = self._fetching[image.name, image.key] = TransferProgress(state=COMING)
                 self._images.tasks.spawn(self._fetch(image, progress), "fetch")
 
     async def _fetch(self, image: WantedImage, progress: TransferProgress) -> None:
+        """Fetches one image. After a failure it keeps the error in the inventory for a while, which also delays a
+        retry.
+        """
         try:
             async with nullcontext() if image.key else self._pulling:
                 await self._get(image, progress)
@@ -81,6 +98,9 @@ class NodeImages:
             del self._fetching[image.name, image.key]
 
     async def _get(self, image: WantedImage, progress: TransferProgress) -> None:
+        """Gets an image from the swarm if it has a content key, and otherwise from its registry. Raises
+        FailedPrecondition if the disk has too little free space.
+        """
         store = self._engine.image_store
         space = await store.space()
         if space is not None and space.free_bytes < 2 * image.size_bytes + KEEP_FREE_BYTES:

@@ -1,4 +1,6 @@
-"""Remembers which images pyswarm has built, pulled or copied on this host. It removes no others by itself."""
+"""Remembers which images pyswarm has built, pulled or copied on this host. Automatic cleanup removes only these
+images.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
@@ -9,20 +11,25 @@ from pyswarm.common.types import ImageInfo
 
 
 class OwnedImages:
-    """The name under which each came, by its id, the oldest first. That of an image with a registry's digest is
-    its repository, as the engine gives it no tag."""
+    """The persistent record of the images that pyswarm has added to this host.
+
+    ``names`` maps each image's ID to the name under which the image came, the oldest image first. An image that
+    was named by a registry's digest is recorded under its repository, because the engine gives it no tag.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self.names = read_names(path)
 
     def add(self, image_id: str, name: str) -> None:
-        """Notes an image that the host did not have before."""
+        """Records that pyswarm has added an image to this host under ``name``. An image that is recorded already
+        keeps its first name.
+        """
         if image_id not in self.names:
             self._save({**self.names, image_id: repository_of(name) if "@" in name else with_tag(name)})
 
     def add_known(self, images: Sequence[ImageInfo], received: ReceivedImages) -> None:
-        """Notes the images whose tags show that ``compose`` built them, or that the swarm sent them."""
+        """Records the images whose tags show that ``compose`` built them, or that they came from the swarm."""
         for image in sorted(images, key=lambda image: image.created_s):
             for tag in image.names:
                 if name := built_name(tag):
@@ -31,7 +38,9 @@ class OwnedImages:
                     self.add(image.id, tag)
 
     def forget(self, image_ids: Collection[str]) -> None:
-        """Forgets images that are gone, as a user may load the same ones later."""
+        """Removes images that are gone from the record, so that they do not count as pyswarm's if a user loads
+        them again.
+        """
         if image_ids:
             self._save({image_id: name for image_id, name in self.names.items() if image_id not in image_ids})
 
@@ -41,7 +50,9 @@ class OwnedImages:
 
 
 def superseded(images: Sequence[ImageInfo], owned: Mapping[str, str]) -> list[ImageInfo]:
-    """Those of the ``owned`` images that have a successor under their name, and no tag that a user could use."""
+    """Returns the images that pyswarm added (``owned``, names by ID) and that another image has since replaced
+    under the same name, the oldest first. An image with a tag that a user chose is never superseded.
+    """
     present = {image.id: image for image in images}
     newest = {name: image_id for image_id, name in owned.items() if image_id in present}
     newest |= {name: image.id for image in images for name in image.names}

@@ -13,7 +13,7 @@ from pyswarm.proto import queries
 
 
 def register_image_queries(handlers: QueryHandlers, engine: Engine, images: SwarmImages) -> None:
-    """Lets the leader find, list, pass on and prune images."""
+    """Registers the handlers of the leader's queries that find, list, transfer and remove this node's images."""
     handlers.register(queries.FIND_IMAGE, partial(_find, engine, images))
     handlers.register(queries.IMAGE_VOLUMES, partial(image_volumes, engine))
     handlers.register(queries.LIST_IMAGES, partial(_list, engine))
@@ -27,6 +27,7 @@ def register_image_queries(handlers: QueryHandlers, engine: Engine, images: Swar
 
 
 async def _find(engine: Engine, images: SwarmImages, query: ImageQuery) -> ImageCopy:
+    """Returns a description of this node's copy of an image. Its key is empty if the node has no usable copy."""
     store = engine.image_store
     image = await store.find(query.name, query.key) or await images.pinned(query.name)
     if image is None:
@@ -45,7 +46,7 @@ async def _find(engine: Engine, images: SwarmImages, query: ImageQuery) -> Image
 
 
 async def image_volumes(engine: Engine, query: ImageQuery) -> list[str] | None:
-    """The paths of the volumes that an image declares; None if the engine does not have it."""
+    """Returns the paths of the ``VOLUME`` lines of an image, or None if the engine does not have the image."""
     image = await engine.image_store.find(query.name)
     return declared_volumes(image.content) if image is not None else None
 

@@ -1,5 +1,8 @@
-"""Which images of this host came from the swarm. Only these lose their names to other builds: what somebody made
-or loaded here keeps its name."""
+"""Remembers which images of this host came from the swarm.
+
+Only such an image loses its name when another build of it arrives. An image that somebody built or loaded here
+keeps its name.
+"""
 
 from contextlib import suppress
 from pathlib import Path
@@ -17,17 +20,18 @@ from pyswarm.common.system.durable import read_struct, write_durably
 log = get_logger("images")
 
 _MEANING = "the images on this host count as its own"
-#: How many names are remembered. The image of an older one counts as the host's own.
+#: How many names are remembered. An image whose name was forgotten counts as the host's own.
 MOST_NAMES = 1000
 #: For how many images the content is remembered.
 MOST_CONTENTS = 1000
 
 
 class ReceivedImages:
-    """The names of these images, with the keys of what came, in a file.
+    """The persistent record of the images that came from the swarm: each name, with the key of the content that
+    arrived.
 
-    A second file has the contents of those that this host's engine shows otherwise than the sender's did. Engines
-    drop settings that they do not know, so the key of such an image cannot be computed here.
+    A second file has the contents of the images that this host's engine shows differently from the sender's
+    engine. Engines drop settings that they do not know, so the key of such an image cannot be computed here.
     """
 
     def __init__(self, path: Path) -> None:
@@ -36,16 +40,21 @@ class ReceivedImages:
         self._keys: dict[str, str] | None = None
 
     def key(self, name: str) -> str:
-        """The key of the image that came with this name; empty if none did."""
+        """Returns the content key of the image that came from the swarm under this name, or an empty string if
+        none did.
+        """
         return self._known().get(name, "")
 
     def is_received(self, name: str, image: LocalImage) -> bool:
-        """Whether the image of this name came from the swarm. One that ``compose`` has tagged here since counts
-        as built here."""
+        """Returns whether ``image``, which has this name, came from the swarm. An image that ``compose`` has
+        tagged here since counts as built here.
+        """
         return self.key(with_tag(name)) == image.content.key and not source_tags_in(image.names)
 
     def put(self, name: str, key: str) -> None:
-        """Notes that an image came; without a key, that this host has one of its own."""
+        """Records that the image with the content ``key`` came from the swarm under ``name``. An empty key deletes
+        the entry, so the image of that name counts as the host's own.
+        """
         known = self._known()
         if known.get(name, "") == key:
             return
@@ -56,7 +65,7 @@ class ReceivedImages:
         write_names(self._path, known)
 
     def contents(self) -> dict[str, ImageContent]:
-        """The remembered contents, by the engine's ids of their images."""
+        """Returns the contents that ``put_content`` has stored, by the engine's image ID."""
         found = {}
         for image_id, text in read_names(self._contents_path).items():
             with suppress(ValueError):
@@ -64,7 +73,9 @@ class ReceivedImages:
         return found
 
     def put_content(self, image_id: str, content: ImageContent) -> None:
-        """Remembers the content of an image that came."""
+        """Stores the true content of a received image that this host's engine shows differently from the sender's
+        engine.
+        """
         texts = read_names(self._contents_path)
         remember(texts, image_id, content.text.decode(), MOST_CONTENTS)
         write_names(self._contents_path, texts)
@@ -76,7 +87,7 @@ class ReceivedImages:
 
 
 def read_names(path: Path) -> dict[str, str]:
-    """What a file of this folder holds; nothing if it is missing or damaged."""
+    """Returns the mapping of strings that is stored in a file; empty if the file is missing or damaged."""
     try:
         return read_struct(path, dict[str, str], _MEANING) or {}
     except FailedPrecondition as exc:
@@ -85,7 +96,7 @@ def read_names(path: Path) -> dict[str, str]:
 
 
 def write_names(path: Path, values: dict[str, str]) -> None:
-    """Saves a file of this folder, and only logs a failure."""
+    """Writes a mapping of strings to a file durably. A failure is only logged."""
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_durably(path, msgspec.msgpack.encode(values))

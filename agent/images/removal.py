@@ -1,4 +1,20 @@
-"""Removes images of this host, except those that services need and no registry is known to have."""
+"""Decides which images of this host a user may remove or prune, so that no service loses an image that no registry
+is known to have.
+
+The rules:
+
+- A manager says which images services need. The leader is asked first.
+- A prune spares every needed image.
+- A user may remove a single needed image if the manager finds that another node has a copy. Removing one of an
+  image's several names is judged by that name alone.
+- If a service needs an untagged parent of the removed image, the parents are kept.
+- While no manager answers, the images of this node's tasks are protected, and a user's prune on this host also
+  spares the newest images that pyswarm added. Everything else may go, so that a host that is cut off can free its
+  disk. A prune that the leader asks for fails instead.
+- No image counts as needed if the managers are of release 0.2, or this node was removed from the swarm.
+
+``cleanup.py`` has the rules for automatic removal.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -21,13 +37,18 @@ from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.v1 import images_pb2 as pb
 from pyswarm.proto.v1 import images_pb2_grpc
 
-#: How long a manager may take to answer from its store, and if it has to ask the other nodes.
+#: The timeouts for a manager's answer: when it answers from its store, and when it has to ask the other nodes for
+#: copies.
 NEEDED_TIMEOUT_S, LAST_COPY_TIMEOUT_S = 5.0, 25.0
 
 
 class ImageRemoval:
-    """``managers`` returns the addresses of the managers, the leader's first: it has the newest services, and
-    knows which copies other nodes are removing."""
+    """Prunes this host's images, and checks users' removals of single images, so that the images that services
+    need stay.
+
+    ``managers`` returns the managers' addresses with the leader's first, because the leader has the newest
+    services, and knows which copies other nodes are removing.
+    """
 
     def __init__(
         self,
@@ -43,18 +64,26 @@ class ImageRemoval:
         self._tasks: Callable[[], Iterable[Task]] = tuple
 
     def protect_tasks(self, tasks: Callable[[], Iterable[Task]]) -> None:
-        """``tasks`` returns this node's. While no manager answers, a user may remove all other images, so that a
-        host that is cut off can still free its disk."""
+        """Sets the function that returns this node's tasks, whose images stay protected while no manager answers.
+
+        Without a manager, other services' images are not protected, so that a host that is cut off can still free
+        its disk.
+        """
         self._tasks = tasks
 
     async def prune(self, wanted: ImageFilter) -> ImagesPruned:
-        """Removes the images that pass the filters, and that no container and no service needs. Raises
-        Unavailable if no manager answers."""
+        """Removes the images that match the filters, and that no container and no service needs. Raises
+        Unavailable if no manager answers.
+        """
         return await self._store.prune(wanted, await self._needed(await self._store.every()))
 
     async def prune_if_any_is_needed(self, wanted: ImageFilter) -> ImagesPruned | None:
-        """Does the same as ``prune``. Returns None instead if the engine's own prune would remove nothing that a
-        service needs."""
+        """Prunes the images that match the filters, sparing those that services need. If no image of this host is
+        needed, it removes nothing and returns None, so that the caller can use the engine's own prune.
+
+        While no manager answers, the images of this node's tasks and the newest images that pyswarm added count as
+        needed.
+        """
         images = await self._store.every()
         try:
             needed = await self._needed(images)
@@ -67,7 +96,9 @@ class ImageRemoval:
         return await self._store.prune(wanted, needed) if needed else None
 
     async def check(self, ref: str) -> RemovalCheck:
-        """Says whether a user may remove the image with this name or id."""
+        """Checks whether a user may remove the image with this name or ID. The result names the service that needs
+        this copy, or says whether the image's untagged parents must be kept.
+        """
         found = await self._store.find(ref)
         if found is None:
             return RemovalCheck()
@@ -92,7 +123,12 @@ class ImageRemoval:
         return RemovalCheck(keeps_parents=bool(needed))
 
     async def _needed(self, images: Sequence[ImageInfo], *, last_copy: bool = False) -> dict[str, str]:
-        """For the id of each image that has to stay, a service that needs it."""
+        """Asks the managers which of the images have to stay, and returns the name of a service that needs each,
+        by image ID.
+
+        With ``last_copy``, an image has to stay only if no other node has a copy. Raises Unavailable if no manager
+        answers.
+        """
         held = [pb.HeldImage(id=image.id, key=image.key, names=(*image.names, *image.digests)) for image in images]
         request = pb.NeededImagesRequest(images=held, last_copy=last_copy)
         failure: PyswarmError = Unavailable("no manager is known")
@@ -115,7 +151,9 @@ class ImageRemoval:
 
 
 def _needs_of(tasks: Iterable[Task]) -> list[NeededImage]:
-    """The images without a registry's digest that tasks run, or are about to."""
+    """Returns the images that the tasks run or are about to run, except images that are pinned to a registry's
+    digest.
+    """
     return [
         NeededImage(task.service_name, with_tag(name), task.image_key)
         for task in tasks

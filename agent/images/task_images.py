@@ -1,8 +1,8 @@
 """Gets the image that a task has to run: from this host, from its registry, or from the swarm, in this order.
 
-An image without a registry is identified by the key of its content, because its name may mean another build on
-this host. A registry that has the name is believed before another node, except for a Compose build: a manager has
-made that, and the registry's image would be an earlier push.
+An image without a registry is identified by the key (digest) of its content, because its name may mean another
+build on this host. A registry that has the name takes precedence over another node, except for a Compose build: a
+manager has built that image, and the registry's image would be an earlier push.
 """
 
 import asyncio
@@ -25,21 +25,26 @@ Note = Callable[[str], None]
 
 
 class TaskImages:
-    """The images of one node's tasks."""
+    """Provides the image of each task on this node, from the host itself, a registry or the swarm."""
 
     def __init__(self, engine: Engine, swarm: SwarmImages) -> None:
         self._engine = engine
         self._store = engine.image_store
         self._swarm = swarm
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
-        #: By name and key of what tasks ask for: the id of the image that they get instead on this host, and why.
+        #: The substitutes for images, by the name and key that tasks ask for: the ID of the image that they get
+        #: instead on this host, and the reason.
         self._substitutes: dict[tuple[str, str], tuple[str, str]] = {}
         #: The images that were retained lately, each with the version of a spec that it was for.
         self._retained: list[tuple[str, int]] = []
 
     async def provide(self, task: Task, note: Note) -> LocalImage | None:
-        """Makes sure that the task's image is on this host. Returns it, or None if the task's name for it is
-        enough. Raises NoSuchImage, and errors that may pass."""
+        """Makes sure that the task's image is on this host.
+
+        Returns the exact image to create the container from, or None if the task's image name identifies it well
+        enough. ``note`` adds remarks about the image's origin to the task's status. Raises NoSuchImage, and
+        retryable errors.
+        """
         name = task.spec.container_spec.image
 
         async def from_swarm(refused: NoSuchImage) -> str:
@@ -57,12 +62,19 @@ class TaskImages:
         return image
 
     async def _with_key(self, task: Task, key: str, note: Note) -> LocalImage | None:
+        """Returns the image with the content ``key`` for a task, and gets it from its registry or from the swarm
+        if this host lacks it.
+
+        Another image of the same name is returned instead, with a note, if the registry gives that image, if the
+        wanted image is for another architecture, or if no host has the wanted image and the task is not part of an
+        update. A Compose build is never substituted.
+        """
         name, brought = task.spec.container_spec.image, self._swarm.brought
         async with self._locks.setdefault(name, asyncio.Lock()):
             named = await self._store.find(name)
             is_own = named is not None and not brought.is_received(name, named)
             if is_own:
-                # Somebody may have made or loaded it in place of one from the swarm.
+                # Somebody may have built or loaded the image in place of an image from the swarm.
                 brought.put(with_tag(name), "")
             image = named if named is not None and named.content.key == key else await self._store.find(name, key)
             if image is not None:
@@ -89,19 +101,25 @@ class TaskImages:
                     why = f"this is this host's own image {name}, as the service's is for other processors"
                     return self._substitute(name, key, named, why, note)
                 # An update must not report success with another build. A service that only has to replace a task
-                # is better off with it than without any.
+                # is better off with another build than with no image.
                 if not isinstance(exc.__cause__, NotFound) or task.reason == MADE_BY_UPDATE:
                     raise
             note(f"this is another image {name} than the service was made with, which no host has any more")
             return named
 
     async def _build(self, task: Task, named: LocalImage | None, note: Note, *, is_own: bool) -> LocalImage:
-        """Gets exactly the task's Compose build. ``named`` is what has its name on this host."""
+        """Returns exactly the Compose build that the task asks for, from the swarm or else from its registry.
+        Raises NoSuchImage.
+
+        ``named`` is the image that has the build's name on this host, if any. With ``is_own``, that image did not
+        come from the swarm, and an image from the swarm does not take its name.
+        """
         name = task.spec.container_spec.image
         try:
             return await self._bring(task, NoSuchImage(name, "it is a Compose build"), note, named=not is_own)
         except NoSuchImage:
-            # It may have been pushed. But a pull would take the name from a build that is yet to be deployed.
+            # The build may have been pushed to a registry. But a pull would take the name from a build that is yet
+            # to be deployed.
             if named is None or not source_tags_in(named.names):
                 with suppress(NoSuchImage):
                     await self._engine.pull_image(name, task.pull_auth)
@@ -111,6 +129,9 @@ class TaskImages:
             raise
 
     async def _pull(self, task: Task, key: str, note: Note) -> LocalImage | None:
+        """Pulls the task's image and returns it. If its content differs from ``key``, it is used as a substitute,
+        with a note.
+        """
         name = task.spec.container_spec.image
         await self._engine.pull_image(name, task.pull_auth)
         pulled = await self._store.find(name)
@@ -120,13 +141,18 @@ class TaskImages:
         return self._substitute(name, key, pulled, why, note)
 
     def _substitute(self, name: str, key: str, image: LocalImage, why: str, note: Note) -> LocalImage:
-        """Lets further tasks have the image too, without asking the registry and the managers again."""
+        """Records ``image`` as this host's substitute for the image with ``name`` and ``key``, notes the reason,
+        and returns it. Further tasks then get the substitute without asking the registry and the managers again.
+        """
         recent = dict(list(self._substitutes.items())[-MOST_REMEMBERED:])
         self._substitutes = {**recent, (name, key): (image.id, why)}
         note(why)
         return image
 
     async def _bring(self, task: Task, refused: NoSuchImage, note: Note, *, named: bool = True) -> LocalImage:
+        """Gets the task's image from the swarm and returns it, with notes on its origin in the task's status.
+        ``refused`` says why no registry's image is used.
+        """
         why = f"as {refused.reason}" if task.build_architecture else f"as no registry gave it: {refused.reason}"
         note(f"the image comes from the swarm, {why}")
         try:
@@ -139,8 +165,9 @@ class TaskImages:
         return brought.image
 
     async def _retain(self, image: LocalImage, task: Task) -> None:
-        """Keeps an image that was built here for further tasks and for a rollback, when it is built again. The
-        task can run even if that fails."""
+        """Protects an image that was built on this host from being deleted by the next build, so that further
+        tasks and a rollback can use it. A failure is only logged, because the task can run anyway.
+        """
         if (image.id, task.spec_version) in self._retained:
             return
         self._retained = [*self._retained[-MOST_REMEMBERED:], (image.id, task.spec_version)]

@@ -1,7 +1,7 @@
-"""Gets images that no registry gives from the swarm's managers, and sends them images that they ask for.
+"""Gets images that no registry has from the swarm's managers, and sends the managers the images that they ask for.
 
-The managers say what an image's name means, and pass its layers on. This node never takes an image from another
-one directly.
+The managers say which content an image's name refers to, and relay its layers. This node never gets an image
+directly from another node.
 """
 
 import asyncio
@@ -42,9 +42,10 @@ from pyswarm.proto.v1 import images_pb2_grpc
 log = get_logger("images")
 
 PIECE_BYTES = 512 * 1024
-#: How often a manager hears that the engine still prepares an image. It waits several times as long.
+#: The interval of the keepalive messages to a manager while the engine prepares an image. The manager waits
+#: several times as long.
 STILL_HERE_S = 5.0
-#: How long a manager may take to say what an image's name means.
+#: The timeout for asking a manager which content an image's name refers to.
 KEY_TIMEOUT_S = 2.0
 #: How many pushes, and keys of services' images, a node remembers.
 MOST_REMEMBERED = 100
@@ -54,13 +55,13 @@ ABSENT_S = 5.0
 #: When all managers are busy with images, they are asked again after this time.
 BUSY_S = 2.0
 
-#: Returns the addresses of the managers, those to ask first for the image of that name at the beginning, and the
-#: leader at the end.
+#: A function that returns the managers' addresses in the order in which to ask them for the image of a given name.
+#: The leader is last.
 Managers = Callable[[str], Sequence[str]]
 
 
 class ReceivedImage(NamedTuple):
-    """An image that came from the host ``giver``."""
+    """An image that came from the swarm, with the name of the host that provided it (``giver``)."""
 
     giver: str
     image: LocalImage
@@ -71,7 +72,11 @@ class OtherArchitecture(FailedPrecondition):
 
 
 class SwarmImages:
-    """The images of one node. ``folder`` is where layers are while they are read from the engine."""
+    """Exchanges images between this node and the swarm's managers, and holds the objects that track and remove the
+    node's images.
+
+    ``folder`` is the directory for the records of images, and for layers while they are read from the engine.
+    """
 
     def __init__(
         self,
@@ -93,24 +98,30 @@ class SwarmImages:
         self.brought = ReceivedImages(folder / "brought")
         for image_id, content in self.brought.contents().items():
             store.assume(image_id, content)
-        #: One image at a time: managers let no node read several, and images often have layers in common.
+        #: The lock that lets one image arrive at a time. Managers let no node read several images at once, and
+        #: images often have layers in common.
         self._taking = asyncio.Lock()
         self.cleanup = ImageCleanup(store, self.owned, clock, self._taking)
-        #: Why there was no image lately for a version of a service, and until when that holds.
+        #: The images that the swarm recently lacked, by service ID and spec version: until when that result is
+        #: cached, and the error.
         self._absent: dict[tuple[str, int], tuple[float, str]] = {}
-        #: What the names of images meant last, by the service and the version of its spec.
+        #: The content key that a manager gave for a service's image name, by service ID and spec version.
         self._keys: dict[tuple[str, int], str] = {}
-        #: By the ids of pushes, the oldest first.
+        #: The progress of the images that users push to this node, by push ID, the oldest first.
         self._pushed: dict[str, TransferProgress] = {}
 
     async def stop(self) -> None:
-        """Ends what is being sent."""
+        """Cancels the background transfers of images to and from this node."""
         await self.tasks.stop()
 
     async def bring(self, task: Task, refused: NoSuchImage, *, named: bool = True) -> ReceivedImage:
-        """Gets the image of a task from the swarm, after registries ``refused`` it. Unless it is to be ``named``,
-        the host's image of that name keeps the name. Raises NoSuchImage with both reasons, and errors that may
-        pass as they are."""
+        """Gets the image of a task from the swarm. ``refused`` is the error that says why no registry's image is
+        used.
+
+        If ``named`` is false, the image is loaded without a tag, so the host's image of that name keeps the name.
+        Raises NoSuchImage with the reasons of both the registry and the swarm. Retryable errors are raised
+        unchanged.
+        """
         name = task.spec.container_spec.image
         try:
             async with self._taking:
@@ -123,8 +134,9 @@ class SwarmImages:
             raise NoSuchImage(name, f"{refused.reason}; and not from the swarm: {exc}") from exc
 
     async def key_of(self, task: Task) -> str:
-        """The key of the content that a task has to run. Empty if any image of that name will do, or no manager
-        can tell now."""
+        """Returns the key (content digest) of the image that a task has to run, and asks the managers if the task
+        has none. The key is empty if any image of that name will do, or if no manager answers.
+        """
         name = task.spec.container_spec.image
         if task.image_key or "@" in name:
             return task.image_key
@@ -145,6 +157,9 @@ class SwarmImages:
         return self._keys.get(version, "")
 
     async def _take_for(self, task: Task, named: bool) -> ReceivedImage:
+        """Downloads a task's image from the managers. If no host has the image, further calls for the same version
+        of the service raise NotFound for ``ABSENT_S`` without asking again.
+        """
         version = task.service_id, task.spec_version
         until_s, reason = self._absent.get(version, (0.0, ""))
         if self.clock.monotonic() < until_s:
@@ -162,7 +177,9 @@ class SwarmImages:
     async def _take(
         self, wanted: pb.DescribeImageRequest, progress: "TransferProgress", *, named: bool = True
     ) -> ReceivedImage:
-        """Gets an image from a manager. Whoever calls it holds ``_taking``."""
+        """Downloads the missing layers of an image from the managers, loads the image into the engine, and records
+        it. The image gets its name only if ``named`` is set. The caller must hold the lock ``_taking``.
+        """
         managers = self._managers(wanted.image)
         async with _Supplier(self._identity(), managers, wanted, self.clock, progress) as supplier:
             image = await supplier.describe()
@@ -186,13 +203,18 @@ class SwarmImages:
             return ReceivedImage(image.giver, loaded)
 
     async def pinned(self, name: str) -> LocalImage | None:
-        """The image with a registry's digest, if it came from the swarm."""
+        """Returns this host's copy of an image whose name has a registry's digest (``name@sha256:...``), if that
+        copy came from the swarm; otherwise None.
+        """
         key = self.brought.key(with_tag(name)) if "@" in name else ""
         return await self._store.find(name_in_store(name), key) if key else None
 
     async def take_copy(self, image: WantedImage, progress: "TransferProgress") -> None:
-        """Gets an image that no task needs here yet. An image that was made or loaded here keeps the name, and a
-        copy for a rollback never gets the name."""
+        """Downloads a spare copy of an image that no task needs here yet, unless this host has it.
+
+        The copy gets the image's name, unless it is for a rollback, or an image that was built or loaded here has
+        that name.
+        """
         async with self._taking:
             if await self._store.find(image.name, image.key) is None:
                 present = await self._store.find(image.name)
@@ -203,7 +225,9 @@ class SwarmImages:
     # --- what users push ---
 
     def arrival(self, query: ImageQuery) -> ImageArrival:
-        """How far an image is that this node was told to have. The first question begins to get it."""
+        """Returns the progress of an image that a user pushes to this node. The first call for a push starts the
+        download.
+        """
         progress = self._pushed.get(query.push_id)
         if progress is None:
             progress = self._pushed[query.push_id] = TransferProgress()
@@ -213,6 +237,9 @@ class SwarmImages:
         return progress.arrival()
 
     async def _arrive(self, query: ImageQuery, progress: "TransferProgress") -> None:
+        """Downloads a pushed image unless this host has it under its name, and records the outcome in
+        ``progress``.
+        """
         progress.error = "internal error of the agent"
         try:
             image = await self._store.find(query.name)
@@ -229,10 +256,13 @@ class SwarmImages:
     # --- giving ---
 
     def give(self, order: ImageOrder) -> None:
-        """Begins to send an image to a manager."""
+        """Starts to send an image to the manager that ordered it, in the background."""
         self.tasks.spawn(self._give(order), "give")
 
     async def _give(self, order: ImageOrder) -> None:
+        """Sends an image to a manager: first the description of its content, and then the layers that the manager
+        says it lacks.
+        """
         async with self._identity().channel(order.addr) as channel:
             stub: Any = images_pb2_grpc.ImagesStub(channel)
             call = stub.Give()
@@ -257,6 +287,9 @@ class SwarmImages:
                 call.cancel()
 
     async def _send(self, call: Any, image: LocalImage, wanted: Collection[str]) -> None:
+        """Writes an image's configuration and its ``wanted`` layers to the stream ``call``, with keepalive
+        messages while the engine prepares them.
+        """
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         async with aclosing(self._store.parts(image, wanted, self._folder)) as parts:
             while True:
@@ -281,7 +314,9 @@ class SwarmImages:
 
 @dataclass
 class TransferProgress:
-    """How much has come of the layers that this host lacks."""
+    """The progress of an image's download to this host. The byte counts cover only the layers that the host
+    lacks.
+    """
 
     state: str = COMING
     received_bytes: int = 0
@@ -289,7 +324,7 @@ class TransferProgress:
     error: str = ""
 
     def arrival(self) -> ImageArrival:
-        """As the leader is told."""
+        """Returns the progress as a message for the leader. It has the error only once the transfer has failed."""
         return ImageArrival(
             state=self.state,
             received_bytes=self.received_bytes,
@@ -299,7 +334,9 @@ class TransferProgress:
 
 
 class _Supplier:
-    """The managers, one of which passes an image on; when it fails, the next one continues."""
+    """Downloads one image through the managers. When a manager fails, the download continues with the next
+    manager.
+    """
 
     def __init__(
         self,
@@ -327,8 +364,12 @@ class _Supplier:
         await self._open.aclose()
 
     async def describe(self) -> pb.ImageDescription:
-        """What the image consists of, from the first manager that has it or gets it. If none does, raises an error
-        that may pass, if there is one. Later calls are about the same image."""
+        """Returns the image's configuration and list of layers, from the first manager that can provide the image.
+        It waits while all managers are busy.
+
+        If no manager provides the image, it raises one of their errors, and prefers a retryable error. Later calls
+        refer to the same content, even if the name has changed its meaning.
+        """
         while True:
             failures: list[PyswarmError] = []
             for addr in self._managers:
@@ -344,7 +385,8 @@ class _Supplier:
                         raise failure from exc
                     continue
                 if not image.busy:
-                    # Its name may mean another image by the time that another manager has to continue.
+                    # The key is fixed, because the name may mean another image by the time that another manager
+                    # has to continue.
                     self._addr, self._wanted.key = addr, image.key
                     return image
             if not self._managers:
@@ -354,8 +396,9 @@ class _Supplier:
             await self._clock.sleep(BUSY_S)
 
     async def read(self, layer: ImageLayer) -> AsyncGenerator[bytes, None]:
-        """The bytes of a layer, whose digest the manager has checked and the engine checks again. When a manager
-        fails, the next one continues. Raises the error of the last manager if none is left."""
+        """Yields the bytes of a layer, whose digest the manager has checked and the engine checks again. When a
+        manager fails, the next manager continues at the same offset. Raises the last error if no manager is left.
+        """
         offset, failures = 0, 0
         while offset < layer.size:
             request = pb.ReadLayerRequest(key=self._wanted.key, digest=layer.digest, offset=offset)
@@ -383,6 +426,9 @@ def require_architecture(configuration: bytes, machine: str) -> None:
 
 
 def _meant(exc: grpc.aio.AioRpcError, addr: str) -> PyswarmError:
+    """Converts a manager's gRPC error into a PyswarmError. UNIMPLEMENTED means that the manager's release is too
+    old to relay images.
+    """
     if exc.code() is grpc.StatusCode.UNIMPLEMENTED:
         return FailedPrecondition(
             f"the manager at {addr} has an older release of pyswarm, which passes on no images"
@@ -391,7 +437,10 @@ def _meant(exc: grpc.aio.AioRpcError, addr: str) -> PyswarmError:
 
 
 def manager_order(managers: Sequence[str], leader: str, name: str) -> list[str]:
-    """The managers in the order in which a node asks them for an image. All nodes begin with the same one, so that
-    the image has to be read from an engine only once, but with others for other images. The leader comes last, as
-    it has other work."""
+    """Returns the managers in the order in which a node asks them for the image ``name``.
+
+    All nodes begin with the same manager for one image, so that the image is read from an engine only once. The
+    order depends on the name, which spreads different images over the managers. The leader comes last, because it
+    has other work.
+    """
     return sorted(managers, key=lambda addr: (addr == leader, hashlib.sha256(f"{name} {addr}".encode()).digest()))

@@ -1,1 +1,1 @@
-"""The session with the leader, and what the leader asks of this node beside it."""
+"""The agent's session with the leader, and the queries and connections that managers request from this node."""

@@ -1,7 +1,7 @@
-"""Connects a manager's link with a TCP port inside a container, for ``service port-forward``.
+"""Connects a manager's engine link to a TCP port inside a container, for ``service port-forward``.
 
-Engines have no call for this, so the node answers that one request of a link itself. It connects from within the
-container's network namespace, as a process of ``docker exec`` would.
+Engines have no call for this, so the node answers this request itself instead of passing it to the engine. It
+connects from within the container's network namespace, as a process of ``docker exec`` would.
 """
 
 import asyncio
@@ -30,7 +30,9 @@ _LISTENING = "0A"
 
 
 async def serve_port(engine: Engine, container: str, port: int, call: Any) -> None:
-    """Answers a ``PORT_REQUEST``, and carries its connection. Port 0 only asks whether the container runs."""
+    """Connects to a TCP port in a container, answers the manager's ``PORT_REQUEST`` with an HTTP response, and
+    relays data between the port and the stream ``call``. Port 0 only checks whether the container runs.
+    """
     try:
         pid = await _pid_of(engine, container)
         sock = await connect(pid, port) if port else None
@@ -47,16 +49,21 @@ async def serve_port(engine: Engine, container: str, port: int, call: Any) -> No
 
 
 def requested_port(data: bytes) -> tuple[str, int] | None:
-    """The container and the port if the first data of a connection asks for one."""
+    """Returns the container and the port if the first data of a connection is a request for port forwarding;
+    otherwise None.
+    """
     found = PORT_REQUEST.match(data)
     return (found[1].decode(), int(found[2])) if found else None
 
 
 async def _pid_of(engine: Engine, container: str) -> int:
+    """Returns the PID of a container's main process. Raises NoSuchContainer if the container does not run, and
+    FailedPrecondition if the engine is in another PID namespace.
+    """
     info = await engine.inspect(container)
     with suppress(FileNotFoundError, ProcessLookupError):
         if info.running:
-            # An engine in a namespace of its own counts processes differently.
+            # An engine in another PID namespace reports PIDs that mean other processes here.
             if info.id not in Path(f"/proc/{info.pid}/cgroup").read_text():
                 raise FailedPrecondition("the engine does not run beside pyswarmd, which cannot reach its ports")
             return info.pid
@@ -85,7 +92,9 @@ async def connect(pid: int, port: int) -> socket.socket:
 
 
 def _addresses(pid: int, port: int) -> Iterator[str]:
-    """Loopback first, and then the addresses on which the port is open: a program may have chosen one."""
+    """Yields the addresses to try for a TCP port in the network namespace of a process: loopback first, and then
+    each address on which the port listens, because a program may have bound only one.
+    """
     yield "127.0.0.1"
     for table in ("tcp", "tcp6"):
         if not os.path.exists(path := f"/proc/{pid}/net/{table}"):
@@ -101,6 +110,7 @@ def _addresses(pid: int, port: int) -> Iterator[str]:
 
 
 async def _answer(call: Any, status: str, body: str) -> None:
+    """Sends an HTTP response with a JSON body on the stream, and waits until the manager ends the call."""
     head = f"HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
     await call.write(pb.EngineData(data=(head + body).encode()))
     await call.done_writing()
@@ -108,11 +118,15 @@ async def _answer(call: Any, status: str, body: str) -> None:
 
 
 async def _carry(sock: socket.socket, call: Any) -> None:
-    """Each direction ends separately. Unlike an engine, a program may still read after the end of its output."""
+    """Relays data in both directions between a container's socket and the manager's stream.
+
+    Each direction ends separately, because a program, unlike an engine, may still read after the end of its
+    output.
+    """
     sending = asyncio.ensure_future(send_from(sock, call))
     loop = asyncio.get_running_loop()
     try:
-        with suppress(OSError):  # the program takes no more, but what it has sent is still passed on
+        with suppress(OSError):  # If the program reads no more, what it has sent is still passed on.
             while (message := await next_of(call)) is not None and not message.end:
                 await loop.sock_sendall(sock, message.data)
             if message is None:
@@ -125,12 +139,15 @@ async def _carry(sock: socket.socket, call: Any) -> None:
 
 
 async def _finish_after(sending: "asyncio.Future[None]", call: Any) -> None:
+    """Closes the stream for writing once ``sending`` has finished, and then waits until it is cancelled."""
     await sending
     await call.done_writing()
     await asyncio.Event().wait()
 
 
 async def _discard(call: Any) -> None:
-    """Returns when the manager has ended the call, which it does once it has passed everything on."""
+    """Discards the manager's messages until the manager ends the call, which it does once it has passed everything
+    on.
+    """
     while await next_of(call) is not None:
         pass

@@ -1,7 +1,7 @@
-"""Lets managers connect to this node's engine, for users who enter containers here.
+"""Lets managers connect to this node's engine, for users who run commands in containers here or attach to them.
 
-The leader names the manager, and this node opens all streams to it, as nobody can connect to a node. A link is not
-part of the session with the leader: what runs on it continues when the leader changes.
+The leader names the manager, and this node opens all streams to it, because nobody can connect to a node. Such a
+link is not part of the session with the leader, so its connections continue when the leader changes.
 """
 
 import asyncio
@@ -27,14 +27,17 @@ from pyswarm.proto.v1 import enginelink_pb2_grpc
 
 log = get_logger("agent")
 
-#: The leader waits a little longer for the answer.
+#: The timeout for opening a link to a manager. The leader waits a little longer for this node's answer.
 CONNECT_TIMEOUT_S = 4.0
-#: Each connection needs an open file of the daemon, which must not run out of them.
+#: The limit of connections to the engine over all links. Each needs a file descriptor of the daemon, which must
+#: not run out of them.
 MAX_CONNECTIONS = 256
 
 
 class ManagerLinks:
-    """The managers that are linked with this node. ``identity`` returns its present certificate."""
+    """Keeps this node's links to managers, over which the managers open connections to the node's engine.
+    ``identity`` returns the node's current certificate.
+    """
 
     def __init__(self, engine: Engine, identity: Callable[[], TLSIdentity]) -> None:
         self._engine = engine
@@ -44,11 +47,13 @@ class ManagerLinks:
         self._open_for_users = 0
 
     def register_queries(self, handlers: QueryHandlers) -> None:
-        """Lets the leader link this engine to a manager."""
+        """Registers the handler of the leader's query that has this node open a link to a manager."""
         handlers.register(queries.LINK_ENGINE, self.open)
 
     async def open(self, addr: str) -> None:
-        """Listens to the manager at ``addr``; returns once it knows. Raises Unavailable."""
+        """Opens a link to the manager at ``addr``, and returns once the manager has confirmed it. The link goes on
+        in the background. Raises Unavailable.
+        """
         ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         serving = self._tasks.spawn(self._serve(addr, ready), "link")
         try:
@@ -63,8 +68,10 @@ class ManagerLinks:
         await self._tasks.stop()
 
     async def _serve(self, addr: str, ready: "asyncio.Future[None]") -> None:
-        """Opens the connections that the manager asks for. When it has no more use for the link, those that are
-        open still go on."""
+        """Serves one link: opens a connection to the engine for each order of the manager at ``addr``. ``ready``
+        is resolved when the manager confirms the link. When the manager closes the link normally, the open
+        connections go on.
+        """
         connections = TaskGroupOwner("engine-connections")
         async with self._identity().channel(addr) as channel:
             stub: Any = enginelink_pb2_grpc.EngineLinksStub(channel)
@@ -84,7 +91,9 @@ class ManagerLinks:
                 await connections.stop()
 
     async def _connect(self, stub: Any, order: pb.ConnectOrder) -> None:
-        """Carries one connection until the engine or the user has closed it."""
+        """Opens one connection to the engine, and relays it to the manager until the engine or the user closes it.
+        Above the limit of connections, it sends the manager an error instead.
+        """
         first, call = pb.EngineData(connection_id=order.connection_id), stub.Carry()
         self._open += 1
         self._open_for_users += order.for_user
@@ -117,7 +126,9 @@ class ManagerLinks:
 
 
 async def _carry_engine(sock: socket.socket, call: Any) -> tuple[str, int] | None:
-    """Passes data on until the connection ends. If it asks for a port instead, returns that and its container."""
+    """Relays data between the engine's socket and the manager's stream until the connection ends, and returns
+    None. If the first request is for port forwarding, it returns the container and the port instead.
+    """
     port = None
 
     async def from_user() -> None:
@@ -132,7 +143,9 @@ async def _carry_engine(sock: socket.socket, call: Any) -> tuple[str, int] | Non
 
 
 async def _from_engine(sock: socket.socket, call: Any) -> None:
-    """Sends all that comes from the engine. Then the manager ends the call, once it has passed everything on."""
+    """Sends the engine's output to the manager, closes the stream for writing, and then waits until it is
+    cancelled. The manager ends the call once it has passed everything on.
+    """
     await send_from(sock, call)
     await call.done_writing()
     await asyncio.Event().wait()

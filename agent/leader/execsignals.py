@@ -1,4 +1,6 @@
-"""Sends users' signals to containers, and to processes that they started there, for which engines have no call."""
+"""Sends users' signals to containers and to ``exec`` processes. Engines have no call that signals an ``exec``
+process.
+"""
 
 import os
 import signal
@@ -11,8 +13,9 @@ from pyswarm.proto import queries
 
 
 async def send_signal(engine: Engine, exec_id: str, number: int) -> None:
-    """Sends a signal; does nothing if the process has ended. Raises NotFound, or FailedPrecondition if the process
-    is not on this host."""
+    """Sends a signal to the process of an ``exec`` instance; does nothing if the process has ended. Raises
+    NotFound, or FailedPrecondition if the engine is in another PID namespace.
+    """
     process = await engine.exec_process(exec_id)
     if process is None:
         return
@@ -21,11 +24,11 @@ async def send_signal(engine: Engine, exec_id: str, number: int) -> None:
     except ProcessLookupError:
         return
     try:
-        # The number may have been another process's already when it was opened. If the engine still names it, it
+        # The PID may already have been reused when it was opened. If the engine still reports the same process, it
         # was not.
         if await engine.exec_process(exec_id) != process:
             return
-        # An engine in a namespace of its own counts processes differently.
+        # An engine in another PID namespace reports PIDs that mean other processes here.
         if process.container_id not in Path(f"/proc/{process.pid}/cgroup").read_text():
             raise FailedPrecondition("the engine does not run beside pyswarmd, which cannot send signals there")
         signal.pidfd_send_signal(descriptor, number)
@@ -36,6 +39,8 @@ async def send_signal(engine: Engine, exec_id: str, number: int) -> None:
 
 
 def register_signal_query(handlers: QueryHandlers, engine: Engine) -> None:
-    """Lets the leader pass users' signals on."""
+    """Registers the handlers of the leader's queries that send a user's signal to a container or an ``exec``
+    process.
+    """
     handlers.register(queries.SIGNAL_EXEC, lambda order: send_signal(engine, order.exec_id, order.signal))
     handlers.register(queries.SIGNAL_CONTAINER, lambda order: engine.kill(order.container, order.signal))

@@ -1,4 +1,6 @@
-"""Tells a leader that is behind, and worth waiting for, from one that is lost or deposed."""
+"""Decides whether a leader that replies late is only slow, and worth waiting for, or is down or no longer the
+leader.
+"""
 
 from collections.abc import Awaitable, Sequence
 from typing import Any, NoReturn, TypeVar
@@ -16,11 +18,13 @@ from pyswarm.proto.v1 import dispatcher_pb2_grpc
 
 T = TypeVar("T")
 
-#: From then on the leader's host is probed. A lost one is left 2 s after the call.
+#: How late a reply must be before the leader's host is probed. With the probe's timeout, a lost host is given up 2
+#: s after the call.
 LATE_S = 0.5
 PROBE_LIMIT_S = 1.5
 PROBE_PAUSE_S = 1.0
-#: The other managers are asked this much later, as no election is over before.
+#: How much later than the first probe the other managers are asked for the leader. No election is over before
+#: that.
 ASK_AFTER_S = 1.0
 ASK_TIMEOUT_S = 1.5
 ASK_PAUSE_S = 0.5
@@ -29,8 +33,11 @@ ASK_PAUSE_S = 0.5
 async def unless_replaced(
     call: Awaitable[T], addr: str, managers: Sequence[str], identity: TLSIdentity, clock: Clock
 ) -> T:
-    """Awaits a call to the leader at ``addr``. Raises Unavailable once its host or its process is gone, and
-    NotLeader once one of ``managers`` names another leader."""
+    """Awaits a call to the leader at ``addr``, and returns its reply.
+
+    While the reply is late, it raises Unavailable as soon as the leader accepts no TCP connection, and NotLeader
+    as soon as one of ``managers`` names another leader.
+    """
     replies: list[T] = []
 
     async def wait() -> None:
@@ -46,12 +53,14 @@ async def unless_replaced(
 
 
 async def _until_lost(addr: str, clock: Clock) -> NoReturn:
+    """Probes the manager at ``addr`` at intervals, and raises Unavailable when it accepts no TCP connection."""
     while await tcp_probe(addr, PROBE_LIMIT_S) is TcpProbeResult.CONNECTED:
         await clock.sleep(PROBE_PAUSE_S)
     raise Unavailable(f"the manager at {addr} does not answer")
 
 
 async def _until_deposed(addr: str, other: str, identity: TLSIdentity, clock: Clock) -> NoReturn:
+    """Polls the manager ``other``, and raises NotLeader when it names a leader other than ``addr``."""
     await clock.sleep(ASK_AFTER_S)
     async with identity.channel(other) as channel:
         stub = dispatcher_pb2_grpc.DispatcherStub(channel)
@@ -61,8 +70,12 @@ async def _until_deposed(addr: str, other: str, identity: TLSIdentity, clock: Cl
 
 
 async def _leader_known_to(stub: Any, addr: str) -> str:
-    """Empty if the manager knows none or does not answer. Managers of every release refuse a heartbeat without a
-    session: a follower names the leader, and the leader asks for a session."""
+    """Asks the manager at ``addr`` who leads, and returns the leader's address; empty if the manager knows no
+    leader or does not answer.
+
+    The question is a heartbeat without a session, which managers of every release refuse: a follower names the
+    leader, and the leader asks for a session.
+    """
     try:
         await stub.Heartbeat(pb.HeartbeatRequest(), timeout=ASK_TIMEOUT_S)
     except grpc.aio.AioRpcError as exc:

@@ -1,4 +1,6 @@
-"""Tells the managers that this node has left the swarm, so that they need not notice its silence."""
+"""Tells the managers that this node has left the swarm, so that they need not wait for its heartbeats to time
+out.
+"""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -13,7 +15,8 @@ from pyswarm.proto.askleader import ask_leader
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 from pyswarm.proto.v1 import dispatcher_pb2_grpc
 
-#: Leaving must not take long when no manager can be reached: they notice by themselves.
+#: The timeout for the whole notice. Leaving must not take long when no manager can be reached, and the managers
+#: will miss the node's heartbeats anyway.
 TIMEOUT_S = 3.0
 _CONNECT_TIMEOUT_S = 1.0
 _AGAIN_S = 0.2

@@ -1,4 +1,4 @@
-"""Receives the leader's queries to this node, has their handlers answer each once, and sends the replies."""
+"""Receives the leader's queries to this node, runs the handler of each query once, and sends the replies."""
 
 import asyncio
 from typing import Any
@@ -20,16 +20,18 @@ from pyswarm.proto.v1 import nodequery_pb2_grpc
 log = get_logger("agent")
 
 ANSWER_TIMEOUT_S = 5.0
-#: Less than managers accept as one request.
+#: The largest reply to a query. It is less than what managers accept in one request.
 MAX_ANSWER_BYTES = 3 * 1024 * 1024
 #: How many answers that no leader has taken are kept; a leader waits for at most as many.
 MOST_KEPT = 64
 
 
 class QueryFeed:
-    """Call ``serve`` for as long as a session with the leader lasts, and ``stop`` when the agent ends.
+    """Receives the leader's queries and answers them. Call ``serve`` for as long as a session with the leader
+    lasts, and ``stop`` when the agent ends.
 
-    Work on a query outlasts the session. The leader asks again in the next one, and gets the answer then.
+    The work on a query outlasts the session. The leader repeats the query in the next session, and gets the answer
+    then.
     """
 
     def __init__(self, handlers: QueryHandlers, clock: Clock) -> None:
@@ -37,15 +39,16 @@ class QueryFeed:
         self._clock = clock
         self._listener = new_id()
         self._working = TaskGroupOwner("queries")
-        #: By the ids of queries, the oldest first, until a leader has taken or declined them.
+        #: The pending and finished answers by query ID, the oldest first. An answer is kept until a leader has
+        #: taken or declined it.
         self._answers: dict[str, asyncio.Task[pb.QueryAnswer]] = {}
 
     async def serve(self, identity: TLSIdentity, addr: str) -> None:
-        """Answers the leader at ``addr`` until cancelled."""
+        """Answers the queries of the leader at ``addr`` until cancelled."""
         await keep_listening(identity, addr, self._clock, self._listen, "cannot receive queries from the leader")
 
     async def stop(self) -> None:
-        """Ends the work on queries."""
+        """Cancels the handlers that are still working on queries."""
         await self._working.stop()
 
     async def _listen(self, channel: grpc.aio.Channel) -> None:
@@ -58,6 +61,9 @@ class QueryFeed:
             await owner.stop()
 
     async def _tell(self, stub: Any, query: pb.NodeQuery) -> None:
+        """Sends the leader the answer to a query. If sending fails, the answer is kept for when the leader repeats
+        the query.
+        """
         answer = await asyncio.shield(self._answer_once(query))
         try:
             await stub.Answer(answer, timeout=ANSWER_TIMEOUT_S)
@@ -70,6 +76,9 @@ class QueryFeed:
         self._answers.pop(query.id, None)
 
     def _answer_once(self, query: pb.NodeQuery) -> asyncio.Task[pb.QueryAnswer]:
+        """Returns the asyncio task that computes the answer to a query, and starts it unless the query is a
+        repetition.
+        """
         if query.id not in self._answers:
             ready = [query_id for query_id, answer in self._answers.items() if answer.done()]
             for query_id in ready[:-MOST_KEPT]:
@@ -78,7 +87,7 @@ class QueryFeed:
         return self._answers[query.id]
 
     async def answer(self, query: pb.NodeQuery) -> pb.QueryAnswer:
-        """The answer to ``query``, which may be an error."""
+        """Runs the handler of ``query``, and returns the message with its reply or its error."""
         try:
             body = await self._handlers.handle(query.kind, query.body)
             if len(body) > MAX_ANSWER_BYTES:

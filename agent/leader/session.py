@@ -1,6 +1,19 @@
-"""The agent's side of its session with the leader: finds the leader, and the next one when it dies.
+"""The agent's side of its session with the leader. A session carries heartbeats and status reports to the leader,
+and assignments to this node.
 
-While there is no leader, tasks go on as they are, and what happens to them is reported afterwards.
+The rules:
+
+- Without a session, the agent tries the known managers in turn, with a randomised backoff. It follows a manager's
+  redirect to the leader at once, but at most three times in a row.
+- A session ends when any of its streams or calls fails. It is also reopened when the node's certificate or address
+  changes.
+- The agent waits up to 10 s for a late reply to a heartbeat, unless the leader is found to be down or deposed
+  (``late_replies.py``).
+- A full set of assignments is applied only once all its messages have arrived. After a gap in the sequence of
+  changes, the agent asks for the full set again.
+- A status report that the leader refuses does not hold up the other reports. It is set aside and retried later.
+- While there is no session, tasks go on as they are, and what happens to them is reported afterwards.
+- The agent gives up only when this node was removed from the swarm, or another host has its identity.
 """
 
 import asyncio
@@ -46,16 +59,19 @@ from pyswarm.proto.v1 import dispatcher_pb2_grpc
 log = get_logger("agent")
 T = TypeVar("T")
 
-#: A host that is gone does not even refuse a connection, and the next manager must be tried soon.
+#: The timeout for connecting to a manager. A host that is gone does not even refuse a connection, and the next
+#: manager must be tried soon.
 CONNECT_TIMEOUT_S = 1.5
-#: A new session would cost a leader that is behind much more than a late reply does.
+#: The timeout for the leader's replies. It is long, because a new session would cost an overloaded leader much
+#: more than a late reply does.
 REPLY_TIMEOUT_S = 10.0
 ATTACH_TIMEOUT_S = 15.0
-#: How long a user's container waits for the next session, which follows soon after a new certificate or leader.
+#: How long a standalone container's request for an address waits for the next session, which follows soon after a
+#: new certificate or leader.
 NEXT_SESSION_S = 3.0
 BACKOFF_FIRST_S = 0.1
 BACKOFF_MAX_S = 2.0
-#: A session that lasted this long shortens the next wait again; one that keeps breaking at once does not.
+#: How long a session must last to reset the backoff. Sessions that keep breaking at once do not reset it.
 STEADY_S = 2.0
 _MAX_REDIRECTS = 3
 
@@ -75,22 +91,24 @@ class Assignee(Protocol):
     """Carries out the leader's assignments; ``worker.Worker`` is the real one."""
 
     async def complete(self, assignments: Sequence[Assignment]) -> None:
-        """Takes the full set of assignments."""
+        """Applies the full set of assignments, which replaces all earlier assignments."""
         ...
 
     async def incremental(self, assignments: Sequence[Assignment]) -> None:
-        """Takes changes to the set."""
+        """Applies changes to the last set of assignments."""
         ...
 
     def acknowledged(self, batch: Sequence[tuple[str, TaskReport]]) -> None:
-        """Notes that the leader has these reports."""
+        """Records that the leader has accepted these status reports."""
         ...
 
 
 class LeaderSession:
-    """Keeps one session with whoever leads, for as long as ``run`` runs.
+    """Keeps a session with the current leader for as long as ``run`` runs, and finds the next leader when it
+    changes.
 
-    ``alongside`` is called with the leader's address, runs as long as the session, and does not return by itself.
+    ``alongside`` is started with each session, with this node's identity and the leader's address. It is cancelled
+    when the session ends, and must not return by itself.
     """
 
     def __init__(
@@ -134,7 +152,8 @@ class LeaderSession:
         #: Why other nodes cannot reach this node's containers, according to the leader.
         self.nat_warning = ""
         self._new_description = asyncio.Event()
-        #: Set to reopen the session, as something that it began with is out of date.
+        #: Setting this event ends the session, because the certificate or the address has changed, or the node was
+        #: removed.
         self._outdated = asyncio.Event()
 
     @property
@@ -144,51 +163,60 @@ class LeaderSession:
 
     @property
     def managers(self) -> Sequence[str]:
-        """The managers that are asked while there is no session."""
+        """The addresses of the known managers, which are tried while there is no session."""
         return self._managers
 
     def leader_first(self) -> list[str]:
-        """All managers, beginning with the one that has led last."""
+        """Returns the addresses of all known managers, with the last known leader first."""
         return sorted(self._managers, key=lambda addr: addr != self._leader)
 
     def managers_for(self, image: str) -> list[str]:
-        """The managers to ask for an image, in this order."""
+        """Returns the managers' addresses in the order in which to ask them for an image."""
         return manager_order(self._managers, self._leader, image)
 
     @property
     def error(self) -> str:
-        """Why there is no session, or empty."""
+        """The reason why there is no session with the leader, or an empty string."""
         return self._error
 
     def set_identity(self, identity: TLSIdentity) -> None:
-        """Uses a renewed certificate: the session is reopened with it."""
+        """Switches to a renewed certificate, and reopens the session with it."""
         self._identity = identity
         self._outdated.set()
 
     def add_managers(self, managers: Sequence[str]) -> None:
-        """Asks these managers as well while there is no session. The known ones are kept: they may have moved, but
-        may also just be unreachable."""
+        """Adds manager addresses to try while there is no session. The known addresses are kept, because their
+        managers may only be unreachable for now.
+        """
         self._managers = tuple(dict.fromkeys((*managers, *self._managers)))
 
     def move(self, underlay_addr: str, data_path_addr: str) -> None:
-        """Uses another address of the host: the session is reopened from there, as the old one is dead."""
+        """Switches to new addresses of this host, and reopens the session, because the connection from the old
+        address is dead.
+        """
         self._underlay_addr = underlay_addr
         self._data_path_addr = data_path_addr
         self._outdated.set()
 
     def removed(self, reason: str) -> None:
-        """Ends for good, as this node was removed. A node whose certificate no manager accepts hears it
-        elsewhere."""
+        """Ends the session for good and makes ``run`` return ``reason``, because this node was removed from the
+        swarm.
+
+        A node whose certificate no manager accepts cannot learn of its removal through a session.
+        """
         self._removal = reason
         self._outdated.set()
 
     def description_changed(self) -> None:
-        """Tells the leader at once that this node's description changed."""
+        """Has the next heartbeat sent at once, so that the leader gets this node's changed description."""
         self._new_description.set()
 
     async def attach(self, options: AttachOptions) -> str:
-        """Asks the leader for a place for a user's container; returns the id of the task that stands for it.
-        Raises Unavailable when there is no session soon."""
+        """Asks the leader for an address on an overlay network for a standalone container. Returns the ID of the
+        task that represents this network attachment.
+
+        Raises the leader's refusal, or Unavailable if there is no session within a few seconds.
+        """
         await wait_at_most(self._connected, self._clock, NEXT_SESSION_S)
         if self._open is None:
             reason = self._error or "no session yet"
@@ -214,8 +242,10 @@ class LeaderSession:
         return str(reply.task_id)
 
     async def run(self) -> str:
-        """Holds sessions until cancelled, or until the leader says that this node was removed; returns its
-        message. Raises NodeConflict when another host is this node."""
+        """Opens one session with the leader after another, until it is cancelled or this node is removed from the
+        swarm. Returns the message about the removal. Raises NodeConflict when another host has this node's
+        identity.
+        """
         backoff, redirects, leader = Backoff(BACKOFF_FIRST_S, BACKOFF_MAX_S), 0, ""
         while not self._removal:
             addr, leader = leader or self._next_manager(), ""
@@ -257,9 +287,11 @@ class LeaderSession:
         return f"{self._underlay_addr}:{self._manager_port}"
 
     def _next_manager(self) -> str:
+        """Returns the address of the next manager to try, in round-robin order; empty if no manager is known."""
         known = self._managers
         if self._identity.role == "manager" and self._own_manager not in known:
-            # After a change of address, the others may still know the manager on this host by the old one.
+            # After a change of address, the list from the leader may still have this host's manager under the old
+            # address.
             known = (*known, self._own_manager)
         if not known:
             return ""
@@ -267,10 +299,11 @@ class LeaderSession:
         return known[self._turn % len(known)]
 
     def _lost(self, reason: str) -> None:
+        """Records that there is no session, with ``reason`` as the error."""
         if self.connected:
             log.warning("session lost", reason=reason)
         elif reason and not self._error:
-            # Logged once: while no manager is available, every attempt may fail with another message.
+            # This is logged only once: while no manager is available, every attempt may fail with another message.
             log.info("no session yet", reason=reason)
         self._connected.clear()
         self._open = None
@@ -278,7 +311,9 @@ class LeaderSession:
         self._metrics.session_connected.set(0)
 
     async def _serve(self, addr: str) -> NoReturn:
-        """Holds one session with the manager at ``addr``; raises what ended it."""
+        """Opens a session with the manager at ``addr``, and runs all its streams until one of them fails. Always
+        ends by raising the cause.
+        """
         if not addr:
             raise Unavailable("no manager of the swarm is known")
         self._outdated.clear()
@@ -320,6 +355,9 @@ class LeaderSession:
         raise Unavailable(f"the manager at {addr} ended the session")
 
     async def _reply(self, call: Awaitable[T], addr: str) -> T:
+        """Awaits the leader's reply to a call. It gives up after ``REPLY_TIMEOUT_S``, or earlier if the leader is
+        down or deposed.
+        """
         async with asyncio.timeout(REPLY_TIMEOUT_S):
             return await unless_replaced(call, addr, self._managers, self._identity, self._clock)
 
@@ -331,6 +369,9 @@ class LeaderSession:
         self._take(first)
 
     def _take(self, message: pb.SessionMessage) -> None:
+        """Applies a session message of the leader: updates the list of managers and the NAT warning, and calls
+        ``on_session``.
+        """
         addrs = tuple(peer.addr for peer in message.managers)
         if addrs:
             self._managers = addrs
@@ -351,9 +392,12 @@ class LeaderSession:
         raise _SessionOutdated("the certificate was renewed, or the host has another address")
 
     async def _heartbeats(self, stub: Any, addr: str, first: pb.SessionMessage, told: NodeDescription) -> None:
+        """Sends heartbeats at the period that the leader sets. A heartbeat carries the node's description if it
+        differs from the last one that was sent.
+        """
         period_s = first.heartbeat_period_ms / 1000 or 1.0
         while True:
-            # A little early each time, so that one that is delayed still arrives in time.
+            # Each heartbeat is sent a little early, so that a delayed heartbeat still arrives in time.
             await wait_at_most(self._new_description, self._clock, period_s * self._random.uniform(0.85, 0.95))
             self._new_description.clear()
             description = self._describe()
@@ -366,6 +410,7 @@ class LeaderSession:
             period_s = reply.period_ms / 1000 or period_s
 
     async def _assignments(self, stub: Any, session_id: str) -> None:
+        """Receives and applies the leader's assignments, and asks for the full set again after a gap."""
         while True:
             call = stub.Assignments(pb.AssignmentsRequest(session_id=session_id))
             if not await self._follow(call):
@@ -375,7 +420,9 @@ class LeaderSession:
             await self._clock.sleep(BACKOFF_FIRST_S)
 
     async def _follow(self, call: Any) -> bool:
-        """Applies a stream of assignments. Returns True if it has a gap, False at its end."""
+        """Passes a stream of assignments to the worker. Returns True at a gap in their sequence, and False when
+        the stream ends.
+        """
         sequence: int | None = None
         gathered: list[Assignment] = []
         within_set = False
@@ -400,6 +447,9 @@ class LeaderSession:
             await self._report(stub, session_id, self._reports.batch())
 
     async def _tell_applied(self, stub: Any, session_id: str) -> None:
+        """Tells the leader which version of the overlay map this host has applied, at once and then whenever a
+        confirmation is due.
+        """
         self._applied.again()
         while True:
             term, index = await self._applied.next()
@@ -409,11 +459,15 @@ class LeaderSession:
             await stub.Applied(request, timeout=REPLY_TIMEOUT_S)
 
     async def _report_again(self) -> None:
+        """Queues the refused status reports again, at once and then at intervals."""
         while True:
             self._reports.again()
             await self._clock.sleep(REFUSED_AGAIN_S)
 
     async def _report(self, stub: Any, session_id: str, batch: list[tuple[str, TaskReport]]) -> None:
+        """Sends a batch of status reports. A batch that the leader refuses is split in halves until the refused
+        reports are found and set aside.
+        """
         request = pb.UpdateTaskStatusRequest(session_id=session_id, updates=updates(batch))
         try:
             await stub.UpdateTaskStatus(request, timeout=REPLY_TIMEOUT_S)
@@ -438,7 +492,9 @@ class _SessionOutdated(PyswarmError):
 
 
 async def connected(channel: grpc.aio.Channel) -> None:
-    """Waits until the channel is connected or has failed, which the next call then explains."""
+    """Waits until the gRPC channel has connected or failed. After a failure, the next call on the channel raises
+    the reason. Raises TimeoutError after ``CONNECT_TIMEOUT_S``.
+    """
     async with asyncio.timeout(CONNECT_TIMEOUT_S):
         state = channel.get_state(try_to_connect=True)
         while state in (grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING):
@@ -447,7 +503,9 @@ async def connected(channel: grpc.aio.Channel) -> None:
 
 
 def decoded(change: pb.AssignmentChange) -> Assignment | None:
-    """Decodes one change; None, with a line in the log, if it cannot be read."""
+    """Returns the assigned object or the removal that a change of assignments describes. If the change cannot be
+    decoded, it logs that and returns None.
+    """
     if change.action == pb.AssignmentChange.REMOVE:
         return RemovedObject(change.kind, change.id)
     if change.kind not in _ASSIGNED_TYPES:
@@ -461,7 +519,9 @@ def decoded(change: pb.AssignmentChange) -> Assignment | None:
 
 
 def _local_addrs() -> list[str]:
-    """Without them the session works all the same, and the leader assumes that there is no NAT."""
+    """Returns this host's IP addresses, by which the leader detects NAT. The list is empty if they cannot be read;
+    the session then works all the same, and the leader assumes that there is no NAT.
+    """
     try:
         return sorted(own_addrs())
     except OverlayError as exc:

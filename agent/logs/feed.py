@@ -25,8 +25,11 @@ LAST_LINES_S = 5.0
 
 
 class LogFeed:
-    """Calls ``serve`` for as long as a session with the leader lasts. Logs have a connection of their own, as
-    heartbeats must not wait behind them."""
+    """Sends the leader the logs of this node's tasks that it asks for. Call ``serve`` for as long as a session
+    with the leader lasts.
+
+    Logs have their own connection, because heartbeats must not wait behind them.
+    """
 
     def __init__(self, engine: Engine, clock: Clock) -> None:
         self._engine = engine
@@ -34,28 +37,30 @@ class LogFeed:
         self._notifier = LogNotifier()
 
     def engine_event(self, event: EngineEvent) -> None:
-        """Notes that something happened to a container."""
+        """Wakes the readers that follow the log of the task whose container had the event."""
         self._notifier.about(event.task_id)
 
     def engine_up(self) -> None:
-        """Notes that the engine answers, perhaps again."""
+        """Wakes all log readers, because the engine has become available."""
         self._notifier.anything()
 
     async def until_read(self, task_id: str) -> None:
-        """Waits until those who follow the log of a task that has ended have its last lines.
+        """Waits, for at most ``LAST_LINES_S``, until the readers that follow an ended task's log have finished.
+        Call it before the container is removed.
 
-        An engine may end a followed log before these, and they are gone with the container.
+        An engine may end a followed log before its last lines, which would be lost with the container.
         """
         if (all_left := self._notifier.all_left(task_id)) is not None:
             await wait_at_most(all_left, self._clock, LAST_LINES_S)
 
     async def serve(self, identity: TLSIdentity, addr: str) -> None:
-        """Carries out the orders of the leader at ``addr`` until cancelled."""
+        """Receives the log requests of the leader at ``addr`` and streams the logs to it, until cancelled."""
         await keep_listening(
             identity, addr, self._clock, self._listen, "cannot receive log requests from the leader"
         )
 
     async def _listen(self, channel: grpc.aio.Channel) -> None:
+        """Starts, extends and cancels log subscriptions as the leader's orders arrive."""
         stub: Any = logs_pb2_grpc.LogBrokerStub(channel)
         owner = TaskGroupOwner("logs")
         running: dict[str, tuple[Subscription, asyncio.Task[Any]]] = {}
@@ -75,6 +80,7 @@ class LogFeed:
             await owner.stop()
 
     async def _publish(self, stub: Any, subscription_id: str, subscription: Subscription) -> None:
+        """Sends one subscription's logs to the leader, on a stream of its own. Errors are only logged."""
         call = stub.Publish()
         try:
             await call.write(pb.PublishLogsMessage(subscription_id=subscription_id))

@@ -1,4 +1,6 @@
-"""Knows who follows a container's log, and wakes them when the container starts or the engine is back."""
+"""Tracks the readers that follow each task's log, and wakes them when the container changes or the engine is
+back.
+"""
 
 import asyncio
 from collections.abc import Iterator
@@ -6,30 +8,34 @@ from contextlib import contextmanager
 
 
 class LogNotifier:
-    """Wakes the listeners of one task, or all of them."""
+    """Wakes the log readers that wait for a change of a task's container, either for one task or for all tasks."""
 
     def __init__(self) -> None:
         self._listeners: dict[str, set[asyncio.Event]] = {}
         self._all_left: dict[str, asyncio.Event] = {}
 
     def about(self, task_id: str) -> None:
-        """Wakes the task's listeners, as something happened to it or to its container."""
+        """Wakes the readers of one task's log, because something happened to the task or its container."""
         for listener in self._listeners.get(task_id, ()):
             listener.set()
 
     def anything(self) -> None:
-        """Wakes everybody, as something may have happened to any container."""
+        """Wakes the readers of all logs, because something may have happened to any container."""
         for listeners in self._listeners.values():
             for listener in listeners:
                 listener.set()
 
     def all_left(self, task_id: str) -> asyncio.Event | None:
-        """An event that is set when the task has no listeners any more; None if it has none now."""
+        """Returns an event that is set when the last reader of the task's log has finished; None if the log has no
+        readers now.
+        """
         return self._all_left.get(task_id)
 
     @contextmanager
     def listening(self, task_id: str) -> Iterator[asyncio.Event]:
-        """An event that is set whenever there is something to look at; the listener clears it before it looks."""
+        """Registers a reader of a task's log for the duration of the block, and yields an event that is set
+        whenever the container may have changed. The reader clears the event before it checks the container.
+        """
         listener = asyncio.Event()
         listeners = self._listeners.setdefault(task_id, set())
         listeners.add(listener)

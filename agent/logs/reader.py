@@ -1,7 +1,7 @@
-"""Reads one task's log from its container: first the lines that exist, then new ones as they come.
+"""Reads one task's log from its container: first the existing lines, then new lines as they come.
 
 While a log is followed, the engine may be restarted and connections may break. The reader then continues after the
-last line that it gave, so that each line is given once.
+last line that it yielded, so that each line is yielded once.
 """
 
 from collections.abc import AsyncGenerator
@@ -17,12 +17,17 @@ from pyswarm.proto.v1 import logs_pb2 as pb
 #: How often an engine that does not answer is asked again, even without an event.
 AGAIN_S = 2.0
 BROKEN_OFF_S = 0.2
-#: The last line read is looked for among so many from the end; only if it is not there, from the beginning.
+#: How many lines from the end of a log are searched for the last line that was read. Only if the line is not among
+#: them is the log searched from the beginning.
 NEAR_END_LINES = 1000
 
 
 class TaskLog:
-    """Calls ``history`` once and then, to follow, ``live``. Both raise EngineError when the log cannot be read."""
+    """Reads one task's log, and keeps its position in ``cursor``.
+
+    Call ``history`` once and then, to follow the log, ``live``. Both raise EngineError when the log cannot be
+    read.
+    """
 
     def __init__(
         self,
@@ -46,13 +51,14 @@ class TaskLog:
         self._clock = clock
 
     def end(self) -> None:
-        """Notes that no container of the task will be started any more."""
+        """Records that the task has ended, so that ``live`` stops waiting for its container to start."""
         self._ended = True
         self._notifier.about(self.task_id)
 
     async def history(self) -> AsyncGenerator[bytes, None]:
-        """The lines that exist already, after the cursor if there is one. A container that is gone, or not created
-        yet, has none."""
+        """Yields the existing lines of the log as frames, after the cursor if it is set. Yields nothing for a
+        container that is gone or not created yet.
+        """
         opened = time_text(self._clock.now())
         try:
             async with aclosing(self._present()) as present:
@@ -67,6 +73,9 @@ class TaskLog:
         self.cursor.settle(opened)
 
     async def _present(self) -> AsyncGenerator[bytes, None]:
+        """Yields the existing lines that the options ask for: all lines after the cursor, or only the last
+        ``tail`` lines.
+        """
         tail, hidden = self._options.tail, False
         if self.cursor or self._whole:
             tail = -1
@@ -81,7 +90,9 @@ class TaskLog:
                     yield frames
 
     async def live(self) -> AsyncGenerator[bytes, None]:
-        """New lines, until the container has ended and its last line was given."""
+        """Follows the log, and yields new lines as frames until the container has ended and its last line was
+        yielded. It waits for a container that has not started, and resumes after an outage of the engine.
+        """
         broke_off = False
         with self._notifier.listening(self.task_id) as notifier:
             while True:
@@ -118,8 +129,9 @@ class TaskLog:
                 await notifier.wait()
 
     async def _following(self) -> AsyncGenerator[bytes, None]:
-        """Lines after the cursor until the engine's log ends, which means that the container or the engine
-        ended."""
+        """Yields the lines after the cursor until the engine ends the stream, which means that the container or
+        the engine has ended.
+        """
         if max(self.cursor.stdout.lines, self.cursor.stderr.lines):
             try:
                 async with aclosing(self._read(follow=True, tail=NEAR_END_LINES)) as following:
@@ -133,8 +145,11 @@ class TaskLog:
                 yield frames
 
     async def _read(self, *, follow: bool, tail: int) -> AsyncGenerator[bytes, None]:
-        """The lines in the engine's answer that were not given yet. Raises _TooFarBack, before it gives anything,
-        when the last line read is not among the ``tail`` last ones."""
+        """Requests the log from the engine, and yields the lines that were not yielded before.
+
+        Raises _CursorNotFound, before it yields anything, if the last line that was read is not among the last
+        ``tail`` lines.
+        """
         options, since, bound = self._options, self._options.since, b""
         if self.cursor:
             self.cursor.settle(self.cursor.latest)
@@ -160,4 +175,6 @@ class TaskLog:
 
 
 class _CursorNotFound(Exception):
-    """The last line read must be looked for from the beginning of the log."""
+    """The last line that was read is not near the end of the log, so the log must be searched from the
+    beginning.
+    """

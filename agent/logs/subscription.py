@@ -1,7 +1,8 @@
-"""One subscription's part on this node: the logs of its tasks, in one stream to the leader.
+"""Serves this node's part of one ``service logs`` request: sends the logs of its tasks to the leader in one
+stream.
 
-Existing lines are sent in the order of their times, then new lines as they come. The leader takes a message only
-when it has room; until then this node reads no further, and neither does the engine.
+Existing lines are sent in the order of their timestamps, then new lines as they come. The leader takes a message
+only when it has room; until then this node reads no further, and neither does the engine.
 """
 
 import asyncio
@@ -21,7 +22,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb
 
-#: A message is sent with all that waits, up to this size and one chunk more.
+#: The size up to which waiting chunks are combined into one message. A single larger chunk is sent alone.
 MESSAGE_BYTES = 128 * 1024
 #: How many chunks, of all tasks together, may wait for the leader. A chunk is what the engine gave at once.
 MAX_WAITING = 16
@@ -30,7 +31,9 @@ MAX_ENDED = 1000
 
 
 class Subscription:
-    """Calls ``run`` with the stream to write to; further orders may add tasks meanwhile."""
+    """Sends the logs of this node's tasks for one log request to the leader. Call ``run`` with the stream to write
+    to; ``order`` may add tasks meanwhile.
+    """
 
     def __init__(self, order: pb.LogOrder, *, engine: Engine, notifier: LogNotifier, clock: Clock) -> None:
         self._options = order.options
@@ -47,7 +50,9 @@ class Subscription:
         self.order(order.tasks)
 
     def order(self, tasks: Any) -> None:
-        """Reads the logs of these tasks too. For tasks already read, only whether they can still start is new."""
+        """Adds the logs of these tasks to the subscription. For a task that is included already, it only records
+        whether the task has ended.
+        """
         for task in tasks:
             log = self._logs.get(task.task_id)
             if log is None:
@@ -66,7 +71,9 @@ class Subscription:
         return log
 
     async def run(self, stream: Any) -> None:
-        """Writes the logs to ``stream``. Returns after the existing lines or, when following, never."""
+        """Writes the logs to ``stream``. Returns after the existing lines, or runs until cancelled if the logs are
+        followed.
+        """
         await self._history(stream)
         for log in self._logs.values():
             self._sent[log.task_id] = log.cursor.copy()
@@ -85,6 +92,7 @@ class Subscription:
     # --- what is there already ---
 
     async def _history(self, stream: Any) -> None:
+        """Sends the existing lines of all logs, merged in the order of their timestamps."""
         merge = Merge(self._logs)
         async with AsyncExitStack() as stack:
             logs = {
@@ -103,8 +111,9 @@ class Subscription:
                 await self._send(stream, merge.take())
 
     async def _next(self, task_id: str, log: AsyncGenerator[bytes, None]) -> bytes:
-        """The log's next frames, or nothing at its end. An error ends the log too, and is reported to the
-        leader."""
+        """Returns the log's next frames, or no bytes at its end. An error ends the log too, and is queued for the
+        leader.
+        """
         try:
             return await anext(log, b"")
         except PyswarmError as exc:
@@ -115,6 +124,7 @@ class Subscription:
     # --- what comes ---
 
     async def _pump(self, log: TaskLog) -> None:
+        """Follows one task's log, and queues its new lines and finally its end for sending."""
         end = pb.LogEnd(task_id=log.task_id)
         try:
             async with aclosing(log.live()) as live:
@@ -125,6 +135,7 @@ class Subscription:
         await self._waiting.put(end)
 
     async def _send_waiting(self, stream: Any) -> None:
+        """Waits for queued lines or ends of logs, and sends what is queued, up to about ``MESSAGE_BYTES``."""
         chunks: list[Chunk] = []
         size = 0
         item: Chunk | pb.LogEnd | None = await self._waiting.get()
@@ -145,6 +156,9 @@ class Subscription:
     # --- sending ---
 
     async def _send(self, stream: Any, chunks: list[Chunk], *, caught_up: bool = False) -> None:
+        """Sends the chunks in messages of limited size. With ``caught_up``, the last message says that all
+        existing lines were sent.
+        """
         while True:
             part: list[Chunk] = []
             size = 0
@@ -158,6 +172,9 @@ class Subscription:
                 return
 
     def _message(self, chunks: list[Chunk], *, caught_up: bool) -> pb.PublishLogsMessage | None:
+        """Builds the message with these chunks, the logs' new positions and the pending ends of logs; None if
+        there is nothing to send.
+        """
         if not (chunks or self._ends or caught_up):
             return None
         for chunk in chunks:

@@ -1,1 +1,1 @@
-"""The networks and the proxy of this host, through the overlay."""
+"""Joins this host to cluster networks and configures its HTTPS proxy, both through the overlay."""

@@ -1,4 +1,4 @@
-"""What the agent needs of the overlay on this host."""
+"""The interface that the agent needs of the overlay on this host."""
 
 from collections.abc import Iterable, Mapping
 from typing import Protocol
@@ -13,34 +13,42 @@ from pyswarm.proto import queries
 
 
 class DataPlane(Protocol):
-    """Connects local bridges to their cluster networks. ``overlay.api.Overlay`` is the real one."""
+    """The operations of this host's overlay that the agent uses: joining networks, service discovery, published
+    ports and the HTTPS proxy. ``overlay.api.Overlay`` implements them.
+    """
 
     async def attach(self, network: LocalNetwork) -> None:
-        """Joins a network whose bridge exists; does nothing if it was joined before."""
+        """Connects a network's existing bridge to the other hosts; does nothing if the network was joined
+        before.
+        """
         ...
 
     async def detach(self, network_id: str) -> None:
-        """Leaves a network; does nothing if it was not joined."""
+        """Disconnects a network's bridge from the other hosts; does nothing if the network was not joined."""
         ...
 
     async def prune(self, keep_network_ids: Iterable[str] = ()) -> None:
-        """Removes what is left of networks that are neither attached nor to be kept."""
+        """Removes the leftover devices of networks that are neither attached nor in ``keep_network_ids``."""
         ...
 
     async def leave_mesh(self) -> None:
-        """Stops serving published ports, domains and names, for good."""
+        """Stops serving published ports, domains and DNS names, for good."""
         ...
 
     def configure_proxy(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
-        """Runs the HTTPS proxy with these settings and the PEM of each name; without settings, ends it."""
+        """Runs the HTTPS proxy with these settings and certificates (PEM by domain name). Without settings, it
+        stops the proxy.
+        """
         ...
 
     def request_totals(self) -> Mapping[str, RequestCounts]:
-        """Returns how the requests to this host's proxy have ended, by the service's name."""
+        """Returns the cumulative counts of the requests to this host's proxy by their outcome, for each service's
+        name.
+        """
         ...
 
     async def until_withdrawn(self) -> None:
-        """Waits until no host sends traffic to containers of this one any more."""
+        """Waits until no host sends traffic to this host's containers any more."""
         ...
 
     def set_client(
@@ -53,33 +61,40 @@ class DataPlane(Protocol):
         pid: int = 0,
         upstreams: Iterable[str] = (),
     ) -> None:
-        """Sets from which addresses a container asks for names, and which networks it is on. ``egress_addr``: its
-        address on the egress bridge, once known; ``pid``: once it runs; ``upstreams``: the servers to ask for
-        names outside the cluster, in place of the host's."""
+        """Registers a container for service discovery and virtual IPs, with the addresses from which it sends DNS
+        queries and the networks that it is on.
+
+        ``egress_addr`` is its address on the egress bridge, once that is known, and ``pid`` is set once it runs.
+        ``upstreams`` are the name servers for names outside the cluster, in place of the host's.
+        """
         ...
 
     def set_sender(self, client_id: str, sender: Sender) -> None:
-        """Sets what decides which source addresses a container may use."""
+        """Gives anti-spoofing the facts that decide which source addresses a container may use."""
         ...
 
     async def check(self, network_ids: Iterable[str] = ()) -> NodeReport:
-        """Compares, repairs and probes everything; reports on these networks and on what serves all of them."""
+        """Checks and repairs this host's data plane, and probes the other hosts. Returns a report on these
+        networks and on the parts that all networks share.
+        """
         ...
 
     def last_paths(self) -> ProbedPaths:
-        """How the other hosts were reached by the last regular probes."""
+        """Returns the results of the last regular probes of the paths to the other hosts."""
         ...
 
     async def let_in(self, client_id: str, egress_addr: str) -> None:
-        """Forwards published ports to a container; returns once that is in effect."""
+        """Forwards published ports to a container at its egress address, and returns once that is in effect."""
         ...
 
     async def restrict_ports(self, task_id: str) -> None:
-        """Returns once a task's ports in mode ``host`` are limited to their clients. Raises OverlayError."""
+        """Waits until only the allowed clients can reach a task's ports in mode ``host``. Raises OverlayError."""
         ...
 
     async def forget_ended(self, addrs: Iterable[str]) -> None:
-        """Forgets the ended connections to a container, which has these addresses and is about to be stopped."""
+        """Deletes the conntrack entries of closed connections to a container's addresses. Call it before the
+        container is stopped.
+        """
         ...
 
     async def limit(self, client_id: str, pid: int, limits: BandwidthLimits) -> None:
@@ -87,12 +102,16 @@ class DataPlane(Protocol):
         ...
 
     def forget_client(self, client_id: str) -> None:
-        """Forgets a container; does nothing if it is unknown."""
+        """Removes a container from service discovery and the rest of the data plane; does nothing if it is
+        unknown.
+        """
         ...
 
 
 def local(network: Network) -> LocalNetwork:
-    """A cluster network as engine and overlay see it."""
+    """Converts a cluster network into the LocalNetwork from which the engine and the overlay set it up on this
+    host.
+    """
     return LocalNetwork(
         network_id=network.id,
         name=network.spec.name,
@@ -105,6 +124,8 @@ def local(network: Network) -> LocalNetwork:
 
 
 def register_network_queries(handlers: QueryHandlers, overlay: DataPlane) -> None:
-    """Lets the leader have the data plane checked, and read what its probes have found."""
+    """Registers the handlers of the leader's queries that check the data plane and read the results of its
+    probes.
+    """
     handlers.register(queries.CHECK_NETWORKS, lambda query: overlay.check(query.networks))
     handlers.register(queries.NETWORK_PATHS, lambda _: overlay.last_paths())

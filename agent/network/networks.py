@@ -1,4 +1,6 @@
-"""The cluster networks that this host has joined: set up before first use, and kept for a while after the last."""
+"""Manages the cluster networks that this host has joined. A network is set up before its first task starts, and is
+kept for a grace period after its last task has ended.
+"""
 
 import asyncio
 import ipaddress
@@ -20,11 +22,12 @@ from pyswarm.overlay.api import BandwidthLimits, LocalNetwork, Sender
 
 log = get_logger("agent")
 
-#: A network must not be taken down while one of its tasks is being replaced.
+#: How long an unused network is kept, so that it is not taken down while one of its tasks is being replaced.
 GRACE_S = 10.0
 _RETRY_FIRST_S = 0.5
 _RETRY_MAX_S = 30.0
-#: Before each try when this host leaves the swarm, as nobody would try again after that.
+#: The delays before the attempts to remove networks when this host leaves the swarm. Nobody would retry after
+#: that.
 _LAST_PAUSES_S = (0.0, 0.5, 1.0, 2.0)
 
 
@@ -37,7 +40,9 @@ class RouteConflict(EngineError):
 
 
 class JoinedNetworks:
-    """Knows which tasks use which network, and sets networks up and takes them down, one at a time."""
+    """Tracks which tasks use which cluster network, and sets the networks up and takes them down on this host, one
+    at a time.
+    """
 
     def __init__(
         self,
@@ -59,25 +64,27 @@ class JoinedNetworks:
         self._known: dict[str, Network] = {}
         self._users: dict[str, set[str]] = {}
         self._in_place: dict[str, LocalNetwork] = {}
-        #: The ids of those in place, and of those of which engine or overlay may have a part, as something failed.
+        #: The IDs of the networks that are set up, or of which the engine or the overlay may have a part after a
+        #: failure.
         self._begun: set[str] = set()
         self._refusals: dict[str, str] = {}  # why a network could not be taken down, by its id
         self._leaving: set[str] = set()
         self._lock = asyncio.Lock()
 
     def know(self, network: Network) -> None:
-        """Takes a network that tasks may use."""
+        """Records a cluster network that tasks may use. It is not set up until a task needs it."""
         self._known[network.id] = network
 
     def forget(self, network_id: str) -> None:
-        """Forgets a network that was removed or is not needed here: once unused, it goes without a grace
-        period."""
+        """Forgets a network that was removed or is no longer assigned to this node. Once no task uses it, it is
+        taken down without a grace period.
+        """
         self._known.pop(network_id, None)
         if network_id in self._begun and not self._users.get(network_id):
             self._tasks.spawn(self._leave(network_id), "leave-network")
 
     def attachments(self, task: Task) -> Sequence[Attachment]:
-        """A task's addresses with their networks, in the order of its spec. Raises UnknownNetwork."""
+        """Returns a task's address on each of its networks, in the order of its spec. Raises UnknownNetwork."""
         found = []
         options = {attached.target: attached.driver_opts for attached in task.spec.networks}
         for wanted in task.networks:
@@ -89,7 +96,9 @@ class JoinedNetworks:
         return found
 
     def macs(self, task: Task, container: ContainerInfo) -> dict[str, str]:
-        """The MAC addresses of the task's container, by network id; none while it does not run."""
+        """Returns the MAC addresses of the task's container, by network ID; empty while the container does not
+        run.
+        """
         return {
             network.id: mac
             for attached in task.networks
@@ -98,20 +107,23 @@ class JoinedNetworks:
         }
 
     def needs_egress(self, task: Task) -> bool:
-        """Whether the task's container needs the network that leads out: to reach the outside, or to publish
-        ports."""
+        """Returns whether the task's container needs the egress network, because it publishes ports or is on a
+        network that is not internal.
+        """
         if task.ports:
             return True
         networks = [self._known.get(wanted.network_id) for wanted in task.networks]
         return any(network is not None and not network.spec.internal for network in networks)
 
     def is_internal(self, network_id: str) -> bool:
-        """Whether a network has no connection to the outside of the cluster."""
+        """Returns whether a network is known and internal, which means that it has no connection to the outside of
+        the cluster.
+        """
         network = self._known.get(network_id)
         return network is not None and network.spec.internal
 
     def use(self, task: Task) -> None:
-        """Notes that the task needs its networks from now on."""
+        """Records that the task uses its networks, so that they are not taken down until ``release``."""
         for wanted in task.networks:
             self._users.setdefault(wanted.network_id, set()).add(task.id)
 
@@ -126,12 +138,18 @@ class JoinedNetworks:
                     await self._put_in_place(network)
 
     async def restrict_ports(self, task: Task) -> None:
-        """Returns once the engine may publish the task's ports. Raises OverlayError."""
+        """Waits until only the allowed clients can reach the task's restricted host ports, if it has any. Call it
+        before the container starts. Raises OverlayError.
+        """
         if restricted_host_ports(task):
             await self._overlay.restrict_ports(task.id)
 
     def _check_routes(self, network: LocalNetwork) -> None:
-        """Subnets are chosen to avoid the routes that all hosts have then, but a host may join or change later."""
+        """Raises RouteConflict if the network's subnet overlaps with a route of this host.
+
+        Subnets are chosen to avoid the routes that the hosts have at that time, but a host may join or change
+        later.
+        """
         subnet = ipaddress.IPv4Network(network.subnet)
         if route := overlapping_route(subnet, self._routes()):
             raise RouteConflict(
@@ -139,8 +157,9 @@ class JoinedNetworks:
             )
 
     def introduce(self, task: Task, container: ContainerInfo) -> None:
-        """Gives the task's container the names on its networks, as far as its addresses are known, and has its
-        source addresses checked."""
+        """Registers the task's container with the overlay for service discovery and anti-spoofing, with those of
+        its addresses that are known so far.
+        """
         if container.net_admin is not None:
             self._overlay.set_sender(task.id, sender_of(task, container))
         if task.networks:
@@ -158,12 +177,14 @@ class JoinedNetworks:
             self._clients.put(task.id, share)
 
     async def let_in(self, task: Task, container: ContainerInfo) -> None:
-        """Has traffic to the task's published ports sent to its container."""
+        """Has the routing mesh forward the task's published ports to its container, if the task has such ports."""
         if task.mesh_network_id and container.egress_addr:
             await self._overlay.let_in(task.id, container.egress_addr)
 
     async def prepare_stop(self, task: Task, container: ContainerInfo) -> None:
-        """Has ended connections to the task's published ports forgotten before its container is stopped."""
+        """Deletes the conntrack entries of closed connections to a task in the routing mesh. Call it before the
+        container is stopped.
+        """
         if task.mesh_network_id and container.egress_addr:
             inside = (at.addr.partition("/")[0] for at in task.networks if at.network_id == task.mesh_network_id)
             await self._overlay.forget_ended((container.egress_addr, *inside))
@@ -175,13 +196,16 @@ class JoinedNetworks:
             await self._overlay.limit(task.id, container.pid, BandwidthLimits(given.ingress_bps, given.egress_bps))
 
     def _has_names(self, attached: TaskNetwork) -> bool:
-        """Whether containers find each other by name there: not on the ingress network, which they merely
-        share."""
+        """Returns whether a network has service discovery. Only the ingress network has none, because unrelated
+        services share it.
+        """
         network = self._known.get(attached.network_id)
         return network is None or not network.spec.ingress
 
     def release(self, task: Task) -> None:
-        """Notes that the task does not need its networks any more."""
+        """Records that the task no longer uses its networks, and removes its container from the overlay. A network
+        that is now unused is taken down after the grace period, or at once if it is no longer assigned.
+        """
         self._clients.remove(task.id)
         for wanted in task.networks:
             users = self._users.get(wanted.network_id, set())
@@ -224,7 +248,9 @@ class JoinedNetworks:
         await self._overlay.prune(in_use | self._begun)
 
     async def leave_all(self) -> list[str]:
-        """Takes every network down, used or not. Returns the names of those that the engine does not remove."""
+        """Takes down every cluster network, used or not, and the egress network and the routing mesh. Returns the
+        names of the cluster networks that could not be removed.
+        """
         self._users.clear()
         self._begun.update(await self._engine.network_ids())
         staying = list(self._begun)
@@ -239,13 +265,14 @@ class JoinedNetworks:
         return [self._known[each].spec.name if each in self._known else each for each in staying]
 
     async def leave_overlay(self) -> None:
-        """Leaves every network without asking the engine for anything."""
+        """Disconnects every network from the overlay and leaves the routing mesh, without calling the engine."""
         for network_id in list(self._in_place):
             await self._overlay.detach(network_id)
         await self._overlay.leave_mesh()
         await self._overlay.prune()
 
     async def _put_in_place(self, network: LocalNetwork) -> None:
+        """Creates a network's bridge in the engine, and connects it to the other hosts."""
         self._begun.add(network.network_id)
         known = self._known.get(network.network_id)
         stack = known.spec.labels.get(STACK_LABEL, "") if known is not None else ""
@@ -254,7 +281,9 @@ class JoinedNetworks:
         self._in_place[network.network_id] = network
 
     async def _clear_way(self, network: LocalNetwork) -> None:
-        """Takes down networks in their grace period that share a name, a VNI or addresses with ``network``."""
+        """Takes down the unused networks, still in their grace period, that share a name, a VNI or addresses with
+        ``network``.
+        """
         for other in list(self._in_place.values()):
             if not self._users.get(other.network_id) and _clash(other, network):
                 await self._take_apart(other.network_id)
@@ -265,14 +294,17 @@ class JoinedNetworks:
         await self._leave(network_id)
 
     async def _leave(self, network_id: str) -> None:
-        """Takes a network down, unless it is used again. Tries until that succeeds: the engine refuses it, for
-        example, while a container on it is still being cleaned up."""
+        """Takes a network down, unless it is used again, and retries until that succeeds. The engine refuses the
+        removal, for example, while a container on the network is still being cleaned up.
+        """
         retry = Backoff(_RETRY_FIRST_S, _RETRY_MAX_S)
         while not await self._left(network_id):
             await self._clock.sleep(retry.next_s())
 
     async def _left(self, network_id: str) -> bool:
-        """Takes a network down if it is there and unused. Returns False if that failed."""
+        """Makes one attempt to take a network down, if it is set up and unused. Returns False only if the attempt
+        failed.
+        """
         async with self._lock:
             if network_id not in self._begun or self._users.get(network_id):
                 return True
@@ -287,7 +319,9 @@ class JoinedNetworks:
             return True
 
     async def _take_apart(self, network_id: str) -> None:
-        # First, as a task may begin to use it again while it is being taken down.
+        """Disconnects a network from the overlay, and removes its bridge from the engine."""
+        # The bookkeeping comes first, because a task may begin to use the network again while it is being taken
+        # down.
         self._users.pop(network_id, None)
         self._in_place.pop(network_id, None)
         await self._overlay.detach(network_id)
@@ -297,7 +331,9 @@ class JoinedNetworks:
 
 
 def sender_of(task: Task, container: ContainerInfo) -> Sender:
-    """What decides which source addresses the task's container may use."""
+    """Returns the facts by which anti-spoofing decides which source addresses the task's container may use: its
+    addresses, and whether it has NET_ADMIN.
+    """
     if task.networks:
         addrs = frozenset(wanted.addr.partition("/")[0] for wanted in task.networks)
         return Sender(addrs, net_admin=bool(container.net_admin))
@@ -309,6 +345,9 @@ def sender_of(task: Task, container: ContainerInfo) -> Sender:
 
 
 def _clash(one: LocalNetwork, other: LocalNetwork) -> bool:
+    """Returns whether two networks cannot exist together on a host, because they share a name, a VNI or
+    addresses.
+    """
     if one.name == other.name or one.vni == other.vni:
         return True
     mine, theirs = (ipaddress.ip_network(network.subnet, strict=False) for network in (one, other))

@@ -1,7 +1,8 @@
-"""Which containers of this host use service discovery and virtual IPs.
+"""Registers this host's containers with the overlay, for service discovery and virtual IPs.
 
-To the overlay a container is one client on all its networks, though several tasks may know of it: a standalone
-container has an attachment to each network, and a service's container may have such attachments as well.
+To the overlay a container is one client on all its networks, though several tasks may refer to it: a standalone
+container has a network attachment, which is a task, for each network, and a service's container may have such
+attachments as well.
 """
 
 from collections.abc import Iterable, Sequence
@@ -13,8 +14,12 @@ from pyswarm.overlay.api import others_servers
 
 
 class ClientInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """What one task knows of its container; the fields are those of ``DataPlane.set_client``. ``container_id`` is
-    empty until there is a container; ``own``: the task stands for the place of a user's own container."""
+    """One task's view of its container's addresses, networks and name servers, as ``DataPlane.set_client`` takes
+    them.
+
+    ``container_id`` is empty until there is a container. ``own`` means that the task is a network attachment that
+    a user made, and not a service's task.
+    """
 
     container_id: str
     own: bool
@@ -26,7 +31,9 @@ class ClientInfo(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class OverlayClients:
-    """Tells the overlay what the tasks of each container know of it together."""
+    """Merges what several tasks know about the same container, and registers each container with the overlay as
+    one client.
+    """
 
     def __init__(self, overlay: DataPlane) -> None:
         self._overlay = overlay
@@ -34,12 +41,14 @@ class OverlayClients:
         self._told: set[str] = set()
 
     def put(self, task_id: str, share: ClientInfo) -> None:
-        """Takes what a task knows of its container now."""
+        """Records what a task now knows about its container, and updates the container's client in the overlay."""
         self._shares[task_id] = share
         self._tell(share.container_id or task_id)
 
     def remove(self, task_id: str) -> None:
-        """Forgets a task that has no container any more."""
+        """Forgets a task and its client in the overlay. If other tasks refer to the same container, it stays
+        registered with their networks.
+        """
         share = self._shares.pop(task_id, None)
         if share is not None:
             self._tell(share.container_id)
@@ -47,14 +56,16 @@ class OverlayClients:
         self._overlay.forget_client(task_id)
 
     def _tell(self, container: str) -> None:
-        """Tells the overlay of one container, named by its id or, until it exists, by that of its task."""
+        """Registers one container with the overlay, with the merged information of all its tasks. ``container`` is
+        the container's ID or, until the container exists, its task's ID.
+        """
         found = {id_: share for id_, share in self._shares.items() if (share.container_id or id_) == container}
         if not found:
             return
-        # A service's task goes first: by its id other hosts know where published ports lead.
+        # A service's task gives the client its ID, because other hosts know by that ID where published ports lead.
         first, *others = sorted(found, key=lambda id_: (found[id_].own, id_))
         self._set(first, together([found[id_] for id_ in (first, *others)]))
-        for other in self._told.intersection(others):  # last, so that each address always has a client
+        for other in self._told.intersection(others):  # This comes last, so that each address always has a client.
             self._told.discard(other)
             self._overlay.forget_client(other)
 
@@ -71,7 +82,7 @@ class OverlayClients:
 
 
 def together(shares: Sequence[ClientInfo]) -> ClientInfo:
-    """Combines what several tasks know of one container."""
+    """Merges what several tasks know about one container into one ClientInfo."""
     return ClientInfo(
         container_id=shares[0].container_id,
         own=shares[0].own,

@@ -1,4 +1,6 @@
-"""Collects what the leader assigns to this host's HTTPS proxy. It is kept in memory, and out of the journal."""
+"""Collects the settings and certificates that the leader assigns to this host's HTTPS proxy. They are kept in
+memory, and never written to the task database.
+"""
 
 from collections.abc import Callable, Mapping
 
@@ -6,7 +8,12 @@ from pyswarm.common.types.proxy import CERTIFICATE_KIND, ProxyCertificate, Proxy
 
 
 class AssignedProxy:
-    """``configure`` receives the settings, or None if this host must run no proxy, and the PEM of each name."""
+    """Collects the settings and certificates of this host's HTTPS proxy, and passes them on together at
+    ``commit``.
+
+    ``configure`` receives the settings, or None if this host must run no proxy, and the certificates as PEM by
+    domain name.
+    """
 
     def __init__(self, configure: Callable[[ProxySettings | None, Mapping[str, str]], None]) -> None:
         self._configure = configure
@@ -15,11 +22,11 @@ class AssignedProxy:
         self._has_changed = False
 
     def clear(self) -> None:
-        """Forgets everything, as a full set follows."""
+        """Forgets the settings and all certificates, because a full set of assignments follows."""
         self._settings, self._certificates, self._has_changed = None, {}, True
 
     def know(self, item: ProxySettings | ProxyCertificate) -> None:
-        """Takes new settings, or a name's certificate."""
+        """Records new proxy settings, or the certificate of a domain name."""
         if isinstance(item, ProxySettings):
             self._settings = item
         else:
@@ -27,7 +34,9 @@ class AssignedProxy:
         self._has_changed = True
 
     def forget(self, kind: str, name: str) -> None:
-        """Drops the settings, or a name's certificate."""
+        """Drops the certificate of ``name`` if ``kind`` is that of certificates, and otherwise the proxy's
+        settings.
+        """
         if kind == CERTIFICATE_KIND:
             self._certificates.pop(name, None)
         else:
@@ -35,7 +44,9 @@ class AssignedProxy:
         self._has_changed = True
 
     def commit(self) -> None:
-        """Passes a set of changes on as a whole, so that the proxy never lacks a certificate in between."""
+        """Passes the current settings and certificates to the proxy if they have changed. They go together, so
+        that the proxy never lacks a certificate in between.
+        """
         if self._has_changed:
             self._has_changed = False
             self._configure(self._settings, dict(self._certificates))

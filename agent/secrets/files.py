@@ -1,7 +1,6 @@
-"""The secrets and configs on this node: kept in memory while a task here needs them, and given to containers as
-files that are in memory too.
+"""Keeps the secrets and configs of this node's tasks in memory, and gives them to containers as files on a tmpfs.
 
-They are written nowhere else. The task database stores only their ids, and the leader sends them again after a
+They are written nowhere else. The task database stores only their IDs, and the leader sends them again after a
 restart of this process, while the files of running containers stay where they are.
 """
 
@@ -25,7 +24,7 @@ from pyswarm.common.types import Config, ConfigSpec, NodeDescription, Secret, Se
 
 log = get_logger("agent")
 
-#: Below the daemon's run folder.
+#: The name of the directory for the tasks' files, below the daemon's run directory.
 FOLDER = "files"
 
 
@@ -34,35 +33,39 @@ class FileMissing(EngineError):
 
 
 class MemoryDirectories(Protocol):
-    """Makes folders in memory; ``tmpfs.TmpfsDirectories`` is the real one. Every method blocks."""
+    """Creates and removes the in-memory directories that hold the tasks' secrets and configs.
+    ``tmpfs.TmpfsDirectories`` implements this. Every method blocks.
+    """
 
     def path(self, name: str) -> Path:
-        """Where the folder is, or would be."""
+        """Returns the path of the directory ``name``, whether it exists or not."""
         ...
 
     def is_complete(self, name: str) -> bool:
-        """Whether the folder has all its files."""
+        """Returns whether the directory exists and all its files were written."""
         ...
 
     def build(self, name: str, files: Sequence[FileInMemory], *, can_execute: bool = False) -> None:
-        """Creates the folder, in place of an earlier one."""
+        """Creates the directory with these files, and replaces an existing directory of that name."""
         ...
 
     def leave_placeholders(self, name: str, paths: Sequence[str]) -> None:
-        """Replaces the directory with one that has a placeholder without content at each path."""
+        """Replaces the directory's files with an empty placeholder at each of ``paths``."""
         ...
 
     def remove(self, name: str) -> None:
-        """Removes the folder, if it exists."""
+        """Removes the directory, if it exists."""
         ...
 
     def names(self) -> list[str]:
-        """The names of all folders."""
+        """Returns the names of all directories."""
         ...
 
 
 class TaskFiles:
-    """The secrets and configs that the leader sent, and the folders made of them, one at a time."""
+    """Holds the secrets and configs that the leader sent, and builds and removes each task's directory of files.
+    It changes one directory at a time.
+    """
 
     def __init__(self, folders: MemoryDirectories, tasks: TaskGroupOwner) -> None:
         self._folders = folders
@@ -77,21 +80,25 @@ class TaskFiles:
         return set(self._specs)
 
     def know(self, obj: Secret | Config) -> None:
-        """Takes a secret or config that tasks may use."""
+        """Stores a secret or config in memory, for the tasks that use it."""
         self._specs[key_of(obj)] = obj.spec
 
     def forget(self, kind: FileKind, object_id: str) -> None:
-        """Forgets one that no task here needs any more; files made of it stay."""
+        """Forgets a secret or config that no task here needs any more. Files that were made from it stay."""
         self._specs.pop((kind, object_id), None)
 
     def use(self, task: Task) -> None:
-        """Keeps the task's folder, which may exist or be made later, until ``release``."""
+        """Protects the task's directory of secrets and configs from removal until ``release``. The directory need
+        not exist yet.
+        """
         if file_keys(task.spec.container_spec):
             self._users.add(task.id)
 
     async def place(self, task: Task, node: NodeDescription) -> Sequence[FileMount]:
-        """Makes sure that the task's files are in place; returns the mounts for its container. Raises EngineError,
-        or InvalidArgument for a template that cannot be filled in."""
+        """Writes the task's secrets and configs to its directory, unless that is complete, and returns the mounts
+        for its container. Raises EngineError, or InvalidArgument for a template that cannot be filled in or an
+        archive that cannot be unpacked.
+        """
         planned = _planned(task)
         if not planned:
             return ()
@@ -121,8 +128,8 @@ class TaskFiles:
     async def sweep(self, running: Collection[str] = (), ended: Collection[Task] = ()) -> None:
         """Removes the directories of tasks that are not in use here and have no container.
 
-        ``running`` are the IDs of tasks whose containers run. ``ended`` are the tasks whose containers have
-        stopped for good. These get their placeholders, which are missing after a reboot.
+        ``running`` are the IDs of the tasks whose containers run. ``ended`` are the tasks whose containers have
+        stopped for good. The ended tasks get placeholders for their files, which are missing after a reboot.
         """
         keep = {*running, *(task.id for task in ended)}
         for task_id in await asyncio.to_thread(self._folders.names):
@@ -132,7 +139,7 @@ class TaskFiles:
             await self._leave_placeholders(task)
 
     async def remove_all(self) -> None:
-        """Forgets everything, and removes every folder, whatever uses it."""
+        """Forgets all secrets and configs, and removes every task's directory, even if a container uses it."""
         self._specs.clear()
         self._users.clear()
         await self.sweep()
@@ -145,7 +152,9 @@ class TaskFiles:
         await self._clear(task_id, partial(self._folders.remove, task_id))
 
     async def _clear(self, task_id: str, change: Callable[[], None]) -> None:
-        """Makes a change that removes a task's files, unless the task still needs them."""
+        """Runs ``change``, which removes a task's files, in a thread, unless the task still needs the files. A
+        failure is only logged.
+        """
         async with self._lock:
             if task_id in self._users:
                 return
@@ -157,13 +166,16 @@ class TaskFiles:
 
 
 def _planned(task: Task) -> list[PlacedFile | PlacedArchive]:
+    """Returns the files and archives that are mounted into a task's container, without their contents."""
     return with_archives(placement(task.spec.container_spec), task.spec.pyswarm.secret_archives)
 
 
 def _filled(
     task: Task, specs: Mapping[FileKey, SecretSpec | ConfigSpec], node: NodeDescription
 ) -> list[FileInMemory]:
-    """Everything in the task's directory."""
+    """Returns all files of a task's directory with their contents, with templates filled in and archives unpacked.
+    Raises FileMissing or InvalidArgument.
+    """
 
     def content(file: PlacedFile) -> bytes:
         if file.key not in specs:

@@ -1,5 +1,6 @@
-"""Where a task's secrets and configs are in its directory on this host, and where the container sees them.
-Pure."""
+"""Computes where a task's secrets and configs are in its directory on this host, and where the container sees
+them. Pure.
+"""
 
 from collections.abc import Collection
 
@@ -16,7 +17,11 @@ _ARCHIVES = "archives"
 
 
 class PlacedFile(msgspec.Struct, frozen=True):
-    """A file below the task's directory: its path in the container, its content's key, its owner and its mode."""
+    """The location, owner and mode of one secret or config of a task.
+
+    ``path`` is relative to the task's directory on the host, and ``target`` is the path in the container. ``key``
+    and ``name`` identify the secret or config.
+    """
 
     path: str
     target: str
@@ -28,7 +33,9 @@ class PlacedFile(msgspec.Struct, frozen=True):
 
 
 class PlacedArchive(msgspec.Struct, frozen=True):
-    """Secrets that are unpacked together into ``directory``, below the task's."""
+    """An archive whose ``parts`` are secrets. It is unpacked into ``directory``, below the task's directory, and
+    mounted at ``target`` in the container.
+    """
 
     directory: str
     target: str
@@ -36,12 +43,14 @@ class PlacedArchive(msgspec.Struct, frozen=True):
 
     @property
     def path(self) -> str:
-        """What is mounted at ``target``."""
+        """The path of the unpacked content that is mounted at ``target``, relative to the task's directory."""
         return f"{self.directory}/{ROOT}"
 
 
 def with_archives(files: Collection[PlacedFile], targets: Collection[str]) -> list[PlacedFile | PlacedArchive]:
-    """The files, with the archives at these ``targets`` in place of their parts."""
+    """Returns ``files`` with the parts of each archive grouped into one PlacedArchive. ``targets`` are the
+    archives' paths in the container.
+    """
     parts: dict[str, list[PlacedFile]] = {target: [] for target in targets}
     single: list[PlacedFile] = []
     for file in files:
@@ -56,8 +65,11 @@ def with_archives(files: Collection[PlacedFile], targets: Collection[str]) -> li
 
 
 def placement(spec: ContainerSpec) -> tuple[PlacedFile, ...]:
-    """The files of a task. As in Docker, each is mounted by itself, so that /run/secrets stays a directory of the
-    container: it can be written to, keeps the image's files, and can have other mounts at it or below it."""
+    """Returns the location of each secret and config of a container.
+
+    As in Docker, each file is mounted by itself, so that /run/secrets stays a directory of the container: it can
+    be written to, keeps the image's files, and can have other mounts at it or below it.
+    """
     files = []
     for number, use in enumerate(file_uses(spec)):
         below = use.path.removeprefix(f"{SECRETS_FOLDER}/")

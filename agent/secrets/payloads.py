@@ -1,4 +1,4 @@
-"""The content of a secret or config as a task gets it: with its templates, if any, filled in. Pure."""
+"""Computes the content of a secret or config for one task, and fills in its template if it is one. Pure."""
 
 from collections.abc import Mapping
 
@@ -8,15 +8,16 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.gotemplate import TemplateError, execute, parse_once
 from pyswarm.common.types import ConfigSpec, NodeDescription, SecretSpec, Task
 
-#: Templates can make the content longer than what was stored; the result is kept in memory.
+#: The limit for a filled-in template, which can be longer than what was stored, and is kept in memory.
 MAX_CHARS = 4_000_000
 
 
 def payload(
     key: FileKey, specs: Mapping[FileKey, SecretSpec | ConfigSpec], task: Task, node: NodeDescription
 ) -> bytes:
-    """The content that ``specs`` has for ``key``. Raises InvalidArgument for a template that cannot be filled
-    in."""
+    """Returns the content of the secret or config ``key`` for a task, with its template filled in if it is one.
+    Raises InvalidArgument for a template that cannot be filled in.
+    """
     spec = specs[key]
     if spec.templating is None:
         return spec.data
@@ -50,10 +51,10 @@ def payload(
         why = "the reason is not shown, as it may be secret" if key[0] == "secret" else str(exc)
     except UnicodeError:
         why = "it makes an invalid character"
-    # Raised out here, so that no traceback has the original error.
+    # The error is raised outside the handlers, so that no traceback has the original error.
     raise InvalidArgument(f"the template in {key[0]} {spec.name} cannot be filled in: {why}")
 
 
 def _text(data: bytes) -> str:
-    """Decodes so that bytes that are not UTF-8 can be restored."""
+    """Decodes bytes as UTF-8, and keeps invalid bytes as surrogates, so that encoding restores them."""
     return data.decode(errors="surrogateescape")

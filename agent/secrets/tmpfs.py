@@ -1,8 +1,8 @@
-"""Mounts tmpfs directories for the agent: one per task, which only root can enter.
+"""Mounts tmpfs directories for secrets and configs: one for each task, which only root can enter.
 
 Containers get parts of their directory by bind mounts, which hold the memory until the container ends. So a
 directory can be removed as soon as its task has ended, and until then it outlives this process. A directory whose
-creation was interrupted lacks the mark of a complete one, and is recreated.
+creation was interrupted lacks the marker file ``complete``, and is recreated.
 """
 
 import os
@@ -23,22 +23,25 @@ _MAX_STACKED = 16
 
 
 class TmpfsDirectories:
-    """Folders by task id below ``root``, each a file system of its own. Every method blocks for a moment."""
+    """Creates and removes a tmpfs for each task, in a directory below ``root`` that is named by the task's ID.
+    Every method blocks for a moment.
+    """
 
     def __init__(self, root: Path) -> None:
         self._root = root
 
     def path(self, name: str) -> Path:
-        """Where the folder is, or would be."""
+        """Returns the path of the directory ``name``, whether it exists or not."""
         return self._root / name
 
     def is_complete(self, name: str) -> bool:
-        """Whether the folder has all its files."""
+        """Returns whether the directory is mounted and all its files were written."""
         return os.path.ismount(self.path(name)) and (self.path(name) / _COMPLETE).exists()
 
     def build(self, name: str, files: Sequence[FileInMemory], *, can_execute: bool = False) -> None:
-        """Creates the folder with exactly these files, in place of an earlier one. Raises OSError, and leaves
-        nothing."""
+        """Mounts a new tmpfs with exactly these files, and replaces an existing directory of that name. After a
+        failure it raises OSError and leaves nothing behind.
+        """
         self.remove(name)
         self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._root.chmod(0o700)
@@ -54,11 +57,12 @@ class TmpfsDirectories:
             raise
 
     def leave_placeholders(self, name: str, paths: Sequence[str]) -> None:
-        """Replaces the directory with one that has a placeholder at each path, unless it has them already.
+        """Replaces the tmpfs with a plain directory that has a placeholder at each path, unless that was done
+        already.
 
-        An engine copies files from a stopped container only if the sources of all its mounts exist. A placeholder
-        is a socket, which cannot be opened: a container that is started again by hand must not read an empty
-        password. That of a directory is an empty one.
+        An engine copies files from a stopped container only if the sources of all its mounts exist. A file's
+        placeholder is a socket, which cannot be opened: a container that is started again by hand must not read an
+        empty password. A directory's placeholder is an empty directory.
         """
         placeholders = [self.path(name) / path for path in paths]
         directories = set(filter(Path.is_dir, placeholders))
@@ -74,7 +78,9 @@ class TmpfsDirectories:
                 os.mknod(placeholder, stat.S_IFSOCK)
 
     def remove(self, name: str) -> None:
-        """Unmounts the folder, if it exists. It is emptied first, so that copies of the mount are empty too."""
+        """Unmounts and removes the directory, if it exists. It is emptied first, so that copies of the mount are
+        empty too.
+        """
         folder = self.path(name)
         for _ in range(_MAX_STACKED):
             if not folder.is_dir():
@@ -85,7 +91,7 @@ class TmpfsDirectories:
         folder.rmdir()
 
     def names(self) -> list[str]:
-        """The names of all folders, complete or not."""
+        """Returns the names of all directories, complete or not."""
         try:
             return sorted(os.listdir(self._root))
         except FileNotFoundError:

@@ -22,34 +22,40 @@ from pyswarm.common.types import TaskState
 
 log = get_logger("agent")
 
-#: How long a place is kept for a container that nobody has made yet.
+#: How long an address stays reserved for a container that has not been created yet.
 UNUSED_S = 30.0
 RETRY_S = 1.0
-#: Seconds before further checks after an event: the engine reports a change a moment before its list of containers
-#: shows it. The first is short, as somebody may be waiting for a new container.
+#: The delays before further checks after an event, because the engine reports a change a moment before its
+#: container list shows it. The first delay is short, because somebody may be waiting for a new container.
 AGAIN_S = (0.05, 0.5)
 
 
 class AttachmentManager(TaskDriver):
-    """Manages one network attachment and its container."""
+    """Drives one network attachment of a standalone container: sets up the network, watches for the container, and
+    ends the attachment when the container is gone.
+    """
 
     def __init__(self, record: TaskRecord, context: NodeContext, *, allowed: bool) -> None:
         super().__init__(record, context, allowed=allowed)
-        self._unused = False  # no container is going to be made for it
+        self._unused = False  # Whether no container is going to be created for the attachment.
         self._in_place: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._since_s = context.clock.monotonic()
         seen = record.status.container_status
         self._container_id = seen.container_id if seen is not None else ""
-        self._awaited: str | None = None  # the container it is for, once somebody waits for it; empty: a new one
+        # The ID of the container for which a caller of ``ready`` waits; empty for a new container, None before the
+        # call.
+        self._awaited: str | None = None
         self._again: list[float] = []
-        #: Kept here, as the network may be forgotten before the place is.
+        #: The address and its network. They are kept here, because the network may be forgotten before the
+        #: attachment.
         self._attachment: Attachment | None = None
         if not self.state.ended:
             context.networks.use(record.task)
             with suppress(UnknownNetwork):
                 self._attachment = context.networks.attachments(record.task)[0]
             if self._container_id:
-                # Done before the first inspection: a container is a client on all its networks from the start.
+                # This precedes the first inspection, so that the container has service discovery on all its
+                # networks from the start.
                 context.networks.introduce(record.task, self._expected(self._container_id))
 
     # --- commands ---
@@ -59,20 +65,25 @@ class AttachmentManager(TaskDriver):
         self._changed.set()
 
     def heard(self, event: EngineEvent) -> None:
-        """Inspects again soon if the event may be about the container of this attachment."""
+        """Has the container inspected now and again shortly afterwards, if the engine's event may be about this
+        attachment's container.
+        """
         if self._container_id in ("", event.container_id):
             self._again = list(AGAIN_S)
             self._changed.set()
 
     def give_up(self) -> None:
-        """Notes that no container is going to be created for the place."""
+        """Has the attachment released because no container is going to be created for it. Does nothing if it has a
+        container.
+        """
         if not self._container_id:
             self._unused = True
             self._changed.set()
 
     async def ready(self, container_id: str) -> None:
-        """Waits until the network is ready for a container; an empty ``container_id`` stands for one yet to be
-        created. Raises the reason when there will be no place."""
+        """Waits until the network is set up for a container. An empty ``container_id`` stands for a container that
+        is yet to be created. Raises the reason if the attachment fails or is released.
+        """
         self._awaited = container_id
         self._changed.set()
         await asyncio.shield(self._in_place)
@@ -80,7 +91,7 @@ class AttachmentManager(TaskDriver):
     # --- the loop ---
 
     async def run(self) -> None:
-        """Manages the attachment until it is forgotten."""
+        """Keeps the attachment's status up to date, until it has ended and the managers have deleted its task."""
         while True:
             self._changed.clear()
             if self.state.ended and self._dropped:
@@ -97,7 +108,10 @@ class AttachmentManager(TaskDriver):
             await wait_at_most(self._changed, self._context.clock, wait_s)
 
     def _failed(self, exc: PyswarmError) -> None:
-        if self._in_place.done() or self._container_id:  # a container that has the place keeps it
+        """Handles an error of an inspection. An attachment that is not in use yet fails unless the error is
+        retryable. Any other attachment stays.
+        """
+        if self._in_place.done() or self._container_id:  # A container that has the attachment keeps it.
             if not isinstance(exc, EngineUnavailable):
                 log.warning(
                     "a container's network attachment is not ready yet", task=self.task.id, reason=str(exc)
@@ -107,13 +121,17 @@ class AttachmentManager(TaskDriver):
             self._set(transitions.failed(self.record.status, str(exc), self._now()))
 
     def _refuse(self, exc: PyswarmError) -> None:
+        """Makes ``ready`` raise ``exc``, unless the attachment has already become ready or failed."""
         if not self._in_place.done():
             self._in_place.set_exception(exc)
-            self._in_place.exception()  # there may be nobody who waits
+            self._in_place.exception()  # This marks the exception as retrieved, because there may be no waiter.
 
     async def _inspect(self) -> float | None:
-        """Does what is due; returns the seconds until the next check, or None if only an event is a reason for
-        one."""
+        """Sets up the network, looks for the attachment's container, and updates the status. It ends the
+        attachment if the managers want that, or if the container is gone or never came.
+
+        Returns the seconds until the next check, or None to wait for an event.
+        """
         context, task = self._context, self.task
         if self._allowed and transitions.must_end(self._desired, dropped=self._dropped):
             await self.disconnect()
@@ -141,11 +159,11 @@ class AttachmentManager(TaskDriver):
         return None if container is not None else left_s
 
     def _expected(self, container_id: str) -> ContainerInfo:
-        """Stands for a container that was not seen on the network yet."""
+        """Returns a placeholder ContainerInfo for a container that has not been seen on the network yet."""
         return ContainerInfo(id=container_id, name=self.task.name, task_id=self.task.id)
 
     async def disconnect(self) -> None:
-        """Disconnects the container from the network, if there is one."""
+        """Disconnects the attachment's container, if there is one, from the network."""
         attachment = self._attachment
         if attachment is None:
             return

@@ -1,4 +1,6 @@
-"""Which files, directories and sockets of this host a task's container sees."""
+"""Prepares the bind mounts of tasks: checks and creates their sources, and replaces Docker's socket with the
+swarm's.
+"""
 
 import asyncio
 import os
@@ -27,7 +29,9 @@ class BindSourceMissing(EngineError):
 
 
 def with_swarm_socket(task: Task, socket: str) -> Task:
-    """``task`` with the swarm's ``socket`` mounted in place of Docker's, unless it asks for the engine's own."""
+    """Returns ``task`` with the swarm's ``socket`` as the source of each mount of Docker's socket, unless a label
+    asks for the engine's own socket.
+    """
     spec = task.spec.container_spec
     mounts = tuple(
         msgspec.structs.replace(mount, source=socket)
@@ -40,15 +44,21 @@ def with_swarm_socket(task: Task, socket: str) -> Task:
 
 
 class BindSources:
-    """Looks for the sources of bind mounts, each in a thread of its own: on a network file system whose server is
-    gone, that may take until the server is back."""
+    """Checks that the sources of bind mounts exist, and creates those that a mount asks for.
+
+    Each check has its own thread, because it may block until the server of a network file system is back.
+    """
 
     def __init__(self) -> None:
         self._checks: dict[tuple[str, bool], asyncio.Future[None]] = {}
 
     async def require(self, mounts: Iterable[Mount]) -> None:
-        """Creates the missing sources that the mounts ask for, whatever this engine's version would do itself.
-        Raises BindSourceMissing for any other that is missing, and EngineError for one that does not answer."""
+        """Makes sure that the source of each bind mount exists. It creates a missing source if the mount asks for
+        that, whatever this engine's version would do itself.
+
+        Raises BindSourceMissing for any other missing source, and EngineError if a source cannot be created or its
+        file system does not answer.
+        """
         for mount in mounts:
             if mount.type == "bind":
                 try:
@@ -58,7 +68,9 @@ class BindSources:
                     raise EngineError(f"the bind mount source {mount.source} does not answer") from exc
 
     def _inspect(self, mount: Mount) -> "asyncio.Future[None]":
-        """The look at a source that is under way, or a new one."""
+        """Returns the future of the check of a mount's source, and starts the check unless it is running
+        already.
+        """
         key = mount.source, (mount.bind_options or BindOptions()).create_mountpoint
         if key not in self._checks:
             self._checks[key] = _in_its_own_thread(partial(_have_source, *key))
@@ -67,7 +79,9 @@ class BindSources:
 
 
 async def path_states(paths: Iterable[str]) -> list[PathState]:
-    """What this host has at each path."""
+    """Returns for each path whether it is missing on this host, is an empty directory, or has data. Raises
+    EngineError if a file system does not answer.
+    """
     try:
         async with asyncio.timeout(STAT_TIMEOUT_S):
             return await asyncio.shield(_in_its_own_thread(lambda: [_state(path) for path in paths]))
@@ -84,7 +98,9 @@ def _state(path: str) -> PathState:
 
 
 def _in_its_own_thread(work: Callable[[], T]) -> "asyncio.Future[T]":
-    """Unlike the threads of an executor, this one does not keep the process from ending."""
+    """Runs ``work`` in a new daemon thread, and returns a future of its result. Unlike an executor's thread, a
+    daemon thread does not keep the process from exiting.
+    """
     done: Future[T] = Future()
 
     def run() -> None:
@@ -98,6 +114,9 @@ def _in_its_own_thread(work: Callable[[], T]) -> "asyncio.Future[T]":
 
 
 def _have_source(source: str, create: bool) -> None:
+    """Creates a missing source as a directory if ``create`` is set, and otherwise raises BindSourceMissing.
+    Blocks.
+    """
     if _exists(source):
         return
     if not create:
@@ -109,7 +128,9 @@ def _have_source(source: str, create: bool) -> None:
 
 
 def _exists(path: str) -> bool:
-    """Whether the path exists; one that cannot be looked at is left for the engine to judge."""
+    """Returns whether the path exists. A path that cannot be examined counts as existing, so that the engine
+    reports the error.
+    """
     try:
         os.stat(path)
     except (FileNotFoundError, NotADirectoryError):

@@ -1,4 +1,4 @@
-"""What the task managers and attachment managers of a node share."""
+"""The dependencies that the task managers and attachment managers of a node share."""
 
 from collections.abc import Awaitable, Callable
 
@@ -19,7 +19,9 @@ from pyswarm.common.types import NodeDescription
 
 
 class NodeContext(msgspec.Struct, frozen=True, kw_only=True):
-    """The parts of the agent that they work with."""
+    """The parts of the agent, and the worker's callbacks, that the manager of each task or network attachment
+    uses.
+    """
 
     engine: Engine
     images: TaskImages

@@ -1,8 +1,9 @@
-"""What the agent knows of its tasks across a restart, stored before anything is done about it.
+"""The agent's database of its tasks and networks, which outlasts a restart. A task is stored before the agent acts
+on it.
 
-SQLite with a write-ahead log, each transaction flushed. A file that cannot be read is moved aside: what it held
-comes back with the leader's first full set and from the labels of the containers. On a full disk the file is
-only read, and changes are kept in memory until there is space.
+The database is SQLite with a write-ahead log, and each transaction is flushed. A file that cannot be read is moved
+aside: its content comes back with the leader's first full set of assignments and from the labels of the
+containers. On a full disk the file is only read, and changes are kept in memory until there is space.
 """
 
 import asyncio
@@ -27,7 +28,8 @@ log = get_logger("agent")
 SCHEMA_VERSION = 1
 _RETRY_S = 1.0
 _FULL_BELOW_BYTES = 1024 * 1024
-#: Precedes an encrypted network. Release 0.2 would set it up in clear, and takes the file for damaged instead.
+#: The prefix of a stored encrypted network. Release 0.2 would set the network up without encryption; with this
+#: prefix, it takes the file for damaged instead.
 _ENCRYPTED = b"encrypted:"
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS tasks (
@@ -38,7 +40,9 @@ CREATE TABLE IF NOT EXISTS networks (id TEXT PRIMARY KEY, network BLOB NOT NULL)
 
 
 class TaskRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """A task as assigned, what was last observed of it, and whether a manager acknowledged that."""
+    """The stored record of a task: the task as it was assigned, its last observed status, and whether a manager
+    has acknowledged that status.
+    """
 
     task: Task
     status: TaskStatus
@@ -46,25 +50,25 @@ class TaskRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PutTask(msgspec.Struct, frozen=True):
-    """Stores a record."""
+    """A change to the database that inserts or replaces a task's record."""
 
     record: TaskRecord
 
 
 class DropTask(msgspec.Struct, frozen=True):
-    """Deletes a task."""
+    """A change to the database that deletes a task's record."""
 
     task_id: str
 
 
 class PutNetwork(msgspec.Struct, frozen=True):
-    """Stores a network."""
+    """A change to the database that inserts or replaces a network."""
 
     network: Network
 
 
 class DropNetwork(msgspec.Struct, frozen=True):
-    """Deletes a network."""
+    """A change to the database that deletes a network."""
 
     network_id: str
 
@@ -73,14 +77,16 @@ Change = PutTask | DropTask | PutNetwork | DropNetwork
 
 
 class DatabaseContents(msgspec.Struct, frozen=True):
-    """Everything in the database."""
+    """All task records and networks that the database holds."""
 
     records: tuple[TaskRecord, ...] = ()
     networks: tuple[Network, ...] = ()
 
 
 class TaskDB:
-    """The database file. Used by one thread at a time."""
+    """Reads and writes the SQLite file with this node's tasks and networks. Its methods block, and only one thread
+    may use it at a time.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -89,7 +95,9 @@ class TaskDB:
         self.is_read_only = False
 
     def open(self) -> DatabaseContents:
-        """Opens the file and reads everything. A damaged file is moved aside, and an empty one takes its place."""
+        """Opens the database, and returns all its tasks and networks. A damaged file is moved aside and replaced
+        with an empty database.
+        """
         try:
             return self._open_or_read()
         except sqlite3.OperationalError as exc:
@@ -101,6 +109,9 @@ class TaskDB:
             return self._open_or_read()
 
     def _open_or_read(self) -> DatabaseContents:
+        """Opens the database for writing, and returns its contents. If it cannot be written, as on a full disk, it
+        is only read.
+        """
         try:
             return _contents(self._connect())
         except (sqlite3.OperationalError, OSError):
@@ -121,8 +132,12 @@ class TaskDB:
         return connection
 
     def _read_without_writing(self) -> DatabaseContents:
-        """Even for reading, SQLite creates a log and an index of it. An exclusive connection needs no index file.
-        An immutable one needs neither, but would miss the changes in a log that a killed agent has left."""
+        """Returns the contents of the database without creating any file, so that it can be read on a full disk.
+
+        Even for reading, SQLite normally creates a log and an index of the log. An exclusive connection needs no
+        index file. An immutable connection needs neither file, but would miss the changes in a log that a killed
+        agent has left.
+        """
         if not self._path.exists():
             return DatabaseContents()
         has_log = self._path.with_name(f"{self._path.name}-wal").exists()
@@ -132,7 +147,9 @@ class TaskDB:
             return _contents(connection) if _check(connection) else DatabaseContents()
 
     def explain(self, error: Exception) -> str:
-        """Why a write has failed. On a full disk, SQLite often says no more than "disk I/O error"."""
+        """Returns a message that says why a write has failed. It checks for a full disk itself, because SQLite
+        then often says no more than "disk I/O error".
+        """
         with suppress(OSError):
             disk = os.statvfs(next(path for path in self._path.parents if path.exists()))
             if disk.f_bavail * disk.f_frsize < _FULL_BELOW_BYTES or (disk.f_files and not disk.f_favail):
@@ -175,7 +192,9 @@ class TaskDB:
 
 
 def _check(connection: sqlite3.Connection) -> bool:
-    """Returns whether the database has its tables. Raises DatabaseError if it is damaged."""
+    """Checks the database's integrity and schema version, and returns whether it has its tables. Raises
+    DatabaseError if it is damaged or its version is unknown.
+    """
     (version,) = connection.execute("PRAGMA user_version").fetchone()
     if version not in (0, SCHEMA_VERSION):
         raise sqlite3.DatabaseError(f"schema version {version} is not known")
@@ -202,7 +221,9 @@ def _contents(connection: sqlite3.Connection) -> DatabaseContents:
 
 
 def _kept(task: Task) -> Task:
-    """The task without its registry credentials: workers store none, and the leader sends them again."""
+    """Returns the task without its registry credentials. Workers store no credentials, and the leader sends them
+    again.
+    """
     return msgspec.structs.replace(task, pull_auth=RegistryAuth()) if task.pull_auth.value else task
 
 
@@ -231,9 +252,11 @@ def _apply(connection: sqlite3.Connection, change: Change) -> None:
 
 
 class TaskJournal:
-    """The database for use in the event loop: a thread of its own writes changes in order, many to a flush.
+    """Queues changes to the task database from the event loop, and writes them in order and in batches in its own
+    thread. A failed write is retried.
 
-    ``error`` is why changes cannot be written at the moment, or empty. ``on_error`` is called when it changes.
+    ``error`` says why changes cannot be written at the moment, or is empty. ``on_error`` is called when ``error``
+    changes.
     """
 
     def __init__(
@@ -252,7 +275,7 @@ class TaskJournal:
         self._work = asyncio.Event()
 
     async def open(self) -> DatabaseContents:
-        """Reads what an earlier agent left, and starts to write."""
+        """Opens the database, starts the background writer, and returns what an earlier agent has stored."""
         contents = await asyncio.get_running_loop().run_in_executor(self._executor, self._db.open)
         if self._db.is_read_only:
             self._work.set()
@@ -260,7 +283,9 @@ class TaskJournal:
         return contents
 
     def save(self, *changes: Change) -> int:
-        """Queues changes; returns the mark with which ``durable`` waits for them."""
+        """Queues changes for writing, and returns a mark that can be passed to ``durable`` to wait until they are
+        on disk.
+        """
         self._queue.extend(changes)
         self._queued += len(changes)
         self._work.set()
@@ -272,7 +297,7 @@ class TaskJournal:
             await self._progress.wait_for(lambda: self._written >= mark)
 
     async def durable_or_failing(self, mark: int) -> None:
-        """Like ``durable``, but also returns while nothing can be written."""
+        """Waits until everything up to ``mark`` is on disk, or until writes are failing."""
         async with self._progress:
             await self._progress.wait_for(lambda: self._written >= mark or bool(self.error))
 
@@ -287,7 +312,7 @@ class TaskJournal:
                     await loop.run_in_executor(self._executor, self._db.write, batch)
                     break
                 except asyncio.CancelledError:
-                    self._queue[:0] = batch  # close() writes it; a second time does no harm
+                    self._queue[:0] = batch  # close() writes the batch, and writing it twice does no harm.
                     raise
                 except (sqlite3.Error, OSError) as exc:
                     await self._report(disk_error(self._db.explain(exc)))
@@ -296,7 +321,9 @@ class TaskJournal:
             await self._report("")
 
     async def _report(self, error: str) -> None:
-        """Publishes the result of a write."""
+        """Records the result of a write in ``self.error``, and wakes the callers that wait for writes. An empty
+        ``error`` means success.
+        """
         if error != self.error:
             self.error = error
             if error:
@@ -308,7 +335,9 @@ class TaskJournal:
             self._progress.notify_all()
 
     async def close(self) -> None:
-        """Writes what is still queued, with one try, and closes. The writing task was stopped before."""
+        """Makes one attempt to write the queued changes, and closes the database. The background writer must have
+        been stopped before.
+        """
         loop = asyncio.get_running_loop()
         batch, self._queue = self._queue, []
         try:

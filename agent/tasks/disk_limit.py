@@ -7,12 +7,13 @@ from pyswarm.common.runtime.log import get_logger
 log = get_logger("agent")
 
 MEASURE_INTERVAL_S = 10.0
-#: The task goes on writing while it stops, so its own grace period does not apply.
+#: The longest grace period of an evicted task. The task goes on writing while it stops, so a longer period of its
+#: own does not apply.
 EVICTION_GRACE_S = 2.0
 
 
 class DiskLimit:
-    """The limit of one container."""
+    """Measures one container's writable layer at intervals, to find out when it exceeds the task's disk limit."""
 
     def __init__(self, engine: Engine, clock: Clock, container_name: str, limit_bytes: int) -> None:
         self._engine = engine
@@ -24,7 +25,9 @@ class DiskLimit:
         self.exceeded_bytes = 0
 
     async def until_exceeded(self) -> None:
-        """Measures until the usage is above the limit. Cancelling does not postpone the next measurement."""
+        """Measures the container at intervals, and returns when its disk usage is above the limit. Cancelling the
+        call and calling again does not postpone the next measurement.
+        """
         while True:
             await self._clock.sleep(max(0.0, self._due_s - self._clock.monotonic()))
             try:

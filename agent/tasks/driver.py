@@ -1,5 +1,6 @@
-"""What the drivers of a container's task and of a network attachment have in common: the record of one task, what
-the managers want of it, and what they are told."""
+"""The base class of the objects that drive a service's task (``manager.py``) and a network attachment
+(``attachments.py``).
+"""
 
 import asyncio
 from datetime import datetime
@@ -15,7 +16,11 @@ from pyswarm.common.types.task import ContainerTraits
 
 
 class TaskDriver:
-    """One task. Commands only note what is wanted and wake the loop; only the loop acts."""
+    """The base class for driving one task: it holds the task's record and desired state, and stores and reports
+    changes of its status.
+
+    The command methods only record what is wanted and wake the subclass's loop. Only the loop acts.
+    """
 
     def __init__(self, record: TaskRecord, context: NodeContext, *, allowed: bool) -> None:
         self.record = record
@@ -41,37 +46,41 @@ class TaskDriver:
 
     @property
     def report(self) -> TaskReport:
-        """What to tell the managers."""
+        """The status report for the managers, with the container's MAC addresses that they do not know yet."""
         known = {attached.network_id: attached.mac for attached in self.task.networks}
         status = msgspec.structs.replace(self.record.status, image_port=self._image_port, traits=self._traits)
         return TaskReport(status, {id_: mac for id_, mac in self._macs.items() if known.get(id_) != mac})
 
     @property
     def given_up(self) -> bool:
-        """Whether the managers have given this task up, and may have given its addresses to others."""
+        """Whether the managers have deleted the task or marked it as orphaned, and so may have given its addresses
+        to other tasks.
+        """
         return self._dropped or self.task.status.state is TaskState.ORPHANED
 
     @property
     def _desired(self) -> TaskState:
-        """The state the managers want. A task that was given up has to end, whatever they wanted before."""
+        """The task's desired state. It is at least SHUTDOWN if the managers have deleted the task or marked it as
+        orphaned.
+        """
         desired = self.task.desired_state
         return max(desired, TaskState.SHUTDOWN, key=lambda state: state.rank) if self.given_up else desired
 
     # --- commands ---
 
     def assign(self, task: Task) -> None:
-        """Takes the managers' newest version of the task."""
+        """Replaces the task with the managers' newest version of it, and wakes the loop."""
         self.record = msgspec.structs.replace(self.record, task=task)
         self._dropped = False
         self._changed.set()
 
     def drop(self) -> None:
-        """Notes that the managers no longer know the task."""
+        """Records that the task is no longer assigned to this node, so that the loop ends and removes it."""
         self._dropped = True
         self._changed.set()
 
     def allow(self) -> None:
-        """Lets the loop act, as the current leader has spoken."""
+        """Lets the loop start and stop things. Call it once the leader has sent the full set of assignments."""
         self._allowed = True
         self._changed.set()
 
@@ -81,7 +90,9 @@ class TaskDriver:
         return timestamp(self._context.clock.now())
 
     def _set(self, status: TaskStatus) -> int:
-        """Takes a new status, to be stored and reported; returns the journal's mark."""
+        """Sets the task's status, and has it stored and reported. Returns the journal's mark for waiting until it
+        is on disk, or 0 if the status is unchanged.
+        """
         if status == self.record.status:
             return 0
         self.record = msgspec.structs.replace(self.record, status=status, reported=False)
@@ -93,9 +104,12 @@ class TaskDriver:
         return mark
 
     def _note_macs(self, container: ContainerInfo) -> None:
-        """Reports MAC addresses that differ from those the managers know, as other hosts send to the known ones.
-        Engines from 28 on choose one unless they are told one, which is not always possible, and choose again
-        whenever the container starts."""
+        """Records the container's MAC addresses, and reports those that differ from what the managers know,
+        because other hosts send to the known addresses.
+
+        Engines from version 28 on choose a MAC address unless they are given one, which is not always possible.
+        They choose again whenever the container starts.
+        """
         macs = self._context.networks.macs(self.task, container)
         if macs and macs != self._macs:
             before, self._macs = self.report.macs, macs
@@ -103,4 +117,6 @@ class TaskDriver:
                 self._context.on_status(self.task.id)
 
     def _ended(self) -> None:
-        """Called when the task has ended, before its status is reported."""
+        """A hook for subclasses, which is called when the task has ended and before its final status is
+        reported.
+        """

@@ -9,8 +9,9 @@ from pyswarm.common.types.container import Mount, VolumeOptions
 
 
 def expanded(task: Task, node: NodeDescription) -> Task:
-    """``task`` with the templates of its host name, environment and mounts filled in. Raises InvalidArgument, also
-    for a host name that became too long."""
+    """Returns ``task`` with the templates in its host name, environment and mounts filled in. Raises
+    InvalidArgument for an invalid template, or a host name that has become too long.
+    """
     values = template_values(task, node)
     return msgspec.structs.replace(
         task,

@@ -1,4 +1,4 @@
-"""The volumes that one task of a Compose project has for the ``VOLUME`` lines of its image."""
+"""Tracks the volumes that one task of a Compose project has for the ``VOLUME`` lines of its image."""
 
 import asyncio
 import posixpath
@@ -22,23 +22,27 @@ from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task
 
-#: A host that is lost within this time after the first write takes that write with it.
+#: The shortest interval between checks for data in a volume. If the host is lost within this time after the first
+#: write, the managers never learn of the data.
 LOOK_INTERVAL_S = 1.0
 #: The share of the time that looking at a volume with many files may take.
 _MAX_LOAD = 0.01
-#: Managers record nothing until all of them are upgraded.
+#: The interval at which volumes with data are reported again. Managers record none until all managers are
+#: upgraded.
 REPORT_AGAIN_S = 30.0
 
 
 class ImageVolumes:
-    """Finds out which of them have data, and removes the others with the container."""
+    """Tracks the volumes that one task has for the ``VOLUME`` lines of its image. It finds out which volumes have
+    data, so that the managers can keep them, and removes the unwritten volumes with the container.
+    """
 
     def __init__(self, engine: Engine, clock: Clock, task: Task, written: dict[str, str]) -> None:
         self._engine = engine
         self._clock = clock
         self._task = task
         self._is_kept = keeps_image_volumes(task.service_labels, task.spec.container_spec)
-        #: By path, the names of those with data.
+        #: The names of the volumes that have data, by their path in the container.
         self.written = written
         self._container: ContainerInfo | None = None
         self._interval_s = LOOK_INTERVAL_S
@@ -53,14 +57,18 @@ class ImageVolumes:
         return tuple(sorted(declared & mounted_paths(self._task.spec.container_spec)))
 
     async def mounted(self, task: Task, image: LocalImage | None) -> Task:
-        """The task with the mounts of its image's volumes."""
+        """Returns the task with a volume mount for each ``VOLUME`` line of its image. The task is unchanged if its
+        data need not be kept, or the image is missing. Raises the errors of ``with_declared``.
+        """
         container = task.spec.container_spec
         if not self._is_kept or (image := image or await self._engine.image_store.find(container.image)) is None:
             return task
         return with_declared(task, declared_volumes(image.content))
 
     async def look(self, container: ContainerInfo | None) -> None:
-        """Brings ``written`` up to date. None stands for a container that is gone, whose volumes may be left."""
+        """Checks the container's image volumes for data, and adds those with data to ``written``. With None, it
+        uses the container as it was last seen, whose volumes may outlast it.
+        """
         container = self._container = container or self._container
         if container is None or not container.started:
             return
@@ -71,11 +79,15 @@ class ImageVolumes:
         self._interval_s = max(LOOK_INTERVAL_S, (self._clock.monotonic() - began_s) / _MAX_LOAD)
 
     def needs_watch(self, task: Task) -> bool:
-        """Whether the managers may still have to hear of a volume. ``task`` is as they last assigned it."""
+        """Returns whether the task's image volumes must still be watched: a volume has no data yet, or the
+        managers have not recorded a volume that has data. ``task`` is the version that they last assigned.
+        """
         return bool(self._unwritten()) or not self.written.items() <= added_volumes(task.spec).items()
 
     async def until_written(self, report: Callable[[], None]) -> None:
-        """Returns when another volume has data. Meanwhile it repeats the ``report`` of those that have."""
+        """Polls the image volumes, and returns when one more of them has data. Meanwhile it calls ``report`` at
+        intervals if some volumes have data already.
+        """
         known, reported_s = self.written, self._clock.monotonic()
         while self.written == known:
             await self._clock.sleep(self._interval_s if self._unwritten() else REPORT_AGAIN_S)
@@ -85,7 +97,9 @@ class ImageVolumes:
                 report()
 
     async def remove_container(self) -> None:
-        """Removes the task's container, and the volumes that have no data to keep."""
+        """Removes the task's container, and those of its image volumes that were created for it and have no data
+        to keep.
+        """
         if self._is_kept:
             with suppress(NoSuchContainer):
                 await self.look(await self._engine.inspect(self._task.container_name))
@@ -96,6 +110,7 @@ class ImageVolumes:
                     await self._engine.remove_volume(mount.volume, force=False)
 
     def _unwritten(self) -> list[ContainerMount]:
+        """Returns the container's mounts of image volumes in which no data has been found yet."""
         if not self._is_kept or self._container is None:
             return []
         kept = added_volumes(self._task.spec)
@@ -108,6 +123,9 @@ class ImageVolumes:
 
 
 def _is_written(container: ContainerInfo, volume: ContainerMount) -> bool:
+    """Returns whether the container has written to a volume. The mount points of other mounts inside the volume do
+    not count. Blocks.
+    """
     inner = (mount.target for mount in container.mounts if mount.target.startswith(f"{volume.target}/"))
     mount_points = {posixpath.relpath(target, volume.target) for target in inner}
     return was_written(volume.source, container.created_s, container.started_s, mount_points)

@@ -40,14 +40,17 @@ log = get_logger("agent")
 RETRY_FIRST_S = 0.2
 RETRY_MAX_S = 10.0
 ATTACH_TRIES = 4
-#: How long the managers have to end an unhealthy task. They need at most 2 s, and a few more without a leader;
-#: after this time it ends without them.
+#: How long the managers have to end an unhealthy task, before the agent stops it by itself. They need at most 2 s,
+#: and a few more while there is no leader.
 DEFER_S = 10.0
 DEFAULT_HTTP_PORT = 80
 
 
 class TaskManager(TaskDriver):
-    """Drives the task of a container. Commands only note what is wanted and wake the loop; only the loop acts."""
+    """Drives one task of a service through its life: prepares, starts, watches, stops and removes its container.
+
+    The command methods only record what is wanted and wake the loop in ``run``. Only the loop acts.
+    """
 
     def __init__(self, record: TaskRecord, context: NodeContext, *, allowed: bool) -> None:
         super().__init__(record, context, allowed=allowed)
@@ -56,9 +59,10 @@ class TaskManager(TaskDriver):
         self._has_died = False
         self._is_started_by_others = False
         self._awaits_attach = record.task.spec.pyswarm.await_attach
-        self._shown: ContainerInfo | None = None  # the container as the engine showed it last
-        self._seen: ContainerInfo | None = None  # the same, once all that follows from it is done
-        self._made: ContainerInfo | None = None  # created by this process, and not started yet
+        self._shown: ContainerInfo | None = None  # The container as the engine last showed it.
+        # The same container, but set only once the agent has acted on its state.
+        self._seen: ContainerInfo | None = None
+        self._made: ContainerInfo | None = None  # The container that this process has created and not started yet.
         self._must_inspect = not record.status.state.ended
         self._retry = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
         self._complaint = ""
@@ -79,13 +83,16 @@ class TaskManager(TaskDriver):
 
     @property
     def _desired(self) -> TaskState:
-        """A sidecar ends with the task whose network it uses."""
+        """The task's desired state. For a sidecar it is at least SHUTDOWN once the task whose network namespace it
+        shares is ending.
+        """
         desired = super()._desired
         is_cut_off = self._network is NetworkState.ENDING and desired.rank < TaskState.SHUTDOWN.rank
         return TaskState.SHUTDOWN if is_cut_off else desired
 
     @property
     def _may_run(self) -> bool:
+        """Whether the task is in a state in which its container is supposed to run."""
         return self.state in (TaskState.STARTING, TaskState.RUNNING)
 
     # --- commands ---
@@ -101,19 +108,24 @@ class TaskManager(TaskDriver):
         return self._shown if self._shown is not None and self._shown.running and not self.state.ended else None
 
     def lost_networks(self, container: ContainerInfo | None) -> list[str]:
-        """Returns the networks that the container lacks, unless its task has to end anyway."""
+        """Returns the names of the networks from which the running container was disconnected; empty if its task
+        has to end anyway.
+        """
         if transitions.must_end(self._desired, dropped=self._dropped):
             return []
         return lost_networks(self.task, container, self._context.networks)
 
     def assign(self, task: Task) -> None:
-        """Takes the managers' newest version of the task. Its service may have got a domain."""
+        """Replaces the task with the managers' newest version of it. If its service has got a domain, or the
+        domain another port, the container is inspected again.
+        """
         has_other_port = (task.domain_port, task.domain_target) != (self.task.domain_port, self.task.domain_target)
         super().assign(task)
         if self._needs_image_port or has_other_port:
             self.request_inspection()
         if self._traits is not None and task.status.traits is None and self.state is TaskState.RUNNING:
-            # Managers store them only once all are upgraded.
+            # Managers store a container's traits only once all managers are upgraded, so the traits are reported
+            # again.
             self._context.on_status(task.id)
 
     def request_inspection(self) -> None:
@@ -122,8 +134,11 @@ class TaskManager(TaskDriver):
         self._changed.set()
 
     def heard(self, action: str) -> None:
-        """Inspects the container after an event of the engine. A start needs no check while it is done here, or
-        when the container was seen to run."""
+        """Handles an event of the engine about the task's container, usually by having the container inspected.
+
+        ``attach`` releases a task that waits for a client to attach. A ``start`` that the agent did not cause is
+        recorded, so that the loop kills the container. The agent's own start needs no inspection.
+        """
         if action == "attach":
             self._awaits_attach = False
             self._changed.set()
@@ -139,7 +154,9 @@ class TaskManager(TaskDriver):
     # --- the loop ---
 
     async def run(self) -> None:
-        """Drives the task until it is forgotten."""
+        """Runs the steps that ``transitions.next_step`` chooses, until the task has ended, its container is
+        removed, and the managers have deleted it.
+        """
         while True:
             self._changed.clear()
             situation = self._situation()
@@ -165,6 +182,7 @@ class TaskManager(TaskDriver):
                 await self._guarded(step, self._act(step))
 
     def _situation(self) -> Situation:
+        """Returns the facts from which ``transitions.next_step`` chooses the task's next step."""
         seen, until_s = self._seen, self._deferred_until_s
         return Situation(
             state=self.state,
@@ -204,7 +222,9 @@ class TaskManager(TaskDriver):
         self._set(self.record.status)
 
     def _awaited_ports(self, container: ContainerInfo) -> AwaitedPorts | None:
-        """The ports on which the container has to listen before its task counts as running."""
+        """Returns the ports on which the container has to listen before its task counts as running. Returns None
+        if there are no such ports, the container has a health check or does not run, or the task is not starting.
+        """
         task = self.task
         if self.state is not TaskState.STARTING or not container.running or container.health:
             return None
@@ -218,7 +238,9 @@ class TaskManager(TaskDriver):
         self.request_inspection()
 
     async def _defer(self) -> None:
-        """Waits until something changes, or the managers' time to act is over."""
+        """Gives the managers time to end an unhealthy task: waits until the task changes, or ``DEFER_S`` have
+        passed since the first call.
+        """
         now_s = self._context.clock.monotonic()
         if self._deferred_until_s is None:
             self._deferred_until_s = now_s + DEFER_S
@@ -229,7 +251,12 @@ class TaskManager(TaskDriver):
             over.cancel()
 
     async def _guarded(self, step: TaskStep | None, work: Coroutine[Any, Any, None]) -> None:
-        """Does a step. A refusal ends the attempt; errors that may pass lead to another try."""
+        """Awaits ``work``, which carries out ``step``, and handles its errors. ``step`` is None for an inspection
+        or a kill.
+
+        An error that is not retryable fails the task if the step is PREPARE or START. After any other error, the
+        method backs off and returns, so that the loop retries.
+        """
         try:
             await work
             self._retry.reset()
@@ -255,12 +282,14 @@ class TaskManager(TaskDriver):
         await self._unless_ended(self._pause())
 
     async def _pause(self) -> None:
+        """Waits for the next delay of the backoff, and then until the engine is available."""
         await self._context.clock.sleep(self._retry.next_s())
         await self._context.wait_engine()
 
     async def _unless_ended(self, work: Awaitable[object]) -> bool:
-        """Awaits ``work``, unless the task has to end before it was started. Returns whether the work was
-        finished."""
+        """Awaits ``work``, but cancels it if the task is told to end before it has reached STARTING. Returns
+        whether the work has finished.
+        """
         working = asyncio.ensure_future(work)
         try:
             while True:
@@ -277,6 +306,7 @@ class TaskManager(TaskDriver):
             await asyncio.gather(working, return_exceptions=True)
 
     async def _done_or_changed(self, *works: asyncio.Future[Any]) -> None:
+        """Waits until one of the futures is done, or a command wakes the loop."""
         changed = asyncio.ensure_future(self._changed.wait())
         try:
             await asyncio.wait([*works, changed], return_when=asyncio.FIRST_COMPLETED)
@@ -288,8 +318,8 @@ class TaskManager(TaskDriver):
             case StepKind.MARK:
                 mark = self._enter(step.state)
                 if step.state is TaskState.STARTING:
-                    # Stored before the start: after a restart of the agent, the container must not be started a
-                    # second time.
+                    # The state is stored before the start, so that a restarted agent does not start the container
+                    # a second time.
                     await self._context.journal.durable(mark)
             case StepKind.PREPARE:
                 await self._prepare()
@@ -306,6 +336,9 @@ class TaskManager(TaskDriver):
                 self._removed = True
 
     async def _prepare(self) -> None:
+        """Gets the task's image, sets up its networks, files and volumes, creates its container, and enters READY.
+        It returns early if the task is told to end while it waits for its image or for its owner's network.
+        """
         task, context = self.task, self._context
         context.networks.use(task)
         providing = asyncio.ensure_future(context.images.provide(task, self._note))
@@ -339,15 +372,20 @@ class TaskManager(TaskDriver):
 
     @property
     def _needs_image_port(self) -> bool:
+        """Whether the task's domain names no port, and the port has not been taken from the image yet."""
         return self.task.domain_port == 0 and not self._image_port
 
     async def _report_image_port(self) -> None:
+        """Reports the port for a domain that names none: the image's only exposed TCP port, or else port 80."""
         if self._needs_image_port:
             ports = await self._context.engine.image_ports(self.task.container_name)
             self._image_port = ports[0] if len(ports) == 1 else DEFAULT_HTTP_PORT
             self._context.on_status(self.task.id)
 
     def _report_traits(self, container: ContainerInfo) -> None:
+        """Determines the container's traits once, and reports them if the task is running and the managers have
+        other traits.
+        """
         if self._traits is None:
             self._traits = traits_of(self.task, container)
             # A task that starts is about to be reported anyway.
@@ -355,11 +393,15 @@ class TaskManager(TaskDriver):
                 self._context.on_status(self.task.id)
 
     def _note(self, remark: str) -> None:
+        """Adds a remark to the message of the task's status."""
         self._set(transitions.noted(self.record.status, remark))
 
     async def _bring_up(self, task: Task) -> None:
-        """Sets the task's networks up. The overlay may need a moment, such as right after the engine made a
-        bridge, and so may the engine until an earlier network has made room."""
+        """Sets up the task's networks, with a few retries.
+
+        The overlay may need a moment, such as right after the engine has created a bridge. The engine may need one
+        too, until it can remove a conflicting earlier network.
+        """
         retry = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
         for tries_left in range(ATTACH_TRIES - 1, -1, -1):
             try:
@@ -373,11 +415,13 @@ class TaskManager(TaskDriver):
             await self._context.clock.sleep(retry.next_s())
 
     async def _start(self) -> None:
+        """Starts the task's container, unless it was started before, and updates the task's status."""
         name = self.task.container_name
         made, self._made = self._made, None
         container = made or await self._context.engine.inspect(name)
         self._context.networks.introduce(self.task, container)
-        if not container.started:  # else an agent started it that ended before it could store that
+        # An earlier agent may have started the container, and ended before it could store that.
+        if not container.started:
             # The files are gone if the host was restarted after the container was created.
             await self._context.files.place(self.task, self._context.describe())
             await self._context.volumes.mount(self.task)
@@ -400,7 +444,9 @@ class TaskManager(TaskDriver):
         await self._take(await self._container())
 
     async def _take(self, container: ContainerInfo | None) -> None:
-        """Derives the task's status from its container's present state."""
+        """Updates the task's status from its container's current state; None means that the container is gone. For
+        a running container it also applies the overlay's settings, and checks its ports and networks.
+        """
         self._shown = container
         if container is not None and container.running:
             self._context.networks.introduce(self.task, container)
@@ -414,7 +460,7 @@ class TaskManager(TaskDriver):
         if lost := self.lost_networks(container):
             status = transitions.disconnected(status, lost, self._now())
         elif container is not None and status.state is TaskState.RUNNING and self.state is TaskState.STARTING:
-            # Before anybody hears that the task runs.
+            # Published ports must work before anybody hears that the task runs.
             await self._context.networks.let_in(self.task, container)
         if container is not None:
             self._note_macs(container)
@@ -422,7 +468,10 @@ class TaskManager(TaskDriver):
         self._set(status)
 
     async def _status_of(self, container: ContainerInfo | None) -> TaskStatus:
-        """The status that follows from the container's state. Only a container that ended by itself completes."""
+        """Returns the task's status that follows from its container's state. Only a container that ended by itself
+        completes its task; a container that a user or the engine stopped fails it, unless the task had to end
+        anyway.
+        """
         name, cause = self.task.container_name, ""
         await self.image_volumes.look(container)
         if container is not None and transitions.needs_cause(self.record.status, container):
@@ -435,6 +484,9 @@ class TaskManager(TaskDriver):
         return transitions.interrupted(self.record.status, container, cause, self._now())
 
     async def _stop(self) -> None:
+        """Stops the task's container, after its sidecars, and sets the final status: SHUTDOWN if the task was told
+        to end, or FAILED if it was unhealthy. A container that has already exited gets the status of its own exit.
+        """
         container = before = await self._container()
         if container is not None and container.started and not container.running:
             self._set(await self._status_of(container))
@@ -443,7 +495,8 @@ class TaskManager(TaskDriver):
         unwanted = transitions.must_end(self._desired, dropped=self._dropped) and not self.record.status.unhealthy
         if container is not None:
             if self.given_up:
-                # During its grace period it must not answer for an address that may belong to another by now.
+                # During its grace period the container must not answer for an address that may belong to another
+                # task by now.
                 await self._context.engine.cut_off(container.name)
             await self._context.networks.prepare_stop(self.task, container)
             await self._context.shared_networks.end_sidecars(self.task.id)
@@ -456,19 +509,24 @@ class TaskManager(TaskDriver):
         if unwanted or container is None:
             self._set(transitions.stopped(self.record.status, container, self._now()))
         else:
-            # Checks go on during the grace period, and then complain about the stop.
+            # Health checks go on during the grace period and then fail because of the stop, so the earlier output
+            # is reported.
             complaint = before.complaint if before is not None else ""
             sick = msgspec.structs.replace(container, health=UNHEALTHY, complaint=complaint)
             self._set(transitions.finished(self.record.status, sick, self._now()))
 
     async def _kill(self) -> None:
-        """Another task may be writing to its volumes, so it gets no grace period. If this fails, the worker's next
-        audit stops it."""
+        """Kills a container that somebody else has started although its task must not run.
+
+        The container gets no grace period, because another task may be writing to its volumes. If the kill fails,
+        the worker's next audit stops the container.
+        """
         self._is_started_by_others = False
         log.info("killing a container that was started while its task does not run", task=self.task.id)
         await self._context.engine.kill(self.task.container_name, signal.SIGKILL)
 
     async def _evict(self) -> None:
+        """Stops a container that exceeds its disk limit, with a short grace period, and fails its task."""
         if (container := await self._container()) is not None:
             await self._context.networks.prepare_stop(self.task, container)
             await self._context.shared_networks.end_sidecars(self.task.id)
@@ -478,6 +536,9 @@ class TaskManager(TaskDriver):
         self._set(transitions.evicted(self.record.status, disk.exceeded_bytes, disk.limit_bytes, self._now()))
 
     async def _container(self) -> ContainerInfo | None:
+        """Inspects the task's container. If no container has the task's name, it removes a renamed container and
+        returns None.
+        """
         try:
             return await self._context.engine.inspect(self.task.container_name)
         except NoSuchContainer:
@@ -485,14 +546,17 @@ class TaskManager(TaskDriver):
             return None
 
     async def _end_renamed(self) -> None:
-        """Ends the task's container if a user has renamed it, or it would write to the volumes of the next task.
-        Under another name, only its recorded ID tells it from a user's container with the same labels."""
+        """Stops and removes the task's container by its recorded ID, in case a user has renamed it. It would
+        otherwise write to the volumes of the next task.
+
+        Under another name, only the ID tells the container from a user's container with the same labels.
+        """
         if (recorded := self.record.status.container_status) is not None and recorded.container_id:
             await self._context.engine.stop(recorded.container_id, self.task.stop_grace_s)
             await self._context.engine.remove(recorded.container_id)
 
     async def _fail(self, exc: PyswarmError) -> None:
-        # It may quote a config that is not UTF-8, and such text could be neither stored nor reported.
+        # The error may quote a config that is not UTF-8, and such text could be neither stored nor reported.
         reason = escaped(str(exc))
         log.info("task failed", task=self.task.id, state=self.state.value, reason=reason)
         self._set(transitions.failed(self.record.status, reason, self._now()))

@@ -9,20 +9,27 @@ from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.start_times import LISTEN_TIMEOUT_S
 
-#: Files often declare ports that are not in use, such as a debugger's. They get this long after the others.
+#: How long optional ports are waited for once the task listens on the necessary ports. Compose files often declare
+#: ports that are not in use, such as a debugger's.
 OPTIONAL_TIMEOUT_S = 5.0
 _FIRST_POLL_S, _LONGEST_POLL_S = 0.02, 0.25
 
 
 class AwaitedPorts(NamedTuple):
-    """``required`` are those of domains. Without any, one of the ``optional`` ports is required."""
+    """The ports on which a starting task has to listen before it counts as running.
+
+    The task must listen on all ``required`` ports, which are those of its domains. If there are none, it must
+    listen on at least one ``optional`` port. The remaining optional ports are waited for only briefly.
+    """
 
     required: frozenset[Port] = frozenset()
     optional: frozenset[Port] = frozenset()
 
 
 class PortReadiness:
-    """The wait of one task. It reads the kernel's list of sockets, so the task sees no connection."""
+    """Waits until one starting task listens on its ports, up to a timeout. It reads the kernel's list of sockets,
+    so the task sees no connection.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -30,8 +37,12 @@ class PortReadiness:
         self._deadline_s: float | None = None
 
     async def missing(self, pid: int, ports: AwaitedPorts) -> frozenset[Port]:
-        """The ports of the container to which others cannot connect; none once the time since the first call is
-        over."""
+        """Returns the awaited ports on which the container with the process ``pid`` does not listen yet: the
+        missing required ports, or else the missing optional ports.
+
+        The result is empty once the wait has timed out. That is ``LISTEN_TIMEOUT_S`` after the first call, or
+        ``OPTIONAL_TIMEOUT_S`` after the necessary ports have opened if that is sooner.
+        """
         now_s = self._clock.monotonic()
         if self._deadline_s is None:
             self._deadline_s = now_s + LISTEN_TIMEOUT_S
@@ -44,6 +55,6 @@ class PortReadiness:
         return ports.required - found or wanted - found
 
     async def until_ready(self, pid: int, ports: AwaitedPorts) -> None:
-        """Returns once none is `missing`."""
+        """Polls until the container listens on all awaited ports, or the wait has timed out."""
         while await self.missing(pid, ports):
             await self._clock.sleep(self._polls.next_s())

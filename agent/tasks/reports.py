@@ -1,4 +1,6 @@
-"""Reports of tasks on their way to the leader: the newest of each, in batches, until acknowledged."""
+"""Queues the status reports of tasks for the leader. The newest report of each task is kept until the leader
+acknowledges it, and reports are sent in batches.
+"""
 
 import asyncio
 from collections.abc import Iterable, Mapping
@@ -12,31 +14,35 @@ from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
 #: How long a report may wait for others. Each message costs all managers a write, and wakes their planners.
 BATCH_WINDOW_S = 0.05
-#: A task is mostly in these states so briefly that the next report replaces this one.
+#: The transient states. A task usually leaves them so soon that its next report replaces the waiting report.
 PASSING = frozenset({TaskState.ACCEPTED, TaskState.PREPARING, TaskState.STARTING})
 PASSING_WINDOW_S = 0.3
-#: Others wait to hear that a task runs or has ended.
+#: How long the report that a task runs or has ended may wait. It is short, because other tasks and users wait for
+#: that news.
 URGENT_WINDOW_S = 0.01
 BATCH_SIZE = 500
-#: Well below what a manager accepts as one message.
+#: The size limit of a batch. It is well below what a manager accepts as one message.
 BATCH_BYTES = 1024 * 1024
-#: Managers refuse what they cannot store. The same report may be accepted later, when task or managers have
-#: changed.
+#: The interval at which refused reports are retried. Managers refuse what they cannot store, but may accept the
+#: same report later, when the task or the managers have changed.
 REFUSED_AGAIN_S = 30.0
-#: What a message has beside the status: the task's id and the message's own fields.
+#: The bytes that are allowed for each report's framing in a message, beside the report and the task's ID.
 _OVERHEAD_BYTES = 64
 
 
 class TaskReport(msgspec.Struct, frozen=True):
-    """The report of one task. ``macs`` are its container's MAC addresses that managers do not know, by network
-    id."""
+    """The status of one task as it is reported to the leader. ``macs`` are its container's MAC addresses that the
+    managers do not know yet, by network ID.
+    """
 
     status: TaskStatus
     macs: Mapping[str, str] = {}
 
 
 def fitting(items: Iterable[tuple[str, TaskReport]], count: int = BATCH_SIZE) -> list[tuple[str, TaskReport]]:
-    """As many of ``items``, from the first on, as fit into one message; at least one."""
+    """Returns as many of the first ``items`` as fit into one message, by size and by ``count``. The first item is
+    always included.
+    """
     batch: list[tuple[str, TaskReport]] = []
     size = 0
     for task_id, report in items:
@@ -48,7 +54,7 @@ def fitting(items: Iterable[tuple[str, TaskReport]], count: int = BATCH_SIZE) ->
 
 
 def updates(batch: Iterable[tuple[str, TaskReport]]) -> list[pb.TaskStatusUpdate]:
-    """The batch as the fields of a message."""
+    """Converts a batch of reports into the protobuf status updates for the leader."""
     return [
         pb.TaskStatusUpdate(task_id=task_id, status=msgspec.msgpack.encode(report.status), macs=report.macs)
         for task_id, report in batch
@@ -56,7 +62,9 @@ def updates(batch: Iterable[tuple[str, TaskReport]]) -> list[pb.TaskStatusUpdate
 
 
 class StatusReports:
-    """The reports that have not been acknowledged yet. One sender takes from it."""
+    """The queue of the status reports that the leader has not acknowledged yet, with at most one report for each
+    task. It has a single consumer.
+    """
 
     def __init__(self) -> None:
         self._pending: dict[str, TaskReport] = {}
@@ -64,7 +72,7 @@ class StatusReports:
         self._any = asyncio.Event()
 
     def put(self, task_id: str, report: TaskReport) -> None:
-        """Sends this report; it takes the place of an older one that still waits."""
+        """Queues a task's report for sending, in place of an older report of the task that still waits."""
         self._refused.pop(task_id, None)
         self._pending[task_id] = report
         self._any.set()
@@ -75,7 +83,7 @@ class StatusReports:
         self._refused.pop(task_id, None)
 
     async def due(self, clock: Clock) -> None:
-        """Waits until there is something to report, and then a moment for more."""
+        """Waits until a report is queued, and then for a short time in which more reports can join the batch."""
         while not self._pending:
             self._any.clear()
             await self._any.wait()
@@ -86,29 +94,38 @@ class StatusReports:
 
     @property
     def _window_s(self) -> float:
+        """How long the queued reports may wait for more reports, which depends on the most urgent state among
+        them.
+        """
         states = {report.status.state for report in self._pending.values()}
         if any(state.rank >= TaskState.RUNNING.rank for state in states):
             return URGENT_WINDOW_S
         return PASSING_WINDOW_S if states <= PASSING else BATCH_WINDOW_S
 
     def batch(self, size: int = BATCH_SIZE) -> list[tuple[str, TaskReport]]:
-        """The oldest reports that wait."""
+        """Returns the oldest queued reports that fit into one message. They stay queued until they are
+        acknowledged or refused.
+        """
         return fitting(self._pending.items(), size)
 
     def refused(self, task_id: str, report: TaskReport) -> None:
-        """Sets aside a report that the leader refused, for ``again``, unless it has changed since."""
+        """Sets aside a report that the leader refused, until ``again`` is called. Does nothing if a newer report
+        has replaced it.
+        """
         if self._pending.get(task_id) is report:
             del self._pending[task_id]
             self._refused[task_id] = report
 
     def again(self) -> None:
-        """Reports again what was refused."""
+        """Queues the reports that the leader has refused for another attempt."""
         refused, self._refused = self._refused, {}
         for task_id, report in refused.items():
             self.put(task_id, report)
 
     def acknowledged(self, batch: list[tuple[str, TaskReport]]) -> None:
-        """Drops these reports, unless they have changed since."""
+        """Removes the reports that the leader has accepted from the queue. A newer report of the same task stays
+        queued.
+        """
         for task_id, report in batch:
             if self._pending.get(task_id) is report:
                 del self._pending[task_id]

@@ -1,4 +1,7 @@
-"""Lets sidecars run only while the task whose network they use is up, also when no manager can be reached."""
+"""Lets a sidecar run only while its owner is up, even when no manager can be reached.
+
+A sidecar is a task that runs in the network namespace of another task, which is its owner.
+"""
 
 import asyncio
 from collections.abc import Callable
@@ -10,7 +13,9 @@ from pyswarm.common.types import Task
 
 
 class NetworkState(Enum):
-    """What a task offers to sidecars."""
+    """The state of a task's network namespace for the sidecars that share it: not ready yet, usable, or about to
+    go away.
+    """
 
     PENDING = auto()
     UP = auto()
@@ -18,7 +23,12 @@ class NetworkState(Enum):
 
 
 def network_state(situation: Situation, container: ContainerInfo | None) -> NetworkState:
-    """A task's ports are not waited for, as it may be a sidecar that listens on them."""
+    """Returns the state of a task's network namespace for its sidecars: ENDING if the task has ended or must end,
+    UP if its container runs and is neither unhealthy nor awaiting its first successful health check, and otherwise
+    PENDING.
+
+    The task's ports are not waited for, because it may be a sidecar that listens on them.
+    """
     is_unwanted = situation.allowed and must_end(situation.desired, dropped=situation.dropped)
     if situation.state.ended or situation.unhealthy or situation.evicted or is_unwanted:
         return NetworkState.ENDING
@@ -27,7 +37,9 @@ def network_state(situation: Situation, container: ContainerInfo | None) -> Netw
 
 
 class SharedNetworks:
-    """The state of each task's network, and the sidecars that use it and have not ended."""
+    """Coordinates sidecars with the tasks whose network namespaces they share. It tracks the state of each task's
+    namespace, and the sidecars in it that have not ended.
+    """
 
     def __init__(self) -> None:
         self._states: dict[str, NetworkState] = {}
@@ -36,13 +48,17 @@ class SharedNetworks:
         self._changed = asyncio.Event()
 
     def state_for(self, task: Task) -> NetworkState:
-        """The state of the network that the task runs in; always up if that is its own."""
+        """Returns the state of the network namespace that a sidecar shares. For a task that is no sidecar, it is
+        always UP.
+        """
         if not task.spec.pyswarm.network_service:
             return NetworkState.UP
         return self._states.get(task.network_task_id, NetworkState.PENDING)
 
     def offer(self, task_id: str, state: NetworkState) -> None:
-        """Tells a task's sidecars of its state. An end is final."""
+        """Sets the state of a task's network namespace, and wakes the task's sidecars if it has changed. ENDING is
+        final.
+        """
         if self._states.get(task_id) not in (state, NetworkState.ENDING):
             self._states[task_id] = state
             for wake in self._sidecars.get(task_id, {}).values():
@@ -50,29 +66,36 @@ class SharedNetworks:
             self._notify()
 
     def join(self, task: Task, wake: asyncio.Event) -> None:
-        """Has ``wake`` set when the network of a sidecar changes."""
+        """Registers a sidecar with its owner, so that ``wake`` is set when the state of the owner's network
+        changes. Does nothing for other tasks.
+        """
         if task.network_container:
             self._sidecars.setdefault(task.network_task_id, {})[task.id] = wake
 
     def leave(self, task: Task) -> None:
-        """Notes that a task has ended."""
+        """Unregisters a sidecar that has ended, so that its owner no longer waits for it. Does nothing for other
+        tasks.
+        """
         sidecars = self._sidecars.get(task.network_task_id, {})
         if sidecars.pop(task.id, None) is not None and not sidecars:
             del self._sidecars[task.network_task_id]
             self._notify()
 
     async def until_decided(self, task: Task) -> None:
-        """Returns once the network that the task runs in is up, or never will be."""
+        """Waits until the network namespace that a sidecar shares is either up or ending."""
         await self._until(lambda: self.state_for(task) is not NetworkState.PENDING)
 
     async def end_sidecars(self, task_id: str) -> None:
-        """Returns once a task's sidecars have ended. A VPN that stops first would hand their traffic to the host's
-        route."""
+        """Tells a task's sidecars to end, and waits until they have ended.
+
+        Sidecars must end before their owner: if the owner is a VPN and stopped first, their traffic would take the
+        host's route.
+        """
         self.offer(task_id, NetworkState.ENDING)
         await self._until(lambda: task_id not in self._sidecars)
 
     async def forget(self, task_id: str) -> None:
-        """Forgets a task, after its sidecars have learnt of its end."""
+        """Ends a task's sidecars, and then forgets the state of its network namespace."""
         await self.end_sidecars(task_id)
         del self._states[task_id]
 

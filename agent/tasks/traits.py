@@ -1,4 +1,4 @@
-"""What the managers need to know of a container, and only its image says. Pure."""
+"""Derives the traits of a container that the managers need and that only its image reveals. Pure."""
 
 from pyswarm.agent.engine import ContainerInfo
 from pyswarm.common.docker.image_volumes import is_cache, mounted_paths
@@ -7,7 +7,9 @@ from pyswarm.common.types.task import ContainerTraits
 
 
 def traits_of(task: Task, container: ContainerInfo) -> ContainerTraits:
-    """``container`` must have been inspected."""
+    """Returns whether a task's container has both an exposed port and a health check, and whether it has a volume
+    from its image whose data matters. ``container`` must come from an inspection.
+    """
     spec = task.spec.container_spec
     volumes = {mount.target for mount in container.mounts if mount.volume} - mounted_paths(spec)
     return ContainerTraits(

@@ -1,7 +1,20 @@
-"""What to do next for a task, and how its status changes. Pure: one step per call, never back to an earlier state.
+"""Decides the next step of a task, and computes how its status changes. Pure.
 
-A task is one attempt to run one container. It passes through its states in order; the state that the managers want
-(its desired state) only decides how far it may go and when it has to end.
+A task is one attempt to run one container. Its states are ACCEPTED, PREPARING, READY, STARTING and RUNNING, and
+then one of the final states. The rules:
+
+- A task passes through its states in order, one step at a time, and never returns to an earlier state. Its desired
+  state, which the managers set, only decides how far it may go and when it has to end.
+- No step is taken until the leader has sent the full set of assignments.
+- A READY task starts once its desired state is RUNNING, the client that it awaits has attached, and, for a
+  sidecar, its owner is up.
+- A container with a health check counts as RUNNING once it has been healthy.
+- A task that becomes unhealthy or loses a network stays unhealthy, and is stopped. If it was RUNNING, the managers
+  first get time to take it out of load balancing.
+- A task above its disk limit is stopped at once, and its container is removed.
+- A task is COMPLETE only if its container exited by itself with code 0, and SHUTDOWN if it was told to end. An
+  error makes it REJECTED before STARTING, and FAILED from then on.
+- Unless the task was evicted for its disk usage, its container is kept until the managers remove the task.
 """
 
 from collections.abc import Sequence
@@ -24,7 +37,7 @@ _MESSAGES = {
     TaskState.COMPLETE: "finished",
     TaskState.SHUTDOWN: "shutdown",
 }
-#: What separates a message from a note.
+#: The separator between a status message and the note that is appended to it.
 NOTE = "; "
 #: The engine's names for a container's health.
 STARTING = "starting"
@@ -41,28 +54,32 @@ _ADVANCES = {
 
 
 class StepKind(StrEnum):
-    """What the task manager does in one step."""
+    """The kinds of steps that the task manager can take for a task."""
 
-    WAIT = "wait"  # until something changes
-    MARK = "mark"  # only take the next state
-    PREPARE = "prepare"  # image, networks, container
+    WAIT = "wait"  # Wait until something changes.
+    MARK = "mark"  # Enter another state, and do nothing else.
+    PREPARE = "prepare"  # Get the image, set up the networks, and create the container.
     START = "start"
-    DEFER = "defer"  # give the managers time to take the task out of service and then tell it to end
+    DEFER = "defer"  # Give the managers time to take the task out of load balancing and tell it to end.
     STOP = "stop"
-    EVICT = "evict"  # stop it, as it is above its disk limit
-    REMOVE = "remove"  # the container
-    FORGET = "forget"  # the task itself
+    EVICT = "evict"  # Stop the container, because it is above its disk limit.
+    REMOVE = "remove"  # Remove the container.
+    FORGET = "forget"  # Delete the task's record.
 
 
 class Situation(msgspec.Struct, frozen=True, kw_only=True):
-    """All that the next step depends on.
+    """All facts about a task from which its next step is chosen.
 
-    ``allowed`` is false until the current leader has said what this node shall run: until then containers are only
-    watched. ``dropped``: the managers no longer know the task. ``removed``: its container is gone. ``started``:
-    its container was seen to run. ``unhealthy``: the container was found unhealthy. ``overdue``: the managers had
-    their time to end it for that. ``evicted``: it was found above its disk limit. ``awaits_attach``: it must
-    not start yet, as no client has attached to it. ``awaits_network``: likewise, as the task whose network it
-    uses is not up.
+    - ``allowed``: the leader has sent the full set of assignments. Until then containers are only watched.
+    - ``dropped``: the managers no longer assign the task to this node.
+    - ``removed``: the agent has removed the task's container.
+    - ``started``: the container was running when it was last seen.
+    - ``unhealthy``: the container was found unhealthy.
+    - ``overdue``: the managers' time to end the unhealthy task is over.
+    - ``evicted``: the container was found above its disk limit.
+    - ``awaits_attach``: the task must not start yet, because no client has attached to its container.
+    - ``awaits_network``: the task is a sidecar and must not start, because the task whose network it shares is not
+      up.
     """
 
     state: TaskState
@@ -79,19 +96,23 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TaskStep(msgspec.Struct, frozen=True):
-    """One step of a task. For MARK, ``state`` is the state to take."""
+    """One step that the task manager is to take for a task. For MARK, ``state`` is the state to enter."""
 
     kind: StepKind
     state: TaskState = TaskState.NEW
 
 
 def must_end(desired: TaskState, *, dropped: bool) -> bool:
-    """Whether the managers want the task to end."""
+    """Returns whether the managers want the task to end: they have dropped it, or its desired state is SHUTDOWN or
+    later.
+    """
     return dropped or desired.rank >= TaskState.SHUTDOWN.rank
 
 
 def next_step(situation: Situation) -> TaskStep:
-    """Decides the next step."""
+    """Returns the next step for a task, such as preparing, starting, stopping or removing its container, or
+    waiting.
+    """
     if not situation.allowed:
         return TaskStep(StepKind.WAIT)
     if situation.state.ended:
@@ -107,7 +128,8 @@ def next_step(situation: Situation) -> TaskStep:
             return TaskStep(StepKind.MARK, TaskState.SHUTDOWN)
         return TaskStep(StepKind.STOP)
     if situation.unhealthy:
-        # Traffic comes to a task only after it was found healthy once.
+        # Only a RUNNING task gets traffic, so only then do the managers need time to take it out of load
+        # balancing.
         found = situation.state is TaskState.RUNNING
         return TaskStep(StepKind.DEFER if found and not situation.overdue else StepKind.STOP)
     if situation.state.rank < TaskState.ACCEPTED.rank:
@@ -115,7 +137,8 @@ def next_step(situation: Situation) -> TaskStep:
     if situation.state is TaskState.PREPARING:
         return TaskStep(StepKind.PREPARE)
     if situation.state is TaskState.READY and situation.desired.rank < TaskState.RUNNING.rank:
-        return TaskStep(StepKind.WAIT)  # until its predecessor in the slot has ended
+        # The managers let the task start once its predecessor in the slot has ended.
+        return TaskStep(StepKind.WAIT)
     if situation.state is TaskState.READY and situation.awaits_attach:
         return TaskStep(StepKind.WAIT)
     if situation.state is TaskState.READY and situation.awaits_network:
@@ -124,13 +147,15 @@ def next_step(situation: Situation) -> TaskStep:
         return TaskStep(StepKind.MARK, _ADVANCES[situation.state])
     if situation.state is TaskState.STARTING and not situation.started:
         return TaskStep(StepKind.START)
-    return TaskStep(StepKind.WAIT)  # for its end, or for a container that starts to become healthy
+    return TaskStep(StepKind.WAIT)  # The task waits for its container to become healthy, or to end.
 
 
 def entered(
     status: TaskStatus, state: TaskState, now: datetime, container: ContainerInfo | None = None
 ) -> TaskStatus:
-    """The status on entering ``state``; unchanged if the task is beyond it already."""
+    """Returns the status of a task that enters ``state``, or the unchanged status if the task has reached that
+    state or a later one.
+    """
     if state.rank <= status.state.rank:
         return status
     return TaskStatus(
@@ -144,11 +169,14 @@ def entered(
 
 
 def _note_of(status: TaskStatus) -> str:
+    """Returns the note at the end of a status message, with its separator; empty if there is no note."""
     return "".join(status.message.partition(NOTE)[1:])
 
 
 def _with_pause(status: TaskStatus, now: datetime, *, paused: bool) -> TaskStatus:
-    """The status of a running task whose container is paused, or is not."""
+    """Returns the status of a running task with its message and error updated to say whether its container is
+    paused. The status of a task in any other state is unchanged.
+    """
     if status.state is not TaskState.RUNNING or status.is_paused == paused:
         return status
     message = TaskStatus.PAUSED if paused else _MESSAGES[TaskState.RUNNING]
@@ -158,31 +186,39 @@ def _with_pause(status: TaskStatus, now: datetime, *, paused: bool) -> TaskStatu
 
 
 def noted(status: TaskStatus, note: str) -> TaskStatus:
-    """The status with a note in its message, which stays until the task's end."""
+    """Returns the status with ``note`` appended to its message, in place of an earlier note. The note is carried
+    over to the task's later states.
+    """
     return msgspec.structs.replace(status, message=f"{status.message.partition(NOTE)[0]}{NOTE}{note}")
 
 
 def awaiting_port(status: TaskStatus, port: int, container: ContainerInfo) -> TaskStatus:
-    """The status of a starting task whose container does not listen on its port yet."""
+    """Returns the status of a starting task whose container does not listen on ``port`` yet."""
     message = f"waiting for it to listen on port {port}{_note_of(status)}"
     return msgspec.structs.replace(status, message=message, container_status=_container_status(container))
 
 
 def awaiting_network(status: TaskStatus, owner: str) -> TaskStatus:
-    """The status of a sidecar's task that waits for the task of the service ``owner``."""
+    """Returns the status of a sidecar's task that waits for the service ``owner``, whose network it shares, to be
+    healthy.
+    """
     message = f"waiting for {owner}, whose network it uses, to be healthy{_note_of(status)}"
     return msgspec.structs.replace(status, message=message)
 
 
 def attached(status: TaskStatus, container: ContainerInfo, now: datetime) -> TaskStatus:
-    """The status of a user's own container on a network: its id, its current name, and whether it is stopped."""
+    """Returns the RUNNING status of a standalone container's network attachment, with the container's ID and
+    current name. The message says whether the container is stopped.
+    """
     seen = ContainerStatus(container_id=container.id, name=container.name)
     message = TaskStatus.STOPPED if container.started and not container.running else _MESSAGES[TaskState.RUNNING]
     return msgspec.structs.replace(entered(status, TaskState.RUNNING, now), container_status=seen, message=message)
 
 
 def failed(status: TaskStatus, error: str, now: datetime, *, detail: str = "") -> TaskStatus:
-    """The status after an attempt that cannot succeed: REJECTED if nothing was started yet, else FAILED."""
+    """Returns the status of a task that has failed with ``error``: REJECTED before it has reached STARTING, and
+    FAILED from then on. ``detail`` replaces the message. A task that has ended already keeps its status.
+    """
     if status.state.ended:
         return status
     began = status.state.rank >= TaskState.STARTING.rank
@@ -197,7 +233,9 @@ def failed(status: TaskStatus, error: str, now: datetime, *, detail: str = "") -
 
 
 def may_be_outdated(status: TaskStatus, listed: ContainerInfo | None) -> bool:
-    """Whether a task's container has to be inspected, given its entry in the engine's list of containers."""
+    """Returns whether a task's status may be outdated, so that its container has to be inspected. ``listed`` is
+    the container's entry in the engine's list, or None.
+    """
     if status.state is not TaskState.RUNNING:
         return status.state is TaskState.STARTING  # it may have become healthy
     if listed is None or not listed.running or listed.paused != status.is_paused:
@@ -207,11 +245,11 @@ def may_be_outdated(status: TaskStatus, listed: ContainerInfo | None) -> bool:
 
 
 def observed(status: TaskStatus, container: ContainerInfo | None, name: str, now: datetime) -> TaskStatus:
-    """The status after a look at the container; None stands for no container.
+    """Returns a task's new status, given an inspection of its container; None means that the container is gone.
 
-    Only a task that was told to start can have run or ended, so other states stay as they are. With a health
-    check, a container counts as running once it was found healthy. One that becomes unhealthy after that stays so,
-    whatever is found later, as the managers were told.
+    Only a task in STARTING or RUNNING can have run or ended, so other states stay as they are. A container with a
+    health check counts as running once it was found healthy. If it becomes unhealthy after that, the task stays
+    unhealthy whatever is found later, because the managers were told so.
     """
     if status.state not in (TaskState.STARTING, TaskState.RUNNING):
         return status
@@ -221,7 +259,7 @@ def observed(status: TaskStatus, container: ContainerInfo | None, name: str, now
         if container.health not in (STARTING, UNHEALTHY):
             status = entered(status, TaskState.RUNNING, now, container)
         elif status.state is TaskState.STARTING:
-            # The process id tells clients that they can enter it.
+            # The PID tells clients that they can run commands in the container.
             status = msgspec.structs.replace(status, container_status=_container_status(container))
         status = _with_pause(status, now, paused=container.paused)
         sickens = container.health == UNHEALTHY and status.state is TaskState.RUNNING and not status.unhealthy
@@ -230,8 +268,9 @@ def observed(status: TaskStatus, container: ContainerInfo | None, name: str, now
 
 
 def disconnected(status: TaskStatus, networks: Sequence[str], now: datetime) -> TaskStatus:
-    """The status of a task whose container has lost networks. It gets no more traffic and has to end, like a task
-    that fails its health check."""
+    """Returns the status of a task whose container was disconnected from ``networks``. The task is marked
+    unhealthy, so it gets no more traffic and has to end.
+    """
     if status.unhealthy or status.state.ended:
         return status
     error = _DISCONNECTED + ", ".join(networks)
@@ -239,7 +278,10 @@ def disconnected(status: TaskStatus, networks: Sequence[str], now: datetime) -> 
 
 
 def finished(status: TaskStatus, container: ContainerInfo, now: datetime) -> TaskStatus:
-    """The status after a container ended by itself, with its own exit code, or because it was unhealthy."""
+    """Returns the final status of a task whose container exited by itself, or was stopped because it was unhealthy
+    or disconnected. The status is COMPLETE after a clean exit of a healthy container, and otherwise FAILED with
+    the reason.
+    """
     if status.err.startswith(_DISCONNECTED):
         ended = failed(status, status.err, now, detail=TaskStatus.INTERRUPTED + status.err)
         return msgspec.structs.replace(ended, container_status=_container_status(container))
@@ -259,32 +301,36 @@ def finished(status: TaskStatus, container: ContainerInfo, now: datetime) -> Tas
 
 
 def needs_cause(status: TaskStatus, container: ContainerInfo) -> bool:
-    """Whether the container has ended, and neither its health nor its memory explains that."""
+    """Returns whether the engine must be asked what stopped the container: it has exited, and was neither
+    unhealthy nor killed for lack of memory.
+    """
     out_of_memory = container.oom_killed and container.exit_code != 0
     explained = status.unhealthy or container.health == UNHEALTHY or out_of_memory
     return container.started and not container.running and not explained
 
 
 def interrupted(status: TaskStatus, container: ContainerInfo, cause: str, now: datetime) -> TaskStatus:
-    """The status after a user or the engine stopped the container. The task has failed, whatever its exit code."""
+    """Returns the status of a task whose container a user or the engine has stopped. The task has failed, whatever
+    its exit code.
+    """
     error = container.error or (f"task: non-zero exit ({container.exit_code})" if container.exit_code else cause)
     ended = failed(status, error, now, detail=TaskStatus.INTERRUPTED + cause)
     return msgspec.structs.replace(ended, container_status=_container_status(container))
 
 
 def evicted(status: TaskStatus, used_bytes: int, limit_bytes: int, now: datetime) -> TaskStatus:
-    """The status after the container was stopped for exceeding its disk limit."""
+    """Returns the failed status of a task whose container was stopped for exceeding its disk limit."""
     error = f"{_EVICTED}: {human_bytes(used_bytes)} on disk exceeds --limit-disk {human_bytes(limit_bytes)}"
     return failed(status, error, now, detail=_EVICTED)
 
 
 def was_evicted(status: TaskStatus) -> bool:
-    """Whether the task failed because it exceeded its disk limit."""
+    """Returns whether the task failed because it exceeded its disk limit."""
     return status.message == _EVICTED
 
 
 def stopped(status: TaskStatus, container: ContainerInfo | None, now: datetime) -> TaskStatus:
-    """The status after the container was made to end."""
+    """Returns the SHUTDOWN status of a task whose container the agent has stopped on request."""
     return entered(status, TaskState.SHUTDOWN, now, container)
 
 

@@ -1,4 +1,6 @@
-"""All tasks of this node: turns assignments into task managers, and removes what belongs to no task."""
+"""Runs all tasks of this node: starts a task manager for each assigned task, and removes the containers, networks
+and files that belong to no task.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
@@ -35,19 +37,19 @@ from pyswarm.common.types.proxy import CERTIFICATE_KIND, SETTINGS_KIND, ProxyCer
 
 log = get_logger("agent")
 
-#: For a container whose task, and thus its own grace period, is unknown.
+#: The grace period when the worker itself stops a container, whose task and own grace period may be unknown.
 _GRACE_S = 10.0
 
 
 class RemovedObject(msgspec.Struct, frozen=True):
-    """An object this node no longer has to know."""
+    """An assignment that removes an object, such as a task, network or secret, from this node."""
 
     kind: str
     id: str
 
 
 class UnremovedObjects(msgspec.Struct, frozen=True):
-    """The names of containers and networks that the engine does not remove."""
+    """The names of the containers and networks that could not be removed when this node left the swarm."""
 
     containers: list[str]
     networks: list[str]
@@ -57,8 +59,9 @@ Assignment = Task | Network | Secret | Config | ProxySettings | ProxyCertificate
 
 
 class Worker:
-    """Runs this node's tasks. Until the first full set of assignments it only watches, and leaves running what
-    runs."""
+    """Runs this node's tasks as the leader assigns them. Until the first full set of assignments it only watches,
+    and neither starts nor stops a container.
+    """
 
     def __init__(
         self,
@@ -92,7 +95,7 @@ class Worker:
         self._allowed = False
         self._engine_up = asyncio.Event()
         self._reconciling = asyncio.Lock()
-        self._reconciled = False  # whether that has succeeded
+        self._reconciled = False  # Whether the last reconciliation has succeeded.
         self._networks = JoinedNetworks(engine, overlay, clock, tasks, lambda: describe().routes)
         self._files = files
         self._proxy = AssignedProxy(overlay.configure_proxy)
@@ -121,7 +124,7 @@ class Worker:
         return {task_id: manager.record.status for task_id, manager in self._managers.items()}
 
     def running_containers(self) -> list[SampledContainer]:
-        """The containers of services' tasks that run."""
+        """Returns the running containers of services' tasks, for sampling their usage."""
         return [
             SampledContainer(container.id, container.pid, manager.task.service_id)
             for manager in self._managers.values()
@@ -129,14 +132,18 @@ class Worker:
         ]
 
     def host_ports(self) -> set[tuple[str, int]]:
-        """The ports of this host, as (protocol, number), that tasks publish or are about to."""
+        """Returns the ports, as (protocol, number), that this node's tasks publish in mode ``host`` or are about
+        to.
+        """
         ports = [port for m in self._managers.values() for port in (*m.task.ports, *m.record.status.port_status)]
         return {(p.protocol, p.published_port) for p in ports if p.publish_mode == "host"}
 
     # --- from the database ---
 
     def load(self, contents: DatabaseContents) -> None:
-        """Continues with what an earlier agent left. Nothing is started or stopped before ``complete``."""
+        """Resumes the tasks and networks that an earlier agent has stored, and queues their unacknowledged
+        reports. Nothing is started or stopped before ``complete``.
+        """
         for network in contents.networks:
             self._known_networks.add(network.id)
             self._networks.know(network)
@@ -148,7 +155,9 @@ class Worker:
     # --- from the leader ---
 
     async def complete(self, assignments: Iterable[Assignment]) -> None:
-        """Takes the full set of assignments; what is not in it is removed from this node."""
+        """Applies the full set of assignments from the leader, and removes from this node whatever is not in it.
+        From the first call on, tasks may be started and stopped.
+        """
         objects = list(assignments)
         tasks = {item.id for item in objects if isinstance(item, Task)}
         networks = {item.id for item in objects if isinstance(item, Network)}
@@ -162,16 +171,19 @@ class Worker:
         if first:
             log.info("first full set of assignments", tasks=len(tasks), networks=len(networks))
         if self._engine_up.is_set():
-            # Not awaited: assignments must keep flowing while an engine is slow.
+            # The reconciliation is not awaited, because assignments must keep flowing while an engine is slow.
             self._tasks.spawn(self._reconcile(), "reconcile")
         else:
             self._allow()
 
     async def incremental(self, assignments: Iterable[Assignment]) -> None:
-        """Takes changes to the last set."""
+        """Applies changes to the last set of assignments from the leader."""
         await self._apply(assignments)
 
     async def _apply(self, assignments: Iterable[Assignment]) -> None:
+        """Passes each assignment to the part of the agent that it concerns, and stores tasks and networks. New
+        tasks get their task managers once they are stored, or storing fails.
+        """
         mark = 0
         new: list[TaskRecord] = []
         for item in assignments:
@@ -181,7 +193,7 @@ class Worker:
                     self._networks.know(item)
                     mark = self._journal.save(PutNetwork(item))
                 case Secret() | Config():
-                    self._files.know(item)  # kept out of the journal
+                    self._files.know(item)  # Secrets and configs are not written to the journal.
                 case ProxySettings() | ProxyCertificate():
                     self._proxy.know(item)
                 case Task() if item.id in self._managers:
@@ -204,15 +216,16 @@ class Worker:
                 case RemovedObject():
                     log.warning("unknown kind of assignment", kind=item.kind)
         self._proxy.commit()
-        # Stored before anything is done about it, so that the agent knows of every container it creates. A full
-        # disk must not hold up later assignments: those that remove tasks free space.
+        # A task is stored before the agent acts on it, so that the agent knows of every container it creates. A
+        # full disk must not hold up later assignments, because those that remove tasks free space.
         await self._journal.durable_or_failing(mark)
         for record in new:
             self._manage(record)
 
     def _reassign(self, task: Task) -> TaskRecord:
-        """Takes a new version of a known task. If more was observed here than the managers know, reports it
-        again."""
+        """Passes a new version of a known task to its manager, and returns the updated record. The status is
+        reported again if the managers have an earlier state, or lack MAC addresses.
+        """
         manager = self._managers[task.id]
         manager.assign(task)
         if task.status.state.rank < manager.state.rank or manager.report.macs:
@@ -220,6 +233,7 @@ class Worker:
         return manager.record
 
     def _manage(self, record: TaskRecord) -> None:
+        """Creates and starts the task manager or attachment manager for a task's record."""
         kind = AttachmentManager if record.task.is_attachment else TaskManager
         manager = kind(record, self._context, allowed=self._allowed)
         self._managers[record.task.id] = manager
@@ -230,21 +244,25 @@ class Worker:
     # --- from the engine ---
 
     async def engine_up(self) -> None:
-        """Notes that the engine answers, perhaps again, and checks everything, as all of it may have changed."""
+        """Records that the engine has become available, restores the networks, and has all containers checked,
+        because anything may have changed meanwhile.
+        """
         self._engine_up.set()
         await self._reconcile()
         for manager in self._managers.values():
             manager.request_inspection()
 
     def engine_down(self) -> None:
-        """Notes that the engine does not answer."""
+        """Records that the engine does not answer, so that task managers wait for it before they retry."""
         self._engine_up.clear()
 
     async def _wait_engine(self) -> None:
         await self._engine_up.wait()
 
     def engine_event(self, event: EngineEvent) -> None:
-        """Passes on that something happened to a container."""
+        """Passes an event of the engine to the manager of the container's task. An event without a task goes to
+        all network attachments.
+        """
         manager = self._managers.get(event.task_id)
         if isinstance(manager, TaskManager):
             manager.heard(event.action)
@@ -255,7 +273,9 @@ class Worker:
                 self._inspect_task_of(event.container_id)
 
     def _inspect_task_of(self, container_id: str) -> None:
-        """Has a task's container inspected. The events of networks name only the id of a container."""
+        """Has the running container with this ID inspected by its task's manager. The events of networks name only
+        the container's ID, and not its task.
+        """
         for manager in self._managers.values():
             container = manager.running_container if isinstance(manager, TaskManager) else None
             if container is not None and container.id == container_id:
@@ -267,9 +287,12 @@ class Worker:
         return [manager for manager in self._managers.values() if isinstance(manager, AttachmentManager)]
 
     async def attached(self, task_id: str, container_id: str = "") -> Attachment:
-        """Waits until a place that the leader was asked for is assigned and its network set up; returns it.
-        ``container_id`` is the container that will have it, empty for one yet to be created. Raises what prevents
-        it."""
+        """Waits until the leader has assigned the network attachment ``task_id`` and its network is set up here,
+        and returns its address and network.
+
+        ``container_id`` is the standalone container that will use it, or empty if the container is yet to be
+        created. Raises the error that makes the attachment fail.
+        """
         arrived = self._attaching[task_id] = asyncio.Event()
         try:
             while not isinstance(manager := self._managers.get(task_id), AttachmentManager):
@@ -280,17 +303,20 @@ class Worker:
         return self._networks.attachments(manager.task)[0]
 
     def is_internal(self, network_id: str) -> bool:
-        """Whether a network in use here has no connection to the outside of the cluster."""
+        """Returns whether a network is known and internal, which means that it has no connection to the outside of
+        the cluster.
+        """
         return self._networks.is_internal(network_id)
 
     def detach(self, task_id: str) -> None:
-        """Gives up a place that no container is going to have."""
+        """Releases a network attachment for which no container is going to be created."""
         if isinstance(manager := self._managers.get(task_id), AttachmentManager):
             manager.give_up()
 
     async def _reconcile(self) -> None:
-        """Restores the networks of running tasks first; then, if the leader has spoken, removes what belongs to no
-        task."""
+        """Restores the networks of this node's tasks. If the leader has sent the full set of assignments, it then
+        lets the task managers act, and removes the containers and networks that belong to no task.
+        """
         async with self._reconciling:
             self._reconciled = False
             try:
@@ -306,14 +332,18 @@ class Worker:
                 self._allow()
 
     def _allow(self) -> None:
+        """Lets all task managers act, if the leader has sent the full set of assignments."""
         if self._allowed:
             for manager in self._managers.values():
                 manager.allow()
 
     async def audit(self) -> None:
-        """Compares the existing containers with what is known of them; raises when the engine does not answer.
+        """Compares the engine's containers with this node's tasks, and has the tasks inspected whose status may be
+        outdated. Raises when the engine does not answer.
 
-        Events can be lost, and a container may appear after its task was given up.
+        Once the leader has sent the full set of assignments, it also removes containers and files without a task,
+        and stops the containers of ended tasks. This is needed because events can be lost, and a container may
+        appear after its task was given up.
         """
         found = await self._engine.containers(self._node_id)
         there = {container.task_id: container for container in found}
@@ -341,6 +371,9 @@ class Worker:
                 self._tasks.spawn(self._stop(container, cut_off=True), f"stop-{container.name}")
 
     async def _remove(self, container: ContainerInfo, *, cut_off: bool) -> bool:
+        """Stops and removes a container, and returns whether that succeeded. With ``cut_off``, it is disconnected
+        from the cluster's networks first.
+        """
         if not await self._stop(container, cut_off=cut_off):
             return False
         try:
@@ -354,6 +387,9 @@ class Worker:
         return True
 
     async def _stop(self, container: ContainerInfo, *, cut_off: bool) -> bool:
+        """Stops a container, and returns whether that succeeded. With ``cut_off``, it is disconnected from the
+        cluster's networks first.
+        """
         try:
             if cut_off:
                 # Its addresses may belong to others by now.
@@ -374,7 +410,9 @@ class Worker:
         self._reports.forget(task_id)
 
     def acknowledged(self, batch: Sequence[tuple[str, TaskReport]]) -> None:
-        """Stores that the leader has these reports."""
+        """Marks the tasks' statuses as reported in the database, because the leader has accepted these reports. A
+        task whose status has changed since is skipped.
+        """
         for task_id, report in batch:
             manager = self._managers.get(task_id)
             if manager is not None and manager.record.status is report.status:
@@ -384,7 +422,9 @@ class Worker:
     # --- leaving ---
 
     async def remove_everything(self) -> UnremovedObjects:
-        """Stops and removes all containers and networks of this node, for good; returns what stays."""
+        """Stops and removes the containers of all tasks and all cluster networks, for a node that leaves the
+        swarm. Standalone containers are only disconnected. Returns what could not be removed.
+        """
         self._allowed = False
         containers = await self._engine.containers(self._node_id)
         removed = await asyncio.gather(*(self._remove(each, cut_off=False) for each in containers))
@@ -402,14 +442,16 @@ class Worker:
         )
 
     async def remove_files(self) -> None:
-        """Removes secrets and configs from this host, whatever still uses them."""
+        """Removes all secrets and configs from this host, even if containers still use them."""
         await self._files.remove_all()
 
     async def leave_overlay(self) -> None:
-        """Removes what can be removed without the engine: the devices of the overlay."""
+        """Removes the overlay's devices and leaves the routing mesh, which works without the engine."""
         await self._networks.leave_overlay()
 
     def final_statuses(self) -> dict[str, TaskStatus]:
-        """The status to report of each task once its container was removed."""
+        """Returns the status to report for each task after its container was removed: SHUTDOWN, unless the task is
+        in a later state.
+        """
         now = timestamp(self._clock.now())
         return {task_id: stopped(status, None, now) for task_id, status in self.statuses.items()}

@@ -7,19 +7,21 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
-#: More than any of the files has before the lines that are needed.
+#: How much of a file is read. In each of the files, the needed lines come within this size.
 _READ_BYTES = 8192
 
 
 class Counters(NamedTuple):
-    """The processor time so far, and the memory now."""
+    """The cumulative CPU time and the current memory usage of a container or of the host."""
 
     cpu_s: float
     memory_bytes: int
 
 
 class Cgroup(NamedTuple):
-    """The directories of a container's controllers. They differ only in version 1."""
+    """The directories of a container's cgroup for the CPU and the memory controller. They differ only in cgroup
+    v1.
+    """
 
     cpu_dir: str
     memory_dir: str
@@ -27,14 +29,18 @@ class Cgroup(NamedTuple):
 
 
 class KernelCounters:
-    """Its methods block, and raise OSError for a container that has ended."""
+    """Reads the CPU and memory usage of containers and of the host from the kernel. The methods block, and raise
+    OSError for a container that has ended.
+    """
 
     def __init__(self, root: Path = Path("/")) -> None:
         self._proc = root / "proc"
         self._cgroups = root / "sys/fs/cgroup"
 
     def find_cgroup(self, container_id: str, pid: int) -> Cgroup:
-        """The cgroup of a container, from that of its first process."""
+        """Returns the cgroup of a container, given the PID of its main process. Raises ProcessLookupError if the
+        process is not in the container.
+        """
         paths: dict[str, str] = {}
         for line in (self._proc / str(pid) / "cgroup").read_text(errors="replace").splitlines():
             _, controllers, path = line.split(":", 2)
@@ -50,7 +56,9 @@ class KernelCounters:
         raise ProcessLookupError(f"process {pid} is not in the container {container_id}")
 
     def of_cgroup(self, cgroup: Cgroup) -> Counters:
-        """As in ``docker stats``, memory is without the cached files that the kernel would drop first."""
+        """Returns the CPU time and the memory usage of a cgroup. As in ``docker stats``, the memory excludes the
+        inactive file cache, which the kernel would drop first.
+        """
         if cgroup.is_v2:
             cpu_s = _field(_read(f"{cgroup.cpu_dir}/cpu.stat"), b"usage_usec") / 1e6
             usage_file, inactive = "memory.current", b"inactive_file"
@@ -66,7 +74,9 @@ class KernelCounters:
         return Counters(cpu_s, max(used_bytes - cached_bytes, 0))
 
     def of_host(self) -> Counters:
-        """All processes of the host, and the memory that is not available to new ones."""
+        """Returns the busy CPU time of the whole host, and its used memory, which is the total minus the available
+        memory.
+        """
         user, nice, system, _idle, _iowait, irq, softirq = map(int, _read(f"{self._proc}/stat").split()[1:8])
         memory = _read(f"{self._proc}/meminfo")
         used_kib = _field(memory, b"MemTotal:") - _field(memory, b"MemAvailable:")
@@ -75,7 +85,9 @@ class KernelCounters:
 
 
 def _read(path: str) -> bytes:
-    """Three system calls, where ``open`` and ``read`` make seven."""
+    """Returns the first ``_READ_BYTES`` of a file. It makes three system calls, where ``open`` and ``read`` make
+    seven.
+    """
     descriptor = os.open(path, os.O_RDONLY)
     try:
         return os.read(descriptor, _READ_BYTES)
@@ -84,6 +96,6 @@ def _read(path: str) -> bytes:
 
 
 def _field(text: bytes, name: bytes) -> int:
-    """The number in the line that begins with ``name``, or 0."""
+    """Returns the number in the line of ``text`` that begins with ``name``, or 0 if there is no such line."""
     _, found, rest = (b"\n" + text).partition(b"\n" + name + b" ")
     return int(rest.split(maxsplit=1)[0]) if found else 0

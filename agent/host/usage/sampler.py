@@ -1,4 +1,6 @@
-"""Takes a sample at every step, and keeps an hour of them, so that a new leader gets the whole hour."""
+"""Samples the usage of this host and its containers at a fixed interval, called a step. It keeps an hour of
+samples, so that a new leader can fetch the whole hour.
+"""
 
 import asyncio
 import os
@@ -19,12 +21,13 @@ from pyswarm.proto import queries
 
 log = get_logger("agent")
 
-#: A page ends with the sample that takes it above this. The leader decodes that much in a few milliseconds.
+#: The size of a page of samples, which ends with the sample that exceeds this size. The leader decodes that much
+#: in a few milliseconds.
 PAGE_BYTES = 128 * 1024
 
 
 class SampledContainer(NamedTuple):
-    """The container of a task."""
+    """A running container of a task, whose usage is sampled and attributed to its service."""
 
     id: str
     pid: int
@@ -32,8 +35,11 @@ class SampledContainer(NamedTuple):
 
 
 class _Reading(NamedTuple):
-    """The counters at one moment. ``requests`` has the requests so far, by the name of a service.
-    ``unreadable`` says why the other containers have no counters."""
+    """The counters of the host and its containers at one moment.
+
+    ``requests`` has the proxy's cumulative request counts, by service name. ``unreadable`` has the error for each
+    container whose counters could not be read.
+    """
 
     at_s: float
     host: Counters
@@ -47,8 +53,11 @@ class _Reading(NamedTuple):
 
 
 class UsageSampler:
-    """Samples are stamped with the monotonic clock and shifted to the leader's time when it asks. So those of all
-    nodes line up, whatever their own clocks say."""
+    """Samples the CPU, memory, disk and request usage of this node, and serves the samples to the leader.
+
+    Samples are stamped with the monotonic clock and shifted to the leader's time when the leader asks for them. So
+    the samples of all nodes line up, whatever their own clocks say.
+    """
 
     def __init__(
         self,
@@ -69,23 +78,23 @@ class UsageSampler:
         self._cgroups: dict[SampledContainer, Cgroup] = {}
         self._previous: _Reading | None = None
         self._has_warned = False
-        #: Encoded, they take a third of the memory.
+        #: The samples with their monotonic times. They are kept encoded, which takes a third of the memory.
         self._samples: deque[tuple[float, msgspec.Raw]] = deque(maxlen=STEPS)
 
     def register_queries(self, handlers: QueryHandlers) -> None:
-        """Lets the leader read the samples."""
-        # They are kept encoded, which gives the same bytes.
+        """Registers the handler of the leader's query for usage samples."""
+        # The cast is safe: the samples are encoded already, so the reply has the same bytes.
         handlers.register(queries.READ_USAGE, lambda query: cast(SamplePage[Sample], self.page(query)))
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Takes a sample at every step, aligned to the leader's clock, until cancelled."""
         while True:
             now_s = self._clock.monotonic()
             await self._clock.sleep((self._step_at(now_s) + 1) * STEP_S - self._offset_s - now_s)
             await self.sample()
 
     async def sample(self) -> None:
-        """Reads the counters, and keeps what was used since the previous reading."""
+        """Reads the counters, and stores a sample of the usage since the previous reading."""
         sources = (self._clock.monotonic(), self._containers(), self._requests(), self._data_dirs())
         try:
             reading = await asyncio.to_thread(self._read, *sources)
@@ -93,7 +102,7 @@ class UsageSampler:
             self._warn_once("cannot read the host's usage, so plots and metrics lack this node", str(exc))
             return
         if self._previous is not None:
-            # A single failure is that of a container that has just ended.
+            # A container that has just ended is unreadable once, so only a repeated failure is worth a warning.
             if lasting := reading.unreadable.keys() & self._previous.unreadable.keys():
                 reason = reading.unreadable[min(lasting)]
                 self._warn_once("cannot read the cgroups of containers, so plots and metrics lack them", reason)
@@ -109,7 +118,9 @@ class UsageSampler:
         self._has_warned = True
 
     def page(self, query: SampleQuery) -> SamplePage[msgspec.Raw]:
-        """The oldest samples that the leader does not have."""
+        """Returns the next page of samples after ``query.after_step``, the oldest first. It also aligns the steps
+        to the leader's time, which the query carries.
+        """
         self._offset_s = query.now_s - self._clock.monotonic()
         found: list[tuple[int, msgspec.Raw]] = []
         size_bytes = 0
@@ -122,6 +133,7 @@ class UsageSampler:
         return SamplePage(found, now_s=self._clock.now())
 
     def _step_at(self, monotonic_s: float) -> int:
+        """Returns the number of the step that is nearest to a monotonic time, on the leader's clock."""
         return round((monotonic_s + self._offset_s) / STEP_S)
 
     def _read(
@@ -145,18 +157,23 @@ class UsageSampler:
 
 
 def _fullest_disk(directories: Sequence[str]) -> tuple[int, int]:
-    """The used and total bytes of the file system with the largest used share; zeros if none can be read."""
+    """Returns the used and total bytes of the fullest file system among those of ``directories``; zeros if none
+    can be read.
+    """
     disks = []
     for directory in directories:
         with suppress(OSError):
             _, used_bytes, free_bytes = shutil.disk_usage(directory)
-            # Without the reserve for root, as the disk is full for most tasks before that.
+            # The total excludes the reserve for root, because most tasks cannot write to the reserve.
             disks.append((used_bytes, used_bytes + free_bytes))
     return max(disks, key=lambda disk: disk[0] / max(disk[1], 1), default=(0, 0))
 
 
 def _fewest_inodes(directories: Sequence[str]) -> tuple[int, int]:
-    """The free and total inodes of the file system with the fewest free ones. Some, like btrfs, count none."""
+    """Returns the free and total inodes of the file system with the fewest free inodes among those of
+    ``directories``. File systems that count no inodes, such as btrfs, are skipped; the result is zeros if none is
+    left.
+    """
     disks = []
     for directory in directories:
         with suppress(OSError):
@@ -166,6 +183,7 @@ def _fewest_inodes(directories: Sequence[str]) -> tuple[int, int]:
 
 
 def _sample(before: _Reading, after: _Reading) -> Sample:
+    """Returns the usage between two readings, for the host and for each service."""
     duration_s = max(after.at_s - before.at_s, 1.0)
     host_cpu_s = max(after.host.cpu_s - before.host.cpu_s, 0.0)
     containers: dict[str, Used] = {}
@@ -173,7 +191,8 @@ def _sample(before: _Reading, after: _Reading) -> Sample:
         if (earlier := before.containers.get(container)) is not None:
             cpu_s = max(counters.cpu_s - earlier.cpu_s, 0.0)
         else:
-            # Usually it has just started. But the engine may have hidden it for long, by not answering.
+            # A new container has usually just started, so all its CPU time counts. But it may have run unseen for
+            # long while the engine did not answer.
             cpu_s = counters.cpu_s if counters.cpu_s <= host_cpu_s else 0.0
         others = containers.get(container.service_id, Used())
         containers[container.service_id] = Used(others.cpu_s + cpu_s, others.memory_bytes + counters.memory_bytes)
