@@ -1,4 +1,5 @@
-"""The jobs that give a plain volume a size. Each can be repeated, wherever it was interrupted.
+"""The jobs that convert a plain Docker volume into a volume with a size, which is a file system in an image file.
+Each job can be repeated, wherever it was interrupted.
 
 The copy counts only once it is complete, and the plain volume is removed only after that.
 """
@@ -24,7 +25,9 @@ _PROGRESS_INTERVAL_S = 0.5
 
 
 class Conversions:
-    """Registers its jobs with ``jobs``."""
+    """Runs the jobs that copy a plain volume into a new volume with a size, which then replaces it. The
+    constructor registers their handlers with ``jobs``.
+    """
 
     def __init__(self, engine: Engine, host: HostVolumes, jobs: Jobs) -> None:
         self._engine = engine
@@ -67,6 +70,9 @@ class Conversions:
         await flush(target)
 
     async def _switch(self, job: Job[VolumeConversion]) -> None:
+        """Marks the copy as complete, and gives it the place of the plain volume in the engine. The plain volume
+        and the containers of tasks that mount it are removed.
+        """
         name = job.request.name
         async with self._store.lock(name):
             plain = await self._plain(name)
@@ -87,6 +93,9 @@ class Conversions:
                 await self._store.remove(name)
 
     async def _plain(self, name: str) -> VolumeInfo | None:
+        """Returns the engine's volume of this name, or None if it is missing or only stands for a volume with a
+        size.
+        """
         return next(
             (volume for volume in await self._engine.volumes(name) if not self._host.is_bind(volume)), None
         )
@@ -97,7 +106,9 @@ class Conversions:
         return plain
 
     async def _task_containers(self, plain: VolumeInfo) -> list[str]:
-        """The containers that mount the volume. Raises VolumeInUse for one that is not a task's."""
+        """Returns the names of the containers that mount the volume. Raises VolumeInUse if any of them is not a
+        task's container.
+        """
         names = []
         for container_id in plain.used_by:
             try:

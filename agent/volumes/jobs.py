@@ -26,20 +26,24 @@ from pyswarm.proto.streams import ByteStream, connect_peer
 
 log = get_logger("jobs")
 
-#: An order is answered as soon as its job has ended, and otherwise after this time.
+#: The longest time for which an order waits for its job to end, before it is answered with the progress.
 POLL_S = 1.0
-#: A job that no leader has asked about for so long is cancelled and forgotten.
+#: The time after which a job that no leader has asked about is cancelled and forgotten.
 LEASE_S = 180.0
 
 
 class HeldResources(AsyncExitStack):
-    """What a job leaves open for the next one of its operation. A cleanup or the lease's end closes it."""
+    """The resources that a job leaves open for the next job of its operation, such as the copy of a volume. They
+    are closed by the job ``NOTHING``, or when the leader has stopped asking for ``LEASE_S``.
+    """
 
     value: object = None
 
 
 class Job(Generic[Request]):
-    """What a handler gets. It is cancelled like any coroutine."""
+    """One running job as its handler sees it: the request, the progress and the stream to another node. A job is
+    ended by cancelling its handler's coroutine.
+    """
 
     def __init__(self, order: JobOrder, of: type[Request], identity: Callable[[], TLSIdentity]) -> None:
         self._order = order
@@ -68,15 +72,16 @@ class Job(Generic[Request]):
 
     @asynccontextmanager
     async def stream(self, end: StreamEnd | None = None) -> AsyncIterator[ByteStream]:
-        """The stream to ``end``, or to the order's peer. Its bytes count as progress, unless the handler notes any
-        itself."""
+        """Opens the byte stream to ``end``, or else to the peer that the order names. The stream's bytes count as
+        the job's progress, unless the handler reports progress itself.
+        """
         if (end := end or self._order.stream) is None:
             raise InvalidArgument("the order names no other node")
         async with connect_peer(self._identity(), end) as self._stream:
             yield self._stream
 
     def status(self) -> NodeJobStatus:
-        """The progress so far."""
+        """Returns the job's progress so far, in bytes."""
         moved = self._stream.sent_bytes + self._stream.received_bytes if self._stream is not None else 0
         return NodeJobStatus(done_bytes=self._done_bytes or moved, total_bytes=self._total_bytes)
 
@@ -87,7 +92,7 @@ _Work = Handler[Any, bytes]
 
 
 class _Started:
-    """A job from its start until it is forgotten."""
+    """The state that ``Jobs`` keeps of a job, from its start until it is forgotten."""
 
     def __init__(self, sequence: int, job: Job[Any]) -> None:
         self.sequence = sequence
@@ -99,7 +104,9 @@ class _Started:
 
 
 class Jobs:
-    """The jobs of one node: one at a time for each key. ``identity`` returns its present certificate."""
+    """Runs the jobs that the leader orders on this node, one at a time for each key, which is usually an
+    operation's ID. ``identity`` returns the node's current TLS identity.
+    """
 
     def __init__(self, clock: Clock, identity: Callable[[], TLSIdentity]) -> None:
         self._clock = clock
@@ -110,12 +117,13 @@ class Jobs:
         self.register(NOTHING, _nothing)
 
     def register_queries(self, handlers: QueryHandlers) -> None:
-        """Lets the leader order jobs."""
+        """Registers the handler of the query by which the leader starts and polls jobs."""
         handlers.register(queries.RUN_JOB, self.run)
 
     def register(self, action: JobKind[Request, Result], handler: Handler[Request, Result]) -> None:
-        """Has ``handler`` do the jobs of this action. A retryable error has the step repeated; any other fails the
-        operation."""
+        """Registers ``handler`` for the jobs of this kind. If the handler raises a retryable error, the leader
+        repeats the step; any other error fails the operation.
+        """
 
         async def work(job: Job[Request]) -> bytes:
             return queries.encode_body(await handler(job), action.result)
@@ -127,7 +135,9 @@ class Jobs:
         await self._tasks.stop()
 
     async def run(self, order: JobOrder) -> NodeJobStatus:
-        """Starts the job unless that was done, and returns its status."""
+        """Starts the ordered job unless it was started before, waits briefly for its end, and returns its status.
+        A higher sequence number replaces the key's present job, and a lower one raises Unavailable.
+        """
         started = self._started.get(order.key)
         if started is not None and started.sequence > order.sequence:
             raise Unavailable(HAS_LATER_ORDER)
@@ -146,6 +156,9 @@ class Jobs:
         return started
 
     async def _supervise(self, order: JobOrder, handler: _Work, own: _Started, former: _Started | None) -> None:
+        """Runs a job once the key's former job has ended. Cancels the job when a later job replaces it, or when
+        the leader has stopped asking about it.
+        """
         if former is not None:
             former.replaced.set()
             await former.ended.wait()
@@ -168,6 +181,7 @@ def _end(started: _Started, work: asyncio.Task[NodeJobStatus]) -> None:
 
 
 async def _outcome(action: str, handler: _Work, job: Job[Any]) -> NodeJobStatus:
+    """Runs a job's handler, and returns the final status with its result or its error."""
     result, error, code = b"", "", ""
     try:
         result = await handler(job)
@@ -184,5 +198,7 @@ async def _outcome(action: str, handler: _Work, job: Job[Any]) -> NodeJobStatus:
 
 
 async def _nothing(job: Job[None]) -> None:
-    """Like any job, it has replaced the previous one of its key."""
+    """Handles the empty job, which only closes the resources that earlier jobs of its key have left open. Like any
+    job, it has cancelled its predecessor by starting.
+    """
     await job.held.aclose()

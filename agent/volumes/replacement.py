@@ -1,8 +1,14 @@
-"""The jobs that swap the data of a volume for that of another one (``manager.volume_data.backups.replacement``).
+"""The jobs that swap restored data into a volume (``manager.volume_data.backups.replacement``). The rules:
 
-The new data is first renamed to the name under which the old data will be kept. Then the two directories are
-exchanged in one step. So whenever a daemon is killed, the volume has all of the old data or all of the new, and
-the old data is never under a name that cleaning up removes.
+1. No running container may use the volume or the new data during the swap. It would continue with the old data.
+2. The new data is first renamed to the name under which the old data will be kept. Then the two directories are
+   exchanged atomically. So whenever a daemon is killed, the volume has all of the old data or all of the new, and
+   the old data is never under a name that cleaning up removes.
+3. The new data is recognized by the inode of its directory, so that a repeated job continues where an interrupted
+   job has stopped.
+4. Once the volume has the new data, the job does not fail any more. It only reports whether the old data is
+   intact.
+5. Cleaning up deletes only data that was restored for this swap, and empty volumes that the swap has created.
 
 Paths have steps of their own (``paths/swaps.py``).
 """
@@ -30,7 +36,9 @@ log = get_logger("volumes")
 
 
 class Replacements:
-    """This host's part in ``volume restore --replace``."""
+    """Runs this host's jobs of ``volume restore --replace``, which swap the data of a volume or a path for other
+    data.
+    """
 
     def __init__(self, engine: Engine, volumes: HostVolumes) -> None:
         self._engine = engine
@@ -39,7 +47,7 @@ class Replacements:
         self._paths = PathSwaps(volumes.paths)
 
     def register(self, jobs: Jobs) -> None:
-        """Makes the node take orders for them."""
+        """Registers the handlers of the jobs that replace a volume's data."""
         jobs.register(actions.PREPARE_REPLACEMENT, self._prepare)
         jobs.register(actions.CHECK_REPLACEMENT, self._check)
         jobs.register(actions.SWAP_REPLACEMENT, self._swap)
@@ -54,6 +62,9 @@ class Replacements:
         await self._remove_staging(swap)
 
     async def _check(self, job: Job[Swap]) -> int:
+        """Checks that the data can be swapped, now that the tasks have stopped. Returns the inode of the new
+        data.
+        """
         swap = job.request
         if is_path(swap.name):
             return await self._paths.check(swap)
@@ -65,6 +76,9 @@ class Replacements:
         return inode
 
     async def _swap(self, job: Job[Swap]) -> FormerData:
+        """Gives the volume the new data, unless an earlier job has done that. Returns the state of the former
+        data.
+        """
         swap = job.request
         if is_path(swap.name):
             return await self._paths.swap(swap, job.operation_id)
@@ -89,6 +103,7 @@ class Replacements:
         return former
 
     async def _exchange(self, swap: Swap, operation_id: str) -> None:
+        """Gives the volume the new data, and leaves its old data under the name ``swap.kept``."""
         source = swap.incoming if await self._inode(swap, swap.incoming) == swap.inode else swap.kept
         if await self._inode(swap, source) != swap.inode:
             raise NotFound(f"the new data of volume {swap.name} was removed")
@@ -102,7 +117,8 @@ class Replacements:
                 await self._rename(swap, source, swap.kept, {**swap.kept_labels, RESTORE_LABEL: operation_id})
             new, old = await self._existing(swap, swap.kept), await self._existing(swap, swap.name)
             try:
-                # Not in a thread, which could outlive a cancelled job and undo the exchange of its repetition.
+                # This does not run in a thread, which could outlive a cancelled job and undo the exchange of the
+                # repeated job.
                 exchange_durably(new, old)
             except OSError as exc:
                 raise FailedPrecondition(
@@ -111,7 +127,9 @@ class Replacements:
                 ) from exc
 
     async def _rename(self, swap: Swap, name: str, new_name: str, labels: dict[str, str]) -> None:
-        """Fails if the other volume has any files."""
+        """Moves the data of volume ``name`` to volume ``new_name`` by renaming its directory. For plain volumes,
+        ``new_name`` is first created in the engine with ``labels``. Fails if ``new_name`` has any files.
+        """
         if not swap.is_sized:
             await self._engine.create_volume(new_name, {}, labels)
         source, target = await self._existing(swap, name), await self._existing(swap, new_name)
@@ -135,7 +153,7 @@ class Replacements:
             await self._volumes.remove(swap.incoming, force=True)
 
     async def _is_placeholder(self, name: str, operation_id: str) -> bool:
-        """Whether it is a plain volume that the operation has created, and has not yet filled."""
+        """Returns whether the volume is a plain volume that this operation has created and that is still empty."""
         for volume in await self._engine.volumes(name):
             if volume.labels.get(RESTORE_LABEL) == operation_id:
                 with os.scandir(volume.mountpoint) as entries:
@@ -143,7 +161,10 @@ class Replacements:
         return False
 
     async def _directory(self, swap: Swap, name: str) -> Path | None:
-        """The directory that is swapped. That of a volume with a size has its file, its record and its mount."""
+        """Returns the directory that a swap renames for this volume, or None if the engine has no such plain
+        volume. For a volume with a size, it is the directory with the image, the record and the mount, and need
+        not exist.
+        """
         if swap.is_sized:
             return self._store.paths(name).directory
         return next((Path(volume.mountpoint) for volume in await self._engine.volumes(name)), None)
@@ -154,12 +175,17 @@ class Replacements:
         return directory
 
     async def _inode(self, swap: Swap, name: str) -> int:
-        """0 if the volume is missing."""
+        """Returns the inode number of the volume's directory, or 0 if the volume is missing."""
         directory = await self._directory(swap, name)
         return directory.stat().st_ino if directory is not None and directory.exists() else 0
 
     async def _require_swappable(self, swap: Swap, *, tasks_may_run: bool) -> None:
-        """A container that runs would go on with the old data. One that is stopped gets the new."""
+        """Raises an error if the volume or the new data is of the wrong kind, or is used by a running container.
+        ``tasks_may_run`` exempts the containers of tasks.
+
+        A running container would continue with the old data. A stopped container is no obstacle, as it gets the
+        new data.
+        """
         for volume in [each for name in (swap.name, swap.incoming) for each in await self._volumes.all(name)]:
             is_elsewhere = volume.driver != "local" or "device" in volume.options
             if is_elsewhere or (volume.usage is not None) != swap.is_sized:

@@ -1,7 +1,8 @@
-"""Lists what restic will not restore as it was: ``python altered.py DIRECTORY [--links]``.
+"""Lists the paths that restic will not restore faithfully: ``python altered.py DIRECTORY [--links]``.
 
 restic keeps the names of extended attributes in JSON, which alters bytes that are not UTF-8. Before release 0.16
-it does that to the targets of links too. The output is JSON: how many paths there are, and the first few.
+it also alters the targets of symbolic links, which ``--links`` checks. The output is JSON: the number of such
+paths, and the first few of them.
 """
 
 import json
@@ -37,7 +38,7 @@ def _altered(root: str, *, with_links: bool) -> Iterator[str]:
 
 
 def main(root: str, *options: str) -> None:
-    """Prints the result."""
+    """Prints, as JSON, how many paths below ``root`` restic would alter, and the first few of these paths."""
     count, shown = 0, list[str]()
     for path in _altered(root, with_links="--links" in options):
         count += 1

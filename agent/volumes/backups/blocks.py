@@ -11,13 +11,16 @@ from pathlib import Path
 from typing import BinaryIO
 
 _BLOCK_BYTES = 128 * 1024
-#: A thread cannot be cancelled, so it gets this much at a time.
+#: How much of a file one call in a thread compares. It is limited because a thread cannot be cancelled.
 _STEP_BYTES = 256 * _BLOCK_BYTES
 
 
 async def update_copy(source: Path, copy: Path, since_s: float) -> None:
-    """Gives ``copy`` the content and the times of ``source``, if that has changed since then. Removes it if
-    ``source`` is no longer a regular file. Nothing may write to either, and ``copy`` must have no hard link."""
+    """Gives ``copy`` the content and the times of ``source``, if ``source`` has changed since the Unix time
+    ``since_s``. Removes ``copy`` if ``source`` is no longer a regular file.
+
+    Nothing else may write to either file meanwhile, and ``copy`` must have no further hard link.
+    """
     status = _regular(source)
     if status is None:
         await asyncio.to_thread(copy.unlink)
@@ -30,7 +33,9 @@ async def update_copy(source: Path, copy: Path, since_s: float) -> None:
 
 
 def _regular(path: Path) -> os.stat_result | None:
-    """None also for a path through a link, which a container may have pointed at a file of the host."""
+    """Returns the status of a regular file, and None for anything else. A path that leads through a symbolic link
+    also gives None, because a container may have pointed the link at a file of the host.
+    """
     try:
         status = path.lstat()
         return status if stat.S_ISREG(status.st_mode) and Path(os.path.realpath(path)) == path else None

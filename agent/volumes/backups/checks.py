@@ -1,4 +1,4 @@
-"""The jobs that look for damage in a repository, and delete from one that has it."""
+"""The jobs that check a restic repository for damage, and that delete backups from a damaged repository."""
 
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
 from pyswarm.agent.volumes.backups.sources import BackupSources
@@ -13,18 +13,23 @@ from pyswarm.proto import jobs as actions
 
 
 class CheckJobs:
-    """``sources`` gives them room for restic's cache."""
+    """Runs the jobs that check backups for damage and that delete damaged backups. ``sources`` provides the
+    temporary directory for restic's cache.
+    """
 
     def __init__(self, sources: BackupSources, repositories: Repositories) -> None:
         self._sources = sources
         self._repositories = repositories
 
     def register(self, jobs: Jobs) -> None:
-        """Makes the node take orders for them."""
+        """Registers the handlers of the jobs that check and drop backups."""
         jobs.register(actions.CHECK_BACKUPS, self._check)
         jobs.register(actions.DROP_BACKUPS, self._drop)
 
     async def _check(self, job: Job[CheckOrder]) -> bytes:
+        """Checks one snapshot, or else the repository's structure and a part of its data. Returns a description of
+        the damage, which is empty if there is none.
+        """
         order, program = job.request, require_program("restic")
         async with self._sources.scratch() as scratch, self._repositories.open(order.grant) as served:
             try:
@@ -35,7 +40,7 @@ class CheckJobs:
                     )
                     await served.guard(reading)
                 else:
-                    # One thread, as it runs beside a manager.
+                    # restic gets one thread, because it runs on a manager's host.
                     env = {**served.env, "TMPDIR": str(scratch), "GOMAXPROCS": "1"}
                     restic = Restic(program, NO_DEVICES, ["--option=rest.connections=2"], env)
                     subset = f"--read-data-subset={order.part}/{order.parts}"

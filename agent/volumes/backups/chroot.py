@@ -12,7 +12,9 @@ import sys
 
 
 def main(directory: str, argv: list[str]) -> None:
-    """Replaces this process by the program."""
+    """Replaces this process with the program ``argv``, chrooted into ``directory``. The program's libraries are
+    copied there first.
+    """
     # ldd fails for a static program, which needs no libraries.
     listed = subprocess.run(["ldd", argv[0]], capture_output=True, text=True, check=False).stdout
     libraries = [os.path.normpath(path) for path in re.findall(r"(/\S+) \(0x", listed)]

@@ -1,4 +1,6 @@
-"""The ways to copy a volume on its host as it is at one moment, and what such a copy must not have."""
+"""Makes a point-in-time copy of a volume on its own host, for a backup: by rsync, by reflinks or by a btrfs
+snapshot. Also finds the device files and nested subvolumes that a backup cannot hold.
+"""
 
 import asyncio
 import os
@@ -25,7 +27,7 @@ Guard = Callable[[Callable[[], Coroutine[Any, Any, None]]], Awaitable[None]]
 _RSYNC_OPTIONS = ("-aHAX", "--no-devices", "--numeric-ids", "--delete", "--modify-window=-1", "--quiet")
 #: rsync's exit codes for files that changed or vanished while it ran.
 _SOURCE_CHANGED = (23, 24)
-#: The files that are updated in place.
+#: The tests of ``find`` that select large files without further hard links. Their copies are updated in place.
 _LARGE = ("(", "-size", "+4M", "-links", "1", ")")
 _MAX_DEVICES = 1000
 #: The inode number of the empty directory that a btrfs snapshot has in place of a nested subvolume.
@@ -33,8 +35,10 @@ _NESTED_SUBVOLUME_INODE = "2"
 
 
 class RsyncCopy:
-    """Copies everything while the writers run. Whatever they have changed is copied while they are paused. The
-    copy of a single file is a directory with that file."""
+    """Copies a volume with rsync in two passes. The first pass copies everything while the containers write, and
+    the last pass copies the changes while they are paused. The copy of a single file is a directory with that
+    file.
+    """
 
     def __init__(self, rsync: str, source: Files, target: Path, guard: Guard) -> None:
         self.target = target
@@ -52,7 +56,9 @@ class RsyncCopy:
         self._large: list[str] = []
 
     async def first_pass(self) -> None:
-        """Copies what it finds."""
+        """Copies all files while the containers still write. Files that change or vanish meanwhile are no
+        error.
+        """
         self._before = await survey(self._source)
         self._began_s = int(time.time()) - CLOCK_MARGIN_S
         # A write through a memory mapping changes the file's time only if its page is clean.
@@ -67,22 +73,27 @@ class RsyncCopy:
             self._before = Survey()
 
     async def is_current(self) -> bool:
-        """Whether nothing has changed since the first pass began."""
+        """Returns whether no file of the source has changed since the first pass began."""
         return await is_unchanged(self._source, self._before)
 
     async def before_pause(self) -> None:
-        """A file that was written during the first pass may have changed again without a new time."""
+        """Prepares the last pass: lists the large files of the copy, and deletes its other files that were
+        modified since the first pass began. Such a file may have changed again without getting a new modification
+        time, so rsync would skip it.
+        """
         target, began_s = self.target, self._began_s
         await output_of(["find", target, "-type", "f", "!", *_LARGE, "-newermt", f"@{began_s}", "-delete"])
-        # Read whole, as ``output_of`` keeps only the end. The disk limits their number.
+        # The output is read directly, because ``output_of`` keeps only its end. The size of the disk limits the
+        # number of large files.
         async with started(["find", target, "-type", "f", *_LARGE, "-printf", r"%P\0"]) as find:
             self._large = [os.fsdecode(name) for name in (await find.stdout.read()).split(b"\0") if name]
 
     async def last_pass(self) -> None:
-        """Copies the changes."""
+        """Copies what has changed since the first pass. The containers that write must be paused."""
         await self._guard(partial(self._update, self._large, keeps_holes=True))
 
     async def _update(self, large: list[str], *, keeps_holes: bool) -> None:
+        """Updates the ``large`` files of the copy block by block, and then runs rsync on the whole source."""
         resolved = await asyncio.to_thread(self._source.path.resolve)
         directory = resolved.parent if self._source.is_file else resolved
         for name in large:
@@ -91,7 +102,9 @@ class RsyncCopy:
 
 
 class ReflinkCopy:
-    """Copies within a file system that can share blocks between files, which takes no time for their data."""
+    """Copies a volume within its own file system by reflinks. The copy shares the files' blocks, so their data
+    takes no time to copy.
+    """
 
     def __init__(self, source: Path, target: Path) -> None:
         self.target = target
@@ -99,7 +112,9 @@ class ReflinkCopy:
         self._before = Survey()
 
     async def first_pass(self) -> None:
-        """Copies what it finds."""
+        """Tries to copy all files while the containers still write. If that fails, ``is_current`` returns
+        False.
+        """
         before = await survey(Files(self._source))
         await flush(self._source)
         with suppress(ProgramFailed):
@@ -107,22 +122,22 @@ class ReflinkCopy:
             self._before = before
 
     async def is_current(self) -> bool:
-        """Whether nothing has changed since the first pass began."""
+        """Returns whether the first pass has succeeded, and no file of the source has changed since it began."""
         return await is_unchanged(Files(self._source), self._before)
 
     async def before_pause(self) -> None:
-        """Removes the first copy."""
+        """Removes the copy of the first pass, and flushes the source to its disk."""
         await remove_tree(self.target)
         await flush(self._source)  # or the pause would wait for it
 
     async def last_pass(self) -> None:
-        """Copies everything."""
+        """Copies the whole source to the target, by reflinks."""
         options = ("--archive", "--preserve=xattr", "--reflink=always", "-T")
         await output_of(["cp", *options, self._source, self.target])
 
 
 class SnapshotCopy:
-    """A btrfs snapshot, which is of one moment by itself."""
+    """Copies a volume by a btrfs snapshot, which is atomic and so needs no first pass."""
 
     def __init__(self, volumes: HostVolumes, volume: str, source: Path, snapshot: str) -> None:
         self.target = volumes.snapshots.path(volume, snapshot)
@@ -132,7 +147,9 @@ class SnapshotCopy:
         self._snapshot = snapshot
 
     async def before_pause(self) -> None:
-        """Does the slow parts of taking a snapshot."""
+        """Deletes any former snapshot of the same name and flushes the volume, so that taking the snapshot is
+        quick.
+        """
         async with self._volumes.store.lock(self._volume):
             await self._volumes.snapshots.delete(self._volume, self._snapshot)
         await flush(self._source)
@@ -147,12 +164,16 @@ Copy = RsyncCopy | ReflinkCopy | SnapshotCopy
 
 
 async def remove_tree(directory: Path) -> None:
-    """In a process, as the daemon's memory would grow with the number of files."""
+    """Deletes a directory with its content, without entering other file systems. ``rm`` does the work, because the
+    daemon's memory would grow with the number of files.
+    """
     await output_of(["rm", "-rf", "--one-file-system", "--", directory])
 
 
 async def devices_in(directory: Path) -> list[Path]:
-    """The device files below a directory, which no restore could create."""
+    """Returns the device files below a directory, which no restore could create. Raises FailedPrecondition if
+    there are too many.
+    """
     found = await _found(directory, "-type", "b,c")
     if len(found) > _MAX_DEVICES:
         raise FailedPrecondition(f"the volume has more than {_MAX_DEVICES} device files; remove them")
@@ -160,7 +181,9 @@ async def devices_in(directory: Path) -> list[Path]:
 
 
 async def require_no_subvolumes(snapshot: Path) -> None:
-    """Raises FailedPrecondition if a btrfs snapshot lacks data, because a container has made a subvolume."""
+    """Raises FailedPrecondition if a btrfs snapshot lacks data, because a container has made a nested subvolume,
+    which a snapshot leaves empty.
+    """
     if found := await _found(snapshot, "-type", "d", "-inum", _NESTED_SUBVOLUME_INODE):
         raise FailedPrecondition(
             f'"{excerpt(str(found[0].relative_to(snapshot)))}" in the volume is a btrfs subvolume, '
@@ -169,5 +192,6 @@ async def require_no_subvolumes(snapshot: Path) -> None:
 
 
 async def _found(directory: Path, *tests: str) -> list[Path]:
+    """Returns the paths in a directory's tree that match these tests of ``find``."""
     output = await output_of(["find", directory, *tests, "-print0"])
     return [Path(os.fsdecode(name)) for name in output.split(b"\0") if name]

@@ -11,23 +11,28 @@ from pyswarm.proto import jobs as actions
 
 
 class CopyJob:
-    """``sources`` gives it room for restic's cache."""
+    """Runs the job that copies snapshots from one restic repository to another. ``sources`` provides the temporary
+    directory for restic's cache.
+    """
 
     def __init__(self, sources: BackupSources, repositories: Repositories) -> None:
         self._sources = sources
         self._repositories = repositories
 
     def register(self, jobs: Jobs) -> None:
-        """Makes the node take orders for it."""
+        """Registers the handler of the job that copies backups."""
         jobs.register(actions.COPY_BACKUPS, self._copy)
 
     async def _copy(self, job: Job[CopyOrder]) -> CopyResult:
+        """Copies the ordered snapshots. Returns the ID in the target of each snapshot that is there now, and the
+        first error if there was one.
+        """
         order, program = job.request, require_program("restic")
         originals, copies, error = {}, {}, ""
         async with self._sources.scratch() as scratch:
 
             def restic(env: dict[str, str]) -> VolumeRepository:
-                # One thread, as it runs beside a manager.
+                # restic gets one thread, because it runs on a manager's host.
                 return VolumeRepository(program, {**env, "GOMAXPROCS": "1"}, scratch)
 
             try:
@@ -42,7 +47,7 @@ class CopyJob:
                     await target.guard(source.guard(restic(env).copy_in(list(originals))))
             except PyswarmError as exc:
                 error = str(exc)
-            # Also after an error, so that no snapshot stays without a record.
+            # The copies are listed even after an error, so that no snapshot stays without a record.
             if originals:
                 try:
                     async with self._repositories.open(order.target) as target:

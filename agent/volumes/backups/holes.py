@@ -27,9 +27,10 @@ from pyswarm.common.text import excerpt
 #: restic's smallest chunk, which is what its chunker makes of zeros.
 _CHUNK_BYTES = 512 * 1024
 _ZERO_BLOB = hashlib.sha256(bytes(_CHUNK_BYTES)).hexdigest()
-#: Each file costs a run of restic. This is more than a segment of PostgreSQL's log, of which there are many.
+#: The amount of zeros from which a file is restored with its holes. Each such file costs a run of restic, so the
+#: limit is above the size of PostgreSQL's many log segments.
 MIN_HOLE_BYTES = 32 * 1024**2
-#: They are named on a command line.
+#: The most files that are restored with their holes. It is limited because they are named on a command line.
 _MAX_FILES = 2000
 _BLOCK_BYTES = 4096
 _ZERO_BLOCK = bytes(_BLOCK_BYTES)
@@ -55,7 +56,7 @@ class _Attribute(msgspec.Struct):
 
 
 class _Node(msgspec.Struct):
-    """An entry of a tree: "Trees and Data" in restic's design document."""
+    """An entry of a restic tree, such as a file. See "Trees and Data" in restic's design document."""
 
     name: str
     mtime: str
@@ -73,12 +74,13 @@ class _Tree(msgspec.Struct):
 
 
 async def find(restic: Restic, snapshot_id: str) -> Counter[SnapshotFile]:
-    """The bytes of long runs of zeros in each file that has any."""
+    """Returns the files of a snapshot that have long runs of zeros, each with the total bytes of these runs."""
     found: Counter[SnapshotFile] = Counter()
     async with restic.started(
         "find", "--no-lock", "--json", "--snapshot", snapshot_id, "--blob", _ZERO_BLOB
     ) as run:
-        # One line has an object for each chunk, so it is taken apart as it comes. No string has a bare quote.
+        # restic prints one long line with a JSON object for each chunk, so the line is split as it arrives. The
+        # separator cannot occur in a string, where quotes are escaped.
         rest = b""
         while data := await run.stdout.read(_CHUNK_BYTES):
             *whole, rest = (rest + data).split(b'{"object_type":"blob",')
@@ -88,6 +90,9 @@ async def find(restic: Restic, snapshot_id: str) -> Counter[SnapshotFile]:
 
 
 def _chunks(hits: Iterable[bytes]) -> Counter[SnapshotFile]:
+    """Returns the bytes of zeros in each file, given fragments of ``restic find --json`` that name one chunk
+    each.
+    """
     found: Counter[SnapshotFile] = Counter()
     for text, count in Counter(hit.rstrip(b"[],\n") for hit in hits).items():
         if text:
@@ -99,7 +104,9 @@ def _chunks(hits: Iterable[bytes]) -> Counter[SnapshotFile]:
 
 
 def worthwhile(holes: Mapping[SnapshotFile, int], excess_bytes: int) -> dict[SnapshotFile, int]:
-    """The files with large holes, and as many others as it takes to save ``excess_bytes``."""
+    """Chooses the files to restore with their holes: those with large holes, and as many others as it takes to
+    save ``excess_bytes`` of disk space. Returns each chosen file with the bytes of its holes.
+    """
     chosen = {}
     for file, hole_bytes in Counter(holes).most_common(_MAX_FILES):
         if hole_bytes >= MIN_HOLE_BYTES or excess_bytes > 0:
@@ -111,7 +118,9 @@ def worthwhile(holes: Mapping[SnapshotFile, int], excess_bytes: int) -> dict[Sna
 async def write(
     restic: Restic, snapshot_id: str, files: Iterable[SnapshotFile], root: Path, on_bytes: Callable[[int], None]
 ) -> None:
-    """Adds the files to the rest of a snapshot, which is in ``root``, with their attributes and hard links."""
+    """Writes files of a snapshot as sparse files, with their attributes and hard links. They go below ``root``,
+    where the rest of the snapshot has been restored already.
+    """
     trees: dict[str, dict[str, _Node]] = {}
     written: dict[tuple[int, int], Path] = {}
     for file in files:
@@ -132,6 +141,7 @@ async def write(
 
 
 async def _nodes(restic: Restic, tree_id: str) -> dict[str, _Node]:
+    """Returns the entries of a restic tree, by name."""
     try:
         tree = msgspec.json.decode(await restic.run("cat", "--no-lock", "blob", tree_id), type=_Tree)
         # Names are quoted as in Go.
@@ -141,7 +151,9 @@ async def _nodes(restic: Restic, tree_id: str) -> dict[str, _Node]:
 
 
 def _inside(root: Path, path: str) -> Path:
-    """Another node may have written the snapshot, so no name and no link may lead out of ``root``."""
+    """Returns where a path of the snapshot belongs below ``root``. Raises FailedPrecondition if the path has a
+    symbolic link or leads out of ``root``, as another node may have written the snapshot.
+    """
     root = root.resolve()
     target = root.joinpath(*PurePosixPath(path).parts[1:])
     if target.resolve() != target or not target.parent.is_relative_to(root):

@@ -47,13 +47,16 @@ T = TypeVar("T")
 #: Writes the files of a new volume into its directory.
 _Fill = Callable[[Path], Coroutine[Any, Any, None]]
 
-#: Names the operation that has made a volume, so that it never removes any other.
+#: The label with the ID of the operation that has created a volume. An operation's cleanup removes only volumes
+#: with its own ID.
 RESTORE_LABEL = "com.pyswarm.restore"
 _TAR = ("tar", "--create", "--format=posix", "--numeric-owner", "--xattrs", "--xattrs-include=*")
 
 
 class BackupJobs:
-    """``identity`` returns the node's present certificate."""
+    """Runs this node's jobs that make, verify, download, restore and prune backups. ``identity`` returns the
+    node's current TLS identity.
+    """
 
     def __init__(
         self,
@@ -69,7 +72,7 @@ class BackupJobs:
         self._identity = identity
 
     def register(self, jobs: Jobs) -> None:
-        """Makes the node take orders for them."""
+        """Registers the handlers of the backup jobs."""
         jobs.register(actions.CREATE_BACKUP, self._create)
         jobs.register(actions.CREATE_BACKUP_SET, self._create_set)
         jobs.register(actions.CAPTURE_VOLUMES, self._capture)
@@ -83,6 +86,9 @@ class BackupJobs:
     async def _with_restic(
         self, grant: RepositoryGrant, work: Callable[[VolumeRepository], Coroutine[Any, Any, T]]
     ) -> T:
+        """Opens the granted repository, runs ``work`` on it, and returns the result. An unavailable store raises
+        FailedPrecondition, so that the leader does not retry the job.
+        """
         program = require_program("restic")
         async with self._sources.scratch() as scratch, self._repositories.open(grant) as repository:
             try:
@@ -124,7 +130,9 @@ class BackupJobs:
     async def _back_up(
         self, job: Job[Any], order: BackupSetOrder, errors: Errors
     ) -> tuple[dict[str, BackupResult], set[str]]:
-        """Returns the new backups, and the volumes that need none."""
+        """Backs up the order's volumes at one moment. Returns the new backups by volume, and the names of the
+        unchanged volumes, which need no backup. The error of each volume that fails is added to ``errors``.
+        """
 
         async def store(name: str, source: Path, pause_s: float, restic: VolumeRepository) -> BackupResult:
             devices = await copies.devices_in(source)
@@ -148,15 +156,20 @@ class BackupJobs:
         return made, frozen.unchanged
 
     async def _capture(self, job: Job[BackupSetOrder]) -> BackupSetResult:
+        """Makes point-in-time copies of the order's volumes, and keeps them for the operation's next job, which
+        stores them.
+        """
         await job.held.aclose()
         job.held.value = frozen = await self._freeze(job, job.request)
         errors = {name: str(error) for name, error in frozen.errors.items()}
         return BackupSetResult(unchanged=tuple(frozen.unchanged), errors=errors)
 
     async def _freeze(self, job: Job[Any], order: BackupSetOrder) -> Frozen:
-        """The volumes as they are now, until the job's ``held`` is closed."""
+        """Makes point-in-time copies of the order's volumes, and creates their repositories if they are missing.
+        The copies exist until ``job.held`` is closed.
+        """
         errors: Errors = {}
-        # First, so that no task is paused for a store that is away.
+        # The repositories come first, so that no task is paused for a store that is unreachable.
         for name, grant in order.grants.items():
             with noting(errors, name):
                 await self._with_restic(grant, VolumeRepository.ensure_created)
@@ -181,7 +194,9 @@ class BackupJobs:
         await self._with_restic(order.grant, lambda restic: restic.restore(snapshot, directory, progress))
 
     async def _download(self, job: Job[ReadOrder]) -> None:
-        """restic's own archives lack hard links and holes, so the backup is restored here and packed by tar."""
+        """Sends a backup to the user's client as a tar archive. restic's own archives lack hard links and holes,
+        so the backup is restored into a temporary directory and packed by tar.
+        """
         order = job.request
         settings = order.backup.spec.settings
         archived = ArchivedVolume(settings.size_bytes, settings.file_system if settings.size_bytes else "")
@@ -233,7 +248,9 @@ class BackupJobs:
             await flush(directory)
 
     async def _fill_path(self, order: RestoreOrder, operation_id: str, fill: _Fill) -> None:
-        """The data for a replacement is installed later, by the swap."""
+        """Has ``fill`` write restored data into the staging directory of a host path, and then installs the data
+        at the path. Data that is to replace the path's present data stays staged, for the swap to install.
+        """
         paths, path = self._volumes.paths, order.volume.removesuffix(STAGING_SUFFIX)
         replaces = path != order.volume
         if not paths.is_filled_by(path, operation_id):
@@ -251,6 +268,7 @@ class BackupJobs:
             await self._remove_restored(job.request, job.operation_id)
 
     async def _remove_restored(self, name: str, operation_id: str) -> None:
+        """Removes the volume of this name, but only if this operation has created it."""
         store = self._volumes.store
         found = [store.get(name)] if store.has(name) else await self._volumes.all(name)
         if any(volume.labels.get(RESTORE_LABEL) == operation_id for volume in found):
@@ -258,7 +276,9 @@ class BackupJobs:
 
     @asynccontextmanager
     async def _stream(self, end: StreamEnd | None) -> AsyncIterator[ByteStream]:
-        """The stream to a user's client. It cannot be resumed, so no error is retryable."""
+        """Opens the byte stream to a user's client. The stream cannot be resumed, so its loss raises
+        FailedPrecondition, which is not retried.
+        """
         if end is None:
             raise InvalidArgument("the order names no stream")
         try:
@@ -269,6 +289,9 @@ class BackupJobs:
 
 
 def _progress_of(job: Job[Any], order: ReadOrder) -> Callable[[int, int], None]:
+    """Returns a callback that reports the bytes done as the job's progress, out of the size of the order's
+    backup.
+    """
     total_bytes = order.backup.snapshot.size_bytes
     return lambda done_bytes, _total_bytes: job.progress(min(done_bytes, total_bytes), total_bytes)
 
@@ -276,8 +299,9 @@ def _progress_of(job: Job[Any], order: ReadOrder) -> Callable[[int, int], None]:
 async def pack(
     directory: Path, volume: ArchivedVolume, write: Callable[[bytes], Awaitable[None]], path: str = ""
 ) -> None:
-    """Writes the archive of a directory that does not change meanwhile, or of one ``path`` in it, with owners,
-    modes, xattrs, hard links and holes."""
+    """Passes to ``write`` the tar archive of a directory, or of one ``path`` in it, with owners, modes, xattrs,
+    hard links and holes. A checksum follows the archive. The directory must not change meanwhile.
+    """
     checksum, packed = Checksum(), directory.resolve() / path
     if packed.parent.resolve() != packed.parent:
         raise InvalidArgument(f'"{excerpt(path)}" leads through a symbolic link: give the path of its target')
@@ -293,7 +317,9 @@ async def pack(
 
 
 async def unpack(archive: AsyncIterable[bytes], directory: Path) -> None:
-    """Unpacks an untrusted archive into an empty directory. Raises ProgramFailed, and leaves what was unpacked."""
+    """Unpacks an untrusted tar archive into an empty directory. Raises ProgramFailed if that fails, and then
+    leaves the files that were unpacked so far.
+    """
     argv = [sys.executable, "-I", "-X", "utf8", "-m", "pyswarm.agent.volumes.backups.unpack", str(directory)]
     async with started(argv, stdin=PIPE) as unpacker:
         async for data in archive:

@@ -26,11 +26,12 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types.backup import Snapshot
 
 T = TypeVar("T")
-#: Gets the bytes that are done, and their total if it is known.
+#: A callback that gets the bytes that are done, and their total, which is 0 if it is unknown.
 Progress = Callable[[int, int], None]
 
 _PROGRESS_INTERVAL_S = 0.5
-#: Each request has a whole pack of 16 MiB in the memory of every daemon on its way. Pruning needs two.
+#: How many requests restic makes at once. Each has a whole pack of 16 MiB in the memory of every daemon on its
+#: way, and pruning needs two.
 _CONNECTIONS = 2
 _FIRST_WITH_SPARSE, _FIRST_WITH_RAW_LINKS = (0, 15), (0, 16)
 _SNAPSHOT_ID_CHARS = 64
@@ -59,9 +60,10 @@ class _Listed(msgspec.Struct):
 
 
 class VolumeRepository:
-    """One repository. ``env`` has its location and password, and ``scratch`` is a directory for temporary files.
+    """Runs restic on the repository with one volume's backups. ``env`` has the repository's location and password,
+    and ``scratch`` is a directory for temporary files.
 
-    The caller must be the only one that writes to the repository: a lock in its way is taken for a stale one.
+    The caller must be the repository's only writer, because any restic lock in the way is removed as stale.
     """
 
     def __init__(self, program: str, env: Mapping[str, str], scratch: Path) -> None:
@@ -78,8 +80,9 @@ class VolumeRepository:
         return await self._get("config") is not None
 
     async def _get(self, path: str) -> bytes | None:
-        """Asks restic's REST server itself; None for a missing file. Each run of restic derives its key, which is
-        made to take half a second."""
+        """Returns a file or a listing of the repository, or None if it is missing. It asks the REST server
+        directly, because each run of restic takes half a second to derive its key.
+        """
         url = self._repository["RESTIC_REPOSITORY"].removeprefix("rest:") + path
         try:
             # The server limits how long a request takes, and ends the job with the store's error.
@@ -90,12 +93,14 @@ class VolumeRepository:
                     return await reply.read()
                 raise FailedPrecondition(f"the backup store cannot be read: {excerpt(await reply.text())}")
         except aiohttp.ClientError as exc:
-            # Its text may have the URL with its password.
+            # The exception's text may have the URL with its password.
             raise FailedPrecondition(f"the backup store cannot be read: {type(exc).__name__}") from None
 
     async def backup(self, source: Path, tag: str, excluded: Sequence[Path], progress: Progress) -> Snapshot:
-        """Stores a directory that does not change meanwhile."""
-        # Named from its parent, as "restic backup ." loses the owner and mode of the directory itself.
+        """Backs up the directory ``source`` without the ``excluded`` paths, and returns the new snapshot. The
+        directory must not change meanwhile.
+        """
+        # The directory is named from its parent, because "restic backup ." loses its own owner and mode.
         arguments = ["backup", "--json", "--host", "pyswarm", "--tag", tag, source.name]
         arguments += ["--exclude=" + as_pattern(str(path)) for path in excluded]
 
@@ -116,13 +121,17 @@ class VolumeRepository:
         return Snapshot(id=snapshot_id, size_bytes=summary.total_bytes_processed, added_bytes=summary.data_added)
 
     async def altered_in(self, source: Path) -> tuple[int, tuple[str, ...]]:
-        """How many paths of a directory would not be restored as they are, and the first few."""
+        """Returns how many paths below ``source`` restic would not restore faithfully, and the first few of them.
+        They have an xattr name or a link target that is not UTF-8.
+        """
         options = ["--links"] if await self._restic.version() < _FIRST_WITH_RAW_LINKS else []
         output = await output_of([sys.executable, "-I", "-S", altered.__file__, source, *options])
         return msgspec.json.decode(output, type=tuple[int, tuple[str, ...]])
 
     async def _full_id(self, prefix: str) -> str:
-        """Older releases print only the start of a new snapshot's ID."""
+        """Returns the full ID of the snapshot whose ID begins with ``prefix``. Older releases of restic print only
+        the start of a new snapshot's ID.
+        """
         if len(prefix) == _SNAPSHOT_ID_CHARS:
             return prefix
         found = [each for each in await self._snapshot_ids() if prefix and each.startswith(prefix)]
@@ -131,16 +140,19 @@ class VolumeRepository:
         return found[0]
 
     async def verify(self, snapshot_id: str, progress: Progress) -> None:
-        """Reads all data of a snapshot, whose checksums restic compares."""
+        """Verifies a snapshot by reading all of its data, whose checksums restic compares. Raises ProgramFailed if
+        restic fails.
+        """
         try:
             await self._dump(snapshot_id, "tar", progress)
         except ProgramFailed as exc:
             if _NO_TAR_HEADER not in exc.stderr:
                 raise
-            # Slower, as it is compressed, but it takes any xattr.
+            # A zip archive is slower, as it is compressed, but no xattr makes it fail.
             await self._dump(snapshot_id, "zip", progress)
 
     async def _dump(self, snapshot_id: str, archive: str, progress: Progress) -> None:
+        """Reads a whole snapshot as an archive of the given format, and discards the data."""
         done_bytes = 0
         async with self._restic.started("dump", "--no-lock", f"--archive={archive}", snapshot_id, "/") as restic:
             while data := await restic.stdout.read(PIECE_BYTES):
@@ -156,14 +168,17 @@ class VolumeRepository:
         path: str = "",
         require_room: Callable[[int], None] = lambda _needed_bytes: None,
     ) -> None:
-        """Fills an empty directory, and gives it the attributes of the one that was backed up. With a ``path``, it
-        gets only that; raises NotFound if there is none. ``require_room`` gets the bytes that all files take.
+        """Restores a snapshot into the empty directory ``target``, which also gets the attributes of the directory
+        that was backed up.
 
-        Another node may have written the snapshot, and restic follows links in a crafted one. So it runs with a
-        directory inside ``target`` as its root.
+        With a ``path``, only that file or directory is restored, and NotFound is raised if the snapshot lacks it.
+        Without one, ``require_room`` is first called with the bytes that the files will take, and may raise.
+
+        Another node may have written the snapshot, and restic follows the links in a crafted snapshot. So restic
+        runs chrooted into a directory inside ``target``.
         """
         keeps_holes = await self._restic.version() >= _FIRST_WITH_SPARSE
-        # With holes filled, at least half of the free space stays free.
+        # Holes may be filled only as long as half of the free space stays free.
         excess_bytes = snapshot.size_bytes - shutil.disk_usage(target).free // 2
         sparse: dict[holes.SnapshotFile, int] = {}
         if excess_bytes > 0 or (not keeps_holes and snapshot.size_bytes >= holes.MIN_HOLE_BYTES):
@@ -190,7 +205,7 @@ class VolumeRepository:
     async def _restore_in_chroot(
         self, root: Path, snapshot_id: str, options: list[str], progress: Progress
     ) -> int:
-        """Returns about how many bytes were written."""
+        """Runs ``restic restore`` chrooted into ``root``, and returns about how many bytes it has written."""
         launcher = [sys.executable, "-I", "-S", chroot.__file__, str(root)]
         arguments = ["restore", "--no-lock", "--no-cache", "--target", "/restored", *options, snapshot_id]
         done_bytes = 0
@@ -204,8 +219,10 @@ class VolumeRepository:
         return done_bytes
 
     async def copy_in(self, snapshot_ids: Sequence[str]) -> None:
-        """Adds snapshots of the repository that the variables ``RESTIC_FROM_*`` name. If this one has to be
-        created, it splits files as that one does, so that later backups share data with the copies."""
+        """Copies snapshots into this repository from the repository that the variables ``RESTIC_FROM_*`` name. If
+        this repository is missing, it is created with the source's chunker parameters, so that later backups share
+        data with the copies.
+        """
         if not await self._exists():
             await self._restic.run("init", "--copy-chunker-params")
         if snapshot_ids:
@@ -213,8 +230,10 @@ class VolumeRepository:
             await self._despite_locks(lambda: self._restic.run("copy", "--no-lock", "--quiet", *snapshot_ids))
 
     async def origins(self, snapshot_ids: Sequence[str] = ()) -> dict[str, tuple[str, str]]:
-        """What each of these snapshots, or of all, has in common with its copies, which have other IDs: the ID of
-        the first, and the hash of the files."""
+        """Returns the origin of each of these snapshots by its ID, or of all snapshots if no IDs are given. An
+        origin is the ID of the original snapshot and the hash of its tree. A snapshot and its copies have
+        different IDs, but the same origin.
+        """
         output = await self._restic.run("snapshots", "--no-lock", "--json", *snapshot_ids)
         try:
             listed = msgspec.json.decode(output, type=list[_Listed] | None) or ()
@@ -224,7 +243,9 @@ class VolumeRepository:
         return {each: found[each] for each in snapshot_ids or found if each in found}
 
     async def forget(self, snapshot_ids: Collection[str]) -> None:
-        """Removes snapshots, and the data that no other one needs. Those that are gone already are skipped."""
+        """Deletes snapshots, and prunes the data that no other snapshot needs. Snapshots that are gone already are
+        skipped.
+        """
         if not await self._exists():
             return
         if present := sorted(await self._snapshot_ids() & set(snapshot_ids)):
@@ -235,6 +256,9 @@ class VolumeRepository:
         await self._despite_locks(lambda: self._restic.run("prune"))
 
     async def _despite_locks(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Returns the result of ``attempt``. If the repository is locked, removes all of restic's locks and tries
+        once more.
+        """
         try:
             return await attempt()
         except ProgramFailed as exc:
@@ -248,19 +272,25 @@ class VolumeRepository:
 
 
 def _is_in(snapshot_path: str, path: str) -> bool:
-    """Whether a file of a snapshot is the volume's ``path`` or below it. The snapshot has one directory on top."""
+    """Returns whether a file of a snapshot is at or below ``path``, which is relative to the volume's top.
+    ``snapshot_path`` begins with the snapshot's one top directory, which is ignored.
+    """
     return PurePosixPath(*PurePosixPath(snapshot_path).parts[2:]).is_relative_to(path)
 
 
 def _selection(path: str, without: Sequence[str]) -> list[str]:
-    """The options that restore ``path``, or everything. restic does not take both kinds at once."""
+    """Returns the options with which ``restic restore`` restores only ``path``, or everything if that is empty,
+    and leaves out the files in ``without``. restic does not accept ``--include`` together with ``--exclude``.
+    """
     if not path:
         return [f"--exclude={as_pattern(each)}" for each in without]
     return [f"--include=/*/{as_pattern(path)}", *(f"--include=!{as_pattern(each)}" for each in without)]
 
 
 def _move_up(root: Path, target: Path) -> None:
-    """Makes the one directory that restic has restored below ``root`` the content of ``target``."""
+    """Moves the content of the one directory that restic has restored below ``root`` into ``target``, gives
+    ``target`` the attributes of that directory, and deletes ``root``.
+    """
     found = list((root / "restored").iterdir())
     if len(found) != 1 or found[0].is_symlink() or not found[0].is_dir():
         raise FailedPrecondition("the snapshot is not the backup of a volume")

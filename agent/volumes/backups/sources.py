@@ -1,4 +1,6 @@
-"""Gives restic directories that show volumes at one moment, and backups their temporary directories."""
+"""Provides what a backup reads: point-in-time copies of volumes, surveys of their size and changes, and temporary
+directories.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Set
@@ -30,22 +32,27 @@ log = get_logger("backups")
 
 #: The name of the snapshot or copy, and so of the one directory in each restic snapshot.
 SOURCE_NAME = "backup"
-#: A walk of a media library wakes its disks, and its size hardly ever falls.
+#: For how long the survey of a path that is too large for default backups is reused. A walk of a media library
+#: wakes its disks, and its size hardly ever falls.
 _OVERSIZED_FOR_S = 24 * 3600
 
 
 class Frozen(NamedTuple):
-    """Volumes at one moment, by name, and for how long their writers were paused for that."""
+    """The point-in-time copies of some volumes. ``directories`` has each volume's copy by the volume's name, and
+    ``pause_s`` is how long the containers that write were paused for the copies.
+    """
 
     directories: dict[str, Path]
-    #: Those that are as in their last backup, and so were not copied.
+    #: The volumes that have not changed since their last backup, and so were not copied.
     unchanged: set[str]
     errors: Errors
     pause_s: float
 
 
 class BackupSources:
-    """Temporary files are on the disk of the volumes with a size."""
+    """Makes the point-in-time copies, surveys and temporary directories that backups need. The temporary
+    directories are on the disk that has the volumes with a size.
+    """
 
     def __init__(self, volumes: HostVolumes, pauses: EnginePauses, clock: Clock) -> None:
         self._volumes = volumes
@@ -60,7 +67,9 @@ class BackupSources:
         self._oversized: dict[str, tuple[Survey, float]] = {}
 
     async def remove_leftovers(self) -> None:
-        """Undoes what a killed daemon has left. Only the first call has an effect."""
+        """Cleans up after a killed daemon: unpauses the containers that it left paused, and deletes its temporary
+        copies and snapshots. Only the first call has an effect.
+        """
         async with self._cleaning:
             if not self._is_clean:
                 await self._pauses.end_abandoned()
@@ -69,13 +78,15 @@ class BackupSources:
                         await copies.remove_tree(self._scratch)
                 for name in self._store.names():
                     with _logged():
-                        # The next backup does it for one that DRBD has not mounted.
+                        # A volume that DRBD has not mounted is cleaned by its next backup.
                         if not self._store.is_replicated(name) or self._store.replicas.is_writable(name):
                             await self._remove_source(name)
                 self._is_clean = True
 
     async def _remove_source(self, name: str) -> None:
-        """Removes the snapshot or the copy in a volume with a size, which takes more of it with each change."""
+        """Deletes the snapshot or copy that a backup has made inside a volume with a size. It would take more of
+        the volume's space with each change.
+        """
         if self._store.has(name) and self._store.get(name).is_complete:
             copy = (await self._volumes.mount(name)).with_name(SOURCE_NAME)
             if await run_in_own_thread(copy.exists, "backups"):
@@ -85,7 +96,7 @@ class BackupSources:
 
     @asynccontextmanager
     async def scratch(self) -> AsyncIterator[Path]:
-        """An empty directory, which only root can reach."""
+        """Yields an empty temporary directory, which only root can reach, and deletes it after the block."""
         await self.remove_leftovers()
         self._store.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._scratch.mkdir(mode=0o700, exist_ok=True)
@@ -97,7 +108,9 @@ class BackupSources:
             await copies.remove_tree(directory)
 
     async def surveys(self, names: Iterable[str]) -> dict[str, Survey]:
-        """By name, without the volumes that are missing or damaged."""
+        """Returns the size and fingerprint of each of these volumes, by name. Volumes that are missing, damaged or
+        not usable on this host are left out.
+        """
         found = {}
         for name in names:
             with suppress(NotFound, FailedPrecondition, NotPrimary):
@@ -116,8 +129,11 @@ class BackupSources:
 
     @asynccontextmanager
     async def frozen(self, names: Set[str], order: BackupSetOrder) -> AsyncIterator[Frozen]:
-        """Yields some of an order's volumes as they are now, which stay so during the block. A volume that has its
-        fingerprint before and after the others are copied needs no copy."""
+        """Yields point-in-time copies of the named volumes, which exist during the block.
+
+        A volume is not copied if it has the order's fingerprint both before and after the other volumes are
+        copied. If such a volume has changed meanwhile, all volumes are copied again.
+        """
         fingerprints = order.fingerprints
         unchanged = await self._unchanged(names & fingerprints.keys(), fingerprints)
         async with self._copied(names - unchanged, order) as frozen:
@@ -128,14 +144,17 @@ class BackupSources:
             yield frozen
 
     async def _unchanged(self, names: Iterable[str], fingerprints: Mapping[str, str]) -> set[str]:
+        """Returns the names of the volumes that still have the given fingerprints."""
         found = await self.surveys(names)
         return {name for name, each in found.items() if each.fingerprint == fingerprints[name] != ""}
 
     @asynccontextmanager
     async def _copied(self, names: Set[str], order: BackupSetOrder) -> AsyncIterator[Frozen]:
+        """Copies all named volumes at one moment, yields the copies, and deletes them after the block."""
         max_pause_s, mount_points = order.max_pause_s, order.mount_points
         pause_s = 0.0
-        #: Containers may have a path as it was given, or by where its links lead.
+        #: By volume, the names under which containers may mount it. For a path, these include the target of its
+        #: links.
         aliases: dict[str, set[str]] = {}
 
         @asynccontextmanager
@@ -168,6 +187,9 @@ class BackupSources:
             yield Frozen({name: begun[name].target for name in made - errors.keys()}, set(), errors, pause_s)
 
     async def _copy_of(self, name: str, files: Files, max_size_bytes: int, cleanup: AsyncExitStack) -> copies.Copy:
+        """Returns the object that will copy the volume: by rsync, or for a volume with a size by a btrfs snapshot
+        or by reflinks. ``cleanup`` gets what deletes the copy.
+        """
         live = files.path
         if not self._store.has(name):
             rsync, purpose = require_program("rsync"), f"a temporary copy of volume {name}"
@@ -191,6 +213,7 @@ class BackupSources:
 
 @contextmanager
 def _logged() -> Iterator[None]:
+    """Logs and suppresses a failure to remove a backup's temporary files."""
     try:
         yield
     except (PyswarmError, OSError) as exc:

@@ -8,18 +8,19 @@ from pyswarm.agent.volumes.paths.files import Files, as_pattern
 from pyswarm.common.system.programs import PIECE_BYTES, ProgramFailed, started
 from pyswarm.common.types.backup import Survey
 
-#: File times come from a coarser clock than ``time.time``.
+#: By how much a file's time may lag behind ``time.time``, as file times come from a coarser clock.
 CLOCK_MARGIN_S = 1
 _BLOCK_BYTES = 512
 
 
 class _OverLimit(Exception):
-    """Ends the walk."""
+    """Raised to end the walk through a volume's files once their size is above the limit."""
 
 
 class _HardLinks:
-    """Counts each file once and in full, as a copy does. Its other links may be outside the volume, as those of a
-    media library are in the directory of its downloads."""
+    """Tracks the hard links seen in a walk, so that each file counts once and in full, as in a copy. A file's
+    other links may be outside the volume: a media library is often linked to a directory of downloads.
+    """
 
     def __init__(self) -> None:
         #: By file, how many of its links have not been seen yet.
@@ -35,8 +36,12 @@ class _HardLinks:
 
 
 async def survey(files: Files, limit_bytes: int | None = None) -> Survey:
-    """Any change after the return gives another fingerprint, as no program can set a file's change time. A write
-    through a memory mapping does so only after the next flush. The walk ends once it is above ``limit_bytes``."""
+    """Returns the disk space that the files take, and a fingerprint of their metadata. The fingerprint is empty if
+    files have vanished during the walk, or if their size is above ``limit_bytes``, which ends the walk early.
+
+    Any change after the return gives another fingerprint, as no program can set a file's change time. A write
+    through a memory mapping does so only after the next flush.
+    """
     found, changed_s = await _walk(files, limit_bytes)
     # A further change within the same tick would leave the time as it is.
     await asyncio.sleep(min(max(changed_s + CLOCK_MARGIN_S - time.time(), 0), CLOCK_MARGIN_S))
@@ -44,7 +49,9 @@ async def survey(files: Files, limit_bytes: int | None = None) -> Survey:
 
 
 async def _walk(files: Files, limit_bytes: int | None = None) -> tuple[Survey, float]:
-    """Also returns the time of the latest change."""
+    """Walks the files with ``find``. Returns their size and fingerprint, and the Unix time of their latest
+    change.
+    """
     pruned = [word for path in files.excluded for word in ("-path", as_pattern(str(path)), "-prune", "-o")]
     digest, size_bytes, changed_s, rest, is_whole = hashlib.sha256(), 0, 0.0, b"", True
     hard_links = _HardLinks()
@@ -53,7 +60,8 @@ async def _walk(files: Files, limit_bytes: int | None = None) -> tuple[Survey, f
             while data := await find.stdout.read(PIECE_BYTES):
                 *entries, rest = (rest + data).split(b"\0")
                 for entry in entries:
-                    # The blocks of a file also change when it is written back.
+                    # The number of blocks is no part of the fingerprint, as it also changes when a file is written
+                    # back.
                     kind, blocks, links, device, identity = entry.split(b" ", 4)
                     changed, inode, _ = identity.split(b" ", 2)
                     digest.update(identity + b"\0")
@@ -70,5 +78,7 @@ async def _walk(files: Files, limit_bytes: int | None = None) -> tuple[Survey, f
 
 
 async def is_unchanged(files: Files, before: Survey) -> bool:
-    """Whether no file has changed since an earlier survey."""
+    """Returns whether no file has changed since the survey ``before``. Returns False if that survey has no
+    fingerprint.
+    """
     return bool(before.fingerprint) and (await _walk(files))[0].fingerprint == before.fingerprint

@@ -1,4 +1,6 @@
-"""Copies several volumes as they are at one moment, with one pause of their writers at most."""
+"""Makes copies of several volumes that all show the same moment. The containers that write to the volumes are
+paused at most once.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Set
@@ -10,18 +12,21 @@ from pyswarm.agent.volumes.backups.copies import Copy, SnapshotCopy
 from pyswarm.common.errors import PyswarmError
 
 C = TypeVar("C", bound=Copy)
-#: Pauses the writers of these volumes.
+#: Returns a context manager that pauses the containers which write to the named volumes.
 Pause = Callable[[Set[str]], AbstractAsyncContextManager[None]]
-#: By the names of volumes.
+#: The error of each volume that has failed, by the volume's name.
 Errors = dict[str, Exception]
 
-#: Copies run side by side, so that a pause takes as long as the slowest one and not as long as all.
+#: How many copies run in parallel, so that a pause takes as long as the slowest copy and not as long as all
+#: together.
 _MAX_AT_ONCE = 4
 
 
 @contextmanager
 def noting(errors: Errors, name: str) -> Iterator[None]:
-    """Notes the error of one volume, so that it holds up no other."""
+    """Catches a PyswarmError or OSError of the block and stores it in ``errors`` under the volume's name, so that
+    the other volumes go on.
+    """
     try:
         yield
     except (PyswarmError, OSError) as exc:
@@ -29,8 +34,12 @@ def noting(errors: Errors, name: str) -> Iterator[None]:
 
 
 async def copy_together(copies: Mapping[str, Copy], pause: Pause, errors: Errors) -> set[str]:
-    """Returns the names of the copies that were made. If the pause is too short there are none, and those that
-    needed more time get PauseTooShort among the ``errors``."""
+    """Carries out the copies so that all show one moment, and returns the names of the volumes that were copied.
+    The containers are paused only if a volume changes during the first pass, or if there are several snapshots.
+
+    Each volume's failure is added to ``errors``. If the allowed pause is too short, no copy counts, and the
+    volumes that needed more time get PauseTooShort.
+    """
     limit = asyncio.Semaphore(_MAX_AT_ONCE)
 
     async def for_each(some: Mapping[str, C], work: Callable[[C], Awaitable[None]], done: set[str]) -> None:

@@ -18,16 +18,18 @@ from pyswarm.common.system.attributes import remove_acls
 from pyswarm.common.text import excerpt
 from pyswarm.common.volumes.archive import TRUNCATED, Checksum
 
-#: ``tarfile`` reads an extended header into memory, whatever size it claims.
+#: The limit of this process's memory. ``tarfile`` reads an extended header into memory, whatever size the header
+#: claims.
 _MAX_MEMORY_BYTES = 512 * 1024 * 1024
 _READ_BYTES = 64 * 1024
 _XATTR = "SCHILY.xattr."
-#: These belong to the host that had the files, and other file systems refuse them.
+#: The prefixes of the xattrs that are not restored. They belong to the host that had the files, and other file
+#: systems refuse them.
 _HOST_XATTRS = ("btrfs.", "security.selinux", "com.apple.")
 
 
 class _Input:
-    """Standard input, with the checksum of what was read."""
+    """Reads standard input, and computes the checksum of all that was read."""
 
     def __init__(self) -> None:
         self.checksum = Checksum()
@@ -39,7 +41,9 @@ class _Input:
 
 
 class _Member(tarfile.TarInfo):
-    """Refuses a bad or missing header, which ``tarfile`` takes for the end of the archive."""
+    """A tar entry that raises InvalidArgument for a bad or missing header, which ``tarfile`` would take for the
+    end of the archive.
+    """
 
     @classmethod
     def fromtarfile(cls, archive: tarfile.TarFile) -> Self:
@@ -89,6 +93,9 @@ def _unpack() -> None:
 
 
 def _path(name: str) -> PurePosixPath:
+    """Returns the absolute path of an archive's entry inside the chroot. Raises InvalidArgument for a name that is
+    absolute or has ``..``.
+    """
     path = PurePosixPath(name)
     if path.is_absolute() or ".." in path.parts:
         raise InvalidArgument(f'the archive has a path outside the volume: "{excerpt(name)}"')
@@ -130,7 +137,9 @@ def _set_attributes(path: PurePosixPath, member: tarfile.TarInfo) -> None:
 
 
 def main(directory: str) -> str | None:
-    """Unpacks the archive, and returns why that failed."""
+    """Unpacks the archive on standard input into ``directory``. Returns None on success, and otherwise the error
+    message.
+    """
     resource.setrlimit(resource.RLIMIT_AS, (_MAX_MEMORY_BYTES, _MAX_MEMORY_BYTES))
     os.umask(0o022)
     # A module that is imported later would be looked for among the archive's files.

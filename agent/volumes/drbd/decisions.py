@@ -1,8 +1,21 @@
-"""Decides a host's next step for a volume with a synchronous standby. Pure.
+"""Decides a host's next step for a volume with a synchronous standby, which DRBD replicates. Pure.
 
-One loop for each volume takes the newest order, then reads the ``Copy``, reports it with that order's counter, and
-carries out ``next_step``. It never reads during a step. A step may fail or be cut short at any point. Without an
-order there is no step, and orders are not kept across a restart of the daemon. See docs/design/failover.md.
+The managers' order gives the roles: which host is the primary, and which the standby. The rules:
+
+1. A host does nothing for an order of a restored swarm that the hosts have not confirmed, or for roles that are
+   older than those it has saved.
+2. A host saves new roles before it acts on them. A former primary that cannot save them takes its resource down.
+3. While the hosts are paired, the primary is promoted only after DRBD has compared both disks. A primary that is
+   alone is promoted even if its disk is inconsistent or outdated.
+4. The hosts connect only while they are paired and the managers are preparing no change of roles.
+5. A former primary disconnects and detaches its disk before it resumes I/O, so that its frozen writes fail.
+6. A copy that may have writes which a user has given up is kept as an ordinary volume of another name.
+7. A host that has neither role deletes its copy only once the standby is up to date, or the volume no longer has a
+   synchronous standby.
+
+One loop for each volume takes the newest order, then reads the ``DrbdCopy``, reports it with that order's counter,
+and carries out ``next_step``. A step may fail or be cut short at any point. Without an order there is no step, and
+orders are not kept across a restart of the daemon. See docs/design/failover.md.
 """
 
 from enum import StrEnum
@@ -20,7 +33,7 @@ from pyswarm.common.types.synchronous import (
 
 
 class DrbdStep(StrEnum):
-    """What the agent does next."""
+    """One action that the agent takes on this host's DRBD copy of a volume."""
 
     #: Nothing, until the order or the copy changes.
     WAIT = "wait"
@@ -36,7 +49,7 @@ class DrbdStep(StrEnum):
     #: Send a ``FenceRequest`` with ``is_for_connect``, and connect only if it is granted, with ``shared_secret``.
     #: A grant serves for one attempt.
     CONNECT = "connect"
-    #: The same, with ``--discard-my-data``.
+    #: Like ``CONNECT``, but with ``--discard-my-data``.
     CONNECT_AS_STANDBY = "connect-as-standby"
     #: ``disconnect --force``.
     DISCONNECT = "disconnect"
@@ -68,7 +81,7 @@ class DrbdStep(StrEnum):
 
 
 def next_step(node_id: str, order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
-    """The step that brings this node's copy closer to the order."""
+    """Returns the step that brings this node's copy of a volume closer to what the managers have ordered."""
     state, roles = order.state, order.state.roles
     if state.is_restored or roles.generation < copy.roles.generation:
         return DrbdStep.WAIT
@@ -84,7 +97,9 @@ def next_step(node_id: str, order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
 
 
 def may_start_task(node_id: str, order: SyncOrder | None, copy: DrbdCopy) -> bool:
-    """Whether a task or a job may begin to use the volume. Otherwise it waits, and must not mount the image."""
+    """Returns whether a task or a job may begin to use the volume on this node. If not, it has to wait, and must
+    not mount the image.
+    """
     is_latest = order is not None and order.state.roles.generation >= copy.roles.generation
     roles = order.state.roles if order is not None and is_latest else copy.roles
     if roles.stage is Stage.OFF:
@@ -95,7 +110,9 @@ def may_start_task(node_id: str, order: SyncOrder | None, copy: DrbdCopy) -> boo
 
 
 def release_step(copy: DrbdCopy) -> DrbdStep:
-    """The step towards a resource that is down, for a volume that is being removed or replaced."""
+    """Returns the next step towards taking the DRBD resource down, or ``WAIT`` once it is down. It serves a volume
+    that is being removed or replaced.
+    """
     has_no_disk = copy.disk is DrbdDisk.DISKLESS and copy.connection is DrbdConnection.STANDALONE
     if copy.is_suspended or has_no_disk:
         return _take_down(copy)
@@ -107,7 +124,9 @@ def release_step(copy: DrbdCopy) -> DrbdStep:
 
 
 def shared_secret(uid: str, roles: Roles) -> str:
-    """DRBD's ``shared-secret``. It is no secret, but DRBD accepts any caller on its port, also a former host."""
+    """Returns the value of DRBD's ``shared-secret`` for this volume and generation of roles. The value is not
+    confidential. It keeps a former host from connecting, as DRBD accepts any caller on its port.
+    """
     return f"{uid}-{roles.generation}"
 
 
@@ -115,6 +134,7 @@ _HANDING_OVER = (Intent.DEMOTE, Intent.TAKE_OVER, Intent.FORCE)
 
 
 def _as_primary(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
+    """Returns the next step of the host that the roles name as the primary."""
     state = order.state
     is_alone = state.roles.stage is Stage.ALONE
     if not copy.metadata_generation:
@@ -135,6 +155,9 @@ def _as_primary(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
 
 
 def _serve(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
+    """Returns the primary's next step towards a volume that is promoted, mounted, connected and as large as
+    ordered.
+    """
     is_alone = order.state.roles.stage is Stage.ALONE
     if copy.role is Role.SECONDARY:
         if is_alone and copy.disk in (DrbdDisk.INCONSISTENT, DrbdDisk.OUTDATED):
@@ -150,8 +173,12 @@ def _serve(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
 
 
 def _has_every_write(copy: DrbdCopy) -> bool:
-    """A primary whose disk has failed writes to the standby alone, and its metadata has no trace of that. DRBD
-    also calls any disk up to date that connects to a peer without one. So both disks must have been compared."""
+    """Returns whether this host's disk is known to have every write: it is up to date, and DRBD has compared it
+    with the peer's disk.
+
+    The disk's own state is not enough. A primary whose disk has failed writes to the standby alone, and its
+    metadata has no trace of that. DRBD also calls any disk up to date that connects to a peer without a disk.
+    """
     is_compared = copy.connection is DrbdConnection.CONNECTED and copy.peer_disk not in (
         DrbdDisk.UNKNOWN,
         DrbdDisk.DISKLESS,
@@ -160,11 +187,15 @@ def _has_every_write(copy: DrbdCopy) -> bool:
 
 
 def _has_diverged(node_id: str, copy: DrbdCopy) -> bool:
+    """Returns whether this host's copy may have writes that a user has given up by choosing another host's
+    copy.
+    """
     is_earlier = 0 < copy.metadata_generation < copy.roles.diverged_generation
     return node_id != copy.roles.chosen_id and copy.has_image and is_earlier
 
 
 def _as_standby(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
+    """Returns the next step of the host that the roles name as the standby."""
     state, roles = order.state, order.state.roles
     if copy.role is Role.PRIMARY or copy.disk is DrbdDisk.DISKLESS or copy.is_mounted:
         return _take_down(copy)
@@ -185,6 +216,7 @@ def _should_connect(order: SyncOrder, copy: DrbdCopy) -> bool:
 
 
 def _as_former_host(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
+    """Returns the next step of a host that is neither the primary nor the standby any more."""
     if copy.role is not Role.DOWN or copy.is_mounted:
         return _take_down(copy)
     is_replaced = order.state.is_current or order.state.roles.stage is Stage.OFF
@@ -192,6 +224,7 @@ def _as_former_host(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
 
 
 def _as_ordinary_volume(copy: DrbdCopy) -> DrbdStep:
+    """Returns the primary's next step towards a volume without DRBD."""
     if not copy.metadata_generation:
         return DrbdStep.WAIT
     if copy.is_mounted:
@@ -204,7 +237,9 @@ def _unmount(copy: DrbdCopy) -> DrbdStep:
 
 
 def _take_down(copy: DrbdCopy) -> DrbdStep:
-    """Ends a resource whose writes may be frozen. They must fail, so I/O resumes only without disk and peer."""
+    """Returns the next step towards taking down a DRBD resource whose writes may be frozen. These writes must
+    fail, so I/O resumes only after the peer is disconnected and a primary's disk is detached.
+    """
     if copy.connection is not DrbdConnection.STANDALONE:
         return DrbdStep.DISCONNECT
     if copy.role is Role.PRIMARY and copy.disk is not DrbdDisk.DISKLESS:

@@ -16,7 +16,7 @@ _KIB = 1024
 
 
 class Resource(NamedTuple):
-    """A resource in the kernel. The default is one that is not configured."""
+    """The state of a DRBD resource in the kernel. The defaults describe a resource that is not configured."""
 
     role: Role = Role.DOWN
     is_suspended: bool = False
@@ -30,8 +30,9 @@ class Resource(NamedTuple):
 
 
 def resource_in(text: str, name: str) -> Resource:
-    """The resource of that name in the output of ``events2 --now --statistics``. Raises ValueError unless the
-    output is complete."""
+    """Returns the state of the named resource, parsed from the output of ``drbdsetup events2 --now --statistics``.
+    Raises ValueError if the output is incomplete.
+    """
     lines = text.splitlines()
     if "exists -" not in lines:
         raise ValueError("its last line is missing")
@@ -55,7 +56,9 @@ def resource_in(text: str, name: str) -> Resource:
 
 
 def resource_name(line: str) -> str:
-    """The resource that a line is about. It is empty for the end of the initial state, and for lost events."""
+    """Returns the name of the resource that a line of ``drbdsetup events2`` is about. The name is empty for the
+    line that ends the initial state, and for the notice of lost events.
+    """
     return _fields(line).get("name", "")
 
 

@@ -1,4 +1,5 @@
-"""A program: asks this host's daemon whether a primary may go on without its peer.
+"""The program behind DRBD's fence-peer handler. It asks this host's daemon whether a primary that has lost its
+peer may continue to write.
 
 It runs from a copy of this file, without the package, so that it starts quickly and outlasts an upgrade.
 """
@@ -8,13 +9,15 @@ import sys
 import time
 
 GRANTED, REFUSED = b"granted\n", b"refused\n"
-#: DRBD resumes writes after the first. No failure of Python ends with either.
+#: This program's exit codes. DRBD resumes writes after the first. Python uses neither for a failure of its own.
 GRANTED_EXIT_CODE, REFUSED_EXIT_CODE = 4, 10
 _RETRY_S = 0.2
 
 
 def main(socket_path: str, uid: str) -> int:
-    """Waits for the answer, also while the daemon is away."""
+    """Asks the daemon whether the primary of the volume ``uid`` may continue without its peer, and returns the
+    answer as an exit code. Retries for as long as the daemon does not answer.
+    """
     while True:
         try:
             with socket.socket(socket.AF_UNIX) as daemon, daemon.makefile("rb") as lines:

@@ -26,14 +26,18 @@ log = get_logger("volumes")
 
 
 class Saved(msgspec.Struct, frozen=True, kw_only=True):
-    """Kept outside the volume's directory, which it outlasts."""
+    """A volume's name and DRBD roles, as this host has saved them. The file is outside the volume's directory, so
+    that it outlasts the copy.
+    """
 
     name: str
     roles: Roles = Roles()
 
 
 def saved_volumes(store: VolumeStore) -> dict[str, Saved]:
-    """By uid, the volumes of which this host has roles or a copy."""
+    """Returns the name and the saved roles of each volume for which this host has roles or a DRBD copy, by the
+    volume's uid.
+    """
     found = {}
     for name in store.names():
         try:
@@ -50,7 +54,9 @@ def saved_volumes(store: VolumeStore) -> dict[str, Saved]:
 
 
 class CopyFiles:
-    """Its methods raise OSError and PyswarmError."""
+    """Reads and changes the files of this host's DRBD copy of one volume: its saved roles, its image and DRBD's
+    metadata. The methods raise OSError and PyswarmError.
+    """
 
     def __init__(self, store: VolumeStore, node_id: str, uid: str, saved: Saved) -> None:
         self._store = store
@@ -62,19 +68,24 @@ class CopyFiles:
         self.paths = store.paths(saved.name)
 
     def record(self) -> DrbdRecord | None:
-        """None unless DRBD's files in the directory are this volume's."""
+        """Returns the DRBD record in the volume's directory, or None if there is none or it belongs to a volume
+        with another uid.
+        """
         record = drbd_record(self.paths)
         return record if record is not None and record.uid == self.uid else None
 
     def is_adoptable(self) -> bool:
-        """Whether the directory holds the volume as an ordinary one. On any host but the primary, an ordinary
-        volume of that name is another one."""
+        """Returns whether this host is the primary and has the volume as an ordinary one, which DRBD can take
+        over. On any other host, an ordinary volume of the same name is a different volume.
+        """
         store, name = self._store, self.name
         is_ordinary = store.has(name) and not store.is_replicated(name) and store.get(name).is_complete
         return is_ordinary and self.roles.primary_id == self._node_id
 
     def read(self) -> DrbdCopy:
-        """The copy without DRBD's fields. Touches nothing in the volume's file system, which may be frozen."""
+        """Returns the state of the copy as its files and mounts show it, without the fields that come from DRBD.
+        Touches nothing in the volume's file system, which may be frozen.
+        """
         record = self.record()
         if record is None and not self.is_adoptable():
             return DrbdCopy(roles=self.roles)
@@ -90,7 +101,9 @@ class CopyFiles:
         )
 
     async def save_roles(self, roles: Roles) -> None:
-        """Stores the roles. Users see the copy as a volume only on the primary."""
+        """Stores the roles durably. Also marks the copy as complete on the primary and as incomplete elsewhere, so
+        that users see it as a volume only on the primary.
+        """
         is_primary = roles.primary_id == self._node_id
         if self.record() is not None and self._store.get(self.name).is_complete != is_primary:
             await self._store.mark(self.name, is_complete=is_primary)
@@ -101,13 +114,15 @@ class CopyFiles:
         self.roles = roles
 
     def forget_roles(self) -> None:
-        """For a volume that the swarm no longer has."""
+        """Deletes the saved roles. Call it for a volume that the swarm no longer has."""
         if self._roles_file.exists():
             remove_durably(self._roles_file)
         self.roles = Roles()
 
     async def prepare(self, order: SyncOrder) -> None:
-        """Makes the files for new metadata. The caller holds the volume's lock."""
+        """Makes sure that the image and the file for DRBD's metadata exist, before new metadata is written. The
+        caller holds the volume's lock.
+        """
         if mounts_of(self.paths.mount_point) and self.read().is_mounted:
             raise VolumeInUse(f"volume {self.name} is still mounted")
         if (record := self.record()) is not None:
@@ -118,12 +133,12 @@ class CopyFiles:
             self.require_free_name()
             record = DrbdRecord(uid=self.uid, name=self.name)
             await self._store.create_standby(record, order.size_bytes, order.file_system, order.labels)
-        # Or the copy would count as that of an asynchronous standby.
+        # With this record, the copy would count as that of an asynchronous standby.
         remove_durably(self.paths.replica_record)
         await self._reserve_metadata(0)
 
     def require_free_name(self, *, engine_has_name: bool = False) -> None:
-        """Raises AlreadyExists if another volume has the name that a standby needs."""
+        """Raises AlreadyExists if the store or the engine has a volume with the name that the standby needs."""
         if engine_has_name or self._store.has(self.name):
             host = os.uname().nodename
             raise AlreadyExists(
@@ -132,7 +147,9 @@ class CopyFiles:
             )
 
     async def note_metadata(self) -> None:
-        """Records that the metadata is whole."""
+        """Writes the DRBD record with the current generation, which marks DRBD's metadata as completely
+        created.
+        """
         known_bytes = self._store.get(self.name).size_bytes if self.is_adoptable() else 0
         await self.write_record(
             DrbdRecord(
@@ -141,19 +158,24 @@ class CopyFiles:
         )
 
     async def write_record(self, record: DrbdRecord) -> None:
-        """Stores the record durably."""
+        """Stores the volume's DRBD record durably."""
         await asyncio.to_thread(write_durably, self.paths.drbd_record, msgspec.json.encode(record))
 
     async def grow(self, size_bytes: int) -> None:
-        """Gives the image and its device at least that size, and the metadata the room for it."""
-        # The image last, as its size says whether this step is done.
+        """Grows the image to at least ``size_bytes`` and the metadata file to match, and tells their loop
+        devices.
+        """
+        # The image grows last, because its size says whether this step is done.
         await self._reserve_metadata(size_bytes)
         await self._store.reserve(self.name, self.paths.image, size_bytes)
         for file in (self.paths.drbd_metadata, self.paths.image):
             await loop.refresh_size(file)
 
     async def _reserve_metadata(self, size_bytes: int) -> None:
-        """It is small, and the volume's tasks may have stopped for it, so it may come from the floor."""
+        """Makes the metadata file large enough for the image, or for an image of ``size_bytes`` if that is larger.
+        The file is small, and the volume's tasks may have stopped for it, so it may use the space that
+        ``volume-min-free`` keeps free.
+        """
         needed_bytes = metadata_bytes(max(self.paths.image.stat().st_size, size_bytes))
         await self._store.reserve(self.name, self.paths.drbd_metadata, needed_bytes, may_use_floor=True)
 

@@ -17,7 +17,8 @@ from pyswarm.agent.volumes.drbd import fence_peer
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.system.durable import link_durably, write_durably
 
-#: Exit codes 3, 5 and 7 would resume writes too, so none is passed on as it is.
+#: The handler's shell script. DRBD would also resume writes after the exit codes 3, 5 and 7, so the script passes
+#: no exit code on unchanged.
 _SCRIPT = """\
 cd {directory}
 while :; do
@@ -26,7 +27,8 @@ while :; do
   sleep 1
 done
 """
-#: Only handlers read it, so disks and addresses are placeholders. By default, drbdadm ends a handler after 600 s.
+#: A resource's configuration for drbdadm. It serves only to find the handler, so disks and addresses are
+#: placeholders. It lifts drbdadm's default timeout, which ends a handler after 600 s.
 _CONFIGURATION = """\
 global {{ usage-count no; cmd-timeout-long 0; }}
 resource {name} {{
@@ -41,7 +43,9 @@ resource {name} {{
 
 
 class FenceHandler:
-    """``may_go_on`` gets the uid of a volume, and returns once it has an answer."""
+    """Installs DRBD's fence-peer handler, and answers the handler's calls on a Unix socket. ``may_go_on`` gets a
+    volume's uid, and returns whether the primary may continue without its peer.
+    """
 
     def __init__(self, may_go_on: Callable[[str], Awaitable[bool]], run_dir: Path) -> None:
         self._may_go_on = may_go_on
@@ -55,7 +59,7 @@ class FenceHandler:
         self._refused: set[str] = set()
 
     async def start(self) -> None:
-        """Installs the handler and listens for it, unless that was done. Raises OSError."""
+        """Installs the handler's files and listens on its socket, unless that was done. Raises OSError."""
         async with self._starting:
             if self._server is not None:
                 return
@@ -72,14 +76,18 @@ class FenceHandler:
             self._server = await asyncio.start_unix_server(self._accept, self._directory / "fence.sock")
 
     async def stop(self) -> None:
-        """Ends all calls without an answer. Their handlers ask the next daemon."""
+        """Stops listening, and ends all waiting calls without an answer. Their handlers then ask the next
+        daemon.
+        """
         if self._server is not None:
             self._server.close()
             self._server = None
         await self._calls.stop()
 
     async def register(self, name: str, minor: int, uid: str) -> None:
-        """Has DRBD call the handler for a resource. ``drbdsetup down`` removes the links."""
+        """Writes the configuration and the links by which DRBD finds the handler for a resource. ``drbdsetup
+        down`` removes the links.
+        """
         await self.start()
         path = self._configuration(uid)
         text = _CONFIGURATION.format(name=name, minor=minor, uid=uid, script=self._directory / "fence-peer")
@@ -89,12 +97,16 @@ class FenceHandler:
             link_durably(self._run_dir / link, str(path))
 
     def unregister(self, uid: str) -> None:
-        """For a resource that is down. Its handlers are refused from now on."""
+        """Deletes a volume's handler configuration, so that its handlers are refused from now on. Call it when the
+        resource is down.
+        """
         self._configuration(uid).unlink(missing_ok=True)
 
     @contextmanager
     def refusing(self, uid: str) -> Iterator[None]:
-        """During the block, the volume's handlers are refused, also those that wait already."""
+        """Refuses the calls of this volume's fence-peer handlers during the block, including the calls that wait
+        already.
+        """
         self._refused.add(uid)
         for call, waiting_uid in self._waiting.items():
             if call is not None and waiting_uid == uid:

@@ -1,4 +1,6 @@
-"""The loop of one volume: read the copy, report it, take the next step."""
+"""The reconciliation loop of one volume with a synchronous standby: it reads this host's copy, reports it, and
+takes the next step.
+"""
 
 import asyncio
 from collections import defaultdict
@@ -18,17 +20,20 @@ from pyswarm.common.types.synchronous import DrbdConnection, DrbdCopy, SyncOrder
 
 log = get_logger("volumes")
 
-#: DRBD has no event for the progress of a resynchronization, or for the end of a container.
+#: How often the copy is read during a resynchronization, while tasks stop, and otherwise. DRBD has no event for
+#: the progress of a resynchronization, or for the end of a container.
 _PROGRESS_POLL_S, _TASKS_POLL_S, _IDLE_POLL_S = 2.0, 0.5, 30.0
 _REPEAT_FIRST_S, _REPEAT_LONGEST_S = 0.2, 5.0
-#: These hang if the device freezes meanwhile.
+#: The steps that hang if the device freezes meanwhile. They run in a task of their own.
 _FILE_SYSTEM_STEPS = (DrbdStep.MOUNT, DrbdStep.UNMOUNT, DrbdStep.EVICT, DrbdStep.GROW)
-#: These are taken beside a step that hangs, as only they can end the freeze.
+#: The steps that are taken even while another step hangs, as only they can end the freeze.
 _THAWING_STEPS = (DrbdStep.SAVE_ROLES, DrbdStep.CONNECT, DrbdStep.DISCONNECT, DrbdStep.DETACH, DrbdStep.RESUME_IO)
 
 
 class VolumeLoop:
-    """``on_report`` is called when ``report`` has changed."""
+    """Brings this host's DRBD copy of one volume, step by step, to the state that the managers have ordered.
+    ``on_report`` is called whenever ``report`` has changed.
+    """
 
     def __init__(
         self, node_id: str, steps: DrbdSteps, clock: Clock, tasks: TaskGroupOwner, on_report: Callable[[], None]
@@ -52,14 +57,16 @@ class VolumeLoop:
         self._release: asyncio.Future[None] | None = None
 
     def take_order(self, order: SyncOrder | None) -> None:
-        """None: the managers say nothing about the volume."""
+        """Sets the order that the loop works towards, and wakes the loop. None means that the managers have no
+        order for the volume.
+        """
         if _goal(order) != _goal(self.order):
             self._forget_repetitions()
         self.order = order
         self.wake()
 
     def wake(self) -> None:
-        """Has the copy read again."""
+        """Wakes the loop, so that it reads the copy again."""
         self._woken.set()
 
     @property
@@ -71,7 +78,9 @@ class VolumeLoop:
 
     @asynccontextmanager
     async def released(self) -> AsyncIterator[None]:
-        """Takes the resource down, and no step during the block. Raises VolumeInUse."""
+        """Takes the DRBD resource down, and keeps the loop from taking any step during the block. Raises
+        VolumeInUse if the resource cannot be taken down.
+        """
         async with self._releasing:
             self._release = asyncio.get_running_loop().create_future()
             self._forget_repetitions()
@@ -84,7 +93,7 @@ class VolumeLoop:
                 self.wake()
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Reads the copy, reports it and takes the next step, again and again until it is cancelled."""
         while True:
             self._woken.clear()
             try:
@@ -97,7 +106,9 @@ class VolumeLoop:
                 await wait_at_most(self._woken, self._clock, delay_s)
 
     async def _advance(self) -> float:
-        """Takes at most one step. Returns the time after which to look again."""
+        """Reads and reports the copy, and takes at most one step. Returns the seconds to wait before the next
+        call.
+        """
         order, release = self.order, self._release
         if release is not None and release.done():
             return _IDLE_POLL_S
@@ -129,6 +140,9 @@ class VolumeLoop:
         return 0
 
     def _rest(self, step: DrbdStep, copy: DrbdCopy) -> float:
+        """Returns the seconds to wait when there is no step to take. Unless the loop waits for tasks, a pending
+        release is complete now.
+        """
         if step is DrbdStep.WAIT_FOR_TASKS:
             return _TASKS_POLL_S
         self._end_release()
@@ -138,6 +152,7 @@ class VolumeLoop:
         return _PROGRESS_POLL_S if is_resynchronizing else _IDLE_POLL_S
 
     async def _take(self, step: DrbdStep, order: SyncOrder | None) -> None:
+        """Carries out a step, notes whether it has failed, and sets the time from which it may be repeated."""
         name, is_release = self.files.name, self._release is not None
         try:
             await self.steps.take(step, order or SyncOrder())
@@ -172,6 +187,7 @@ class VolumeLoop:
             self._on_report()
 
     def _end_release(self, error: str = "") -> None:
+        """Lets a waiting ``released`` enter its block, or makes it raise VolumeInUse if there is an ``error``."""
         if self._release is None or self._release.done():
             return
         if error:
@@ -185,5 +201,7 @@ class VolumeLoop:
 
 
 def _goal(order: SyncOrder | None) -> object:
-    """What an order asks for. Its counter also rises with each attempt to connect."""
+    """Returns the fields that say what an order asks for, so that two orders can be compared. The counter is left
+    out, because it also rises with each attempt to connect.
+    """
     return order and (order.state.roles, order.state.intent, order.state.is_restored, order.size_bytes)

@@ -36,25 +36,29 @@ from pyswarm.common.types.synchronous import (
 
 log = get_logger("volumes")
 
-#: Of the names of this agent's resources. It touches no others.
+#: The prefix of the names of this agent's DRBD resources. The agent touches no other resources.
 _RESOURCE_PREFIX = "pyswarm-"
 _HANDLER_POLLS, _HANDLER_POLL_S = 20, 0.1
 
 
 class NotYet(Unavailable):
-    """A step has to be repeated, and nothing is wrong with this host's copy."""
+    """Raised when a step has to be retried later, although nothing is wrong with this host's copy."""
 
 
 class Fencing(Protocol):
-    """The managers."""
+    """The connection over which a host asks the managers whether it may connect to its peer, or continue without
+    it.
+    """
 
     async def fence(self, request: FenceRequest) -> FenceAnswer:
-        """Asks once. Raises PyswarmError."""
+        """Sends a fence request to the managers, without retries, and returns their answer. Raises
+        PyswarmError.
+        """
         ...
 
 
 class DrbdHost(NamedTuple):
-    """What the steps of all volumes work with."""
+    """This node's ID and the objects that the DRBD steps of all its volumes share."""
 
     node_id: str
     engine: Engine
@@ -65,9 +69,10 @@ class DrbdHost(NamedTuple):
 
 
 class DrbdSteps:
-    """One method runs at a time. They raise PyswarmError and OSError.
+    """Reads the state of this host's DRBD copy of one volume, and carries out steps on it. The methods raise
+    PyswarmError and OSError. ``VolumeLoop`` decides which of them may run at the same time.
 
-    Those that end a frozen resource take no lock, as a job may hold the volume's lock while it hangs.
+    The steps that end a frozen resource take no lock, because a job may hold the volume's lock while it hangs.
     """
 
     def __init__(self, host: DrbdHost, files: CopyFiles) -> None:
@@ -80,7 +85,7 @@ class DrbdSteps:
         self._on_disk: DrbdCopy | None = None
 
     async def read(self) -> DrbdCopy:
-        """The copy as it is now."""
+        """Returns the current state of the copy, from its files and from DRBD."""
         resource = self._resource = await self._drbd.read(self.resource_name)
         try:
             self._on_disk = self.files.read()
@@ -101,7 +106,7 @@ class DrbdSteps:
         )
 
     async def take(self, step: DrbdStep, order: SyncOrder) -> None:
-        """Carries out a step that was chosen for the last reading."""
+        """Carries out a step, which must have been chosen for the result of the last ``read``."""
         drbd = self._drbd
         actions: dict[DrbdStep, Callable[[], Awaitable[None]]] = {
             DrbdStep.SAVE_ROLES: lambda: self.files.save_roles(order.state.roles),
@@ -128,7 +133,9 @@ class DrbdSteps:
 
     @property
     def _minor(self) -> int:
-        """A resource's minor is its port, far from the numbers that people choose for theirs."""
+        """The minor number of the resource's device. Until the resource has a device, this is its replication
+        port, which is far from the numbers that people choose for their own resources.
+        """
         minor = self._resource.minor
         return replication_port(self.files.roles.resource) if minor is None else minor
 
@@ -180,11 +187,12 @@ class DrbdSteps:
         if self.files.record() is None:
             if snapshots.is_held(self.files.name):
                 raise NotYet("a snapshot is being read")
-            # Nothing would delete those of an asynchronous standby later.
+            # Nothing would delete the snapshots of an asynchronous standby later.
             await snapshots.drop_all(self.files.name)
         await run_program("umount", self.files.paths.mount_point)
 
     async def _evict(self) -> None:
+        """Kills the containers that use the volume, and unmounts the volume wherever it is mounted."""
         await self._kill_containers()
         for path in mounts_of(self.files.paths.mount_point):
             await run_program("umount", path)
@@ -201,7 +209,9 @@ class DrbdSteps:
             self._host.handler.unregister(self.files.uid)
 
     async def _until_handlers_ended(self) -> None:
-        """Linux 6.1 crashes if a handler succeeds after its resource was taken down."""
+        """Waits until no fence-peer handler runs for the resource, and raises NotYet if that takes too long. Linux
+        6.1 crashes if a handler succeeds after its resource was taken down.
+        """
         for _ in range(_HANDLER_POLLS):
             if not await self._drbd.is_fencing(self.resource_name):
                 return
@@ -242,8 +252,12 @@ class DrbdSteps:
                 await self._store.remove(name, is_released=True)
 
     async def keep_data(self, disk: DrbdDisk) -> None:
-        """Makes an ordinary volume of a copy whose resource is down, and whose disk was in that state. A standby
-        may be all that is left of its swarm, so it becomes ``NAME-standby`` unless it is unusable."""
+        """Turns the copy into an ordinary volume, and deletes the saved roles. The resource must be down, and
+        ``disk`` is the state that its disk had before.
+
+        A primary's copy keeps its name. A standby may be all that is left of its swarm, so it becomes
+        ``NAME-standby``. Only an inconsistent standby is deleted.
+        """
         files = self.files
         if files.record() is not None and self._store.get(files.name).is_complete:
             remove_drbd_files(files.paths)
@@ -254,6 +268,7 @@ class DrbdSteps:
         files.forget_roles()
 
     async def _set_aside(self, suffix: str) -> None:
+        """Keeps the copy as an ordinary volume named ``NAME-SUFFIX``, and deletes DRBD's files."""
         name = self.files.name
         await self._remove_from_engine()
         kept = await self._host.volumes.free_name(name, suffix)
@@ -263,7 +278,9 @@ class DrbdSteps:
         log.warning("a synchronous copy is kept as an ordinary volume", volume=name, kept_as=kept)
 
     async def _remove_from_engine(self) -> None:
-        """Removes what the engine has of a volume that tasks have used here, or it would show as a damaged one."""
+        """Removes the engine's entry for the volume, and the containers of tasks that mount it. The entry would
+        otherwise show as a damaged volume once the copy is gone.
+        """
         engine = self._host.engine
         for volume in await self._binds():
             for container_id in volume.used_by:
@@ -273,4 +290,5 @@ class DrbdSteps:
             await engine.remove_volume(volume.name, force=True)
 
     async def _binds(self) -> list[VolumeInfo]:
+        """Returns the engine's volume that binds this copy, as a list that is empty if there is none."""
         return list(filter(self._host.volumes.is_bind, await self._host.engine.volumes(self.files.name)))

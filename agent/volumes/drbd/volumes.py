@@ -36,21 +36,24 @@ log = get_logger("volumes")
 
 #: How long a task or a job waits for its volume before it says why, and tries again.
 READY_TIMEOUT_S = 10.0
-#: For taking one resource down when this host leaves its swarm.
+#: The timeout for taking one resource down when this host leaves its swarm.
 _LEAVE_TIMEOUT_S = 60.0
 _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.2, 2.0
 
 
 class LeaderConnection(Fencing, Protocol):
-    """The leader, wherever it is."""
+    """The connection over which this host sends reports and fence requests to the current leader."""
 
     async def report(self, reports: Sequence[SyncReport]) -> None:
-        """Sends all of this node's reports once. Raises PyswarmError."""
+        """Sends the reports of all of this node's copies to the leader, without retries. Raises PyswarmError."""
         ...
 
 
 class SynchronousVolumes(Replicas):
-    """Becomes the ``replicas`` of the host's store."""
+    """Manages all of this host's DRBD copies: it runs a loop for each, sends their reports to the leader, and
+    answers DRBD's fence-peer handler. The constructor installs the object as the ``replicas`` of the host's volume
+    store.
+    """
 
     def __init__(
         self,
@@ -79,14 +82,16 @@ class SynchronousVolumes(Replicas):
         self._changed = asyncio.Event()
 
     async def start(self) -> None:
-        """Takes up the copies that are here, unless that was done. None takes a step before it has an order."""
+        """Starts a loop for each copy on this host that has none yet. A loop takes no step before it has an
+        order.
+        """
         for uid, saved in saved_volumes(self._store).items():
             if uid not in self._loops:
                 self._add(uid, saved)
 
     async def stop(self) -> None:
-        """Leaves resources and mounts as they are."""
-        # The handler last, as a promotion waits for it.
+        """Stops all loops and the fence-peer handler's socket. The DRBD resources and mounts stay as they are."""
+        # The handler stops last, because a promotion waits for it.
         await self._tasks.stop()
         await self._host.handler.stop()
         self._loops, self._runs, self._is_watching = {}, {}, False
@@ -103,7 +108,10 @@ class SynchronousVolumes(Replicas):
     # --- the managers ---
 
     def take_orders(self, orders: list[SyncOrder]) -> None:
-        """Takes all of this node's orders."""
+        """Hands each of the managers' orders to its volume's loop, and starts the loops that are missing.
+        ``orders`` is this node's complete list. A removed volume without an order loses its loop and its saved
+        roles.
+        """
         if not all(order.uid.isalnum() and VOLUME_NAME.fullmatch(order.name) for order in orders):
             raise InvalidArgument("an order names an invalid volume")
         by_uid = {order.uid: order for order in orders}
@@ -119,12 +127,12 @@ class SynchronousVolumes(Replicas):
         self.report()
 
     def _is_gone(self, copy: DrbdCopy) -> bool:
-        """Whether only the roles of a removed volume are left."""
+        """Returns whether the volume was removed, so that this host has nothing left of it but the saved roles."""
         is_removed = copy.roles.stage is Stage.OFF and copy.roles.primary_id in ("", self._host.node_id)
         return is_removed and not copy.has_image and not copy.metadata_generation and copy.role is Role.DOWN
 
     def report(self) -> None:
-        """Has the reports sent again, as for a new leader."""
+        """Requests that the reports of all copies are sent again, for example to a new leader."""
         self._must_report.set()
 
     def _on_report(self) -> None:
@@ -150,7 +158,9 @@ class SynchronousVolumes(Replicas):
     # --- the kernel ---
 
     async def _watch_kernel(self) -> None:
-        """Listens for the handler, and wakes the loop of each resource that changes."""
+        """Follows DRBD's events until it is cancelled, and wakes the loop of each resource that changes. Also
+        opens the socket of the fence-peer handler.
+        """
         backoff = Backoff(_RETRY_FIRST_S, READY_TIMEOUT_S)
         while True:
             if not self._host.drbd.is_loaded():
@@ -169,7 +179,12 @@ class SynchronousVolumes(Replicas):
                 loop.wake()
 
     async def _may_go_on(self, uid: str) -> bool:
-        """Answers the handler. The managers take the node from its certificate, and refuse another's volume."""
+        """Asks the managers whether the volume's primary may continue without its standby, and returns their
+        answer for the fence-peer handler. Retries until they decide, but returns False early if the resource is
+        not primary.
+
+        The managers identify the node by its certificate, and refuse a request for another node's volume.
+        """
         backoff = Backoff(_RETRY_FIRST_S, _RETRY_LONGEST_S)
         while (loop := self._loops.get(uid)) is not None:
             try:
@@ -190,15 +205,19 @@ class SynchronousVolumes(Replicas):
     # --- the store ---
 
     def _named(self, name: str) -> list[VolumeLoop]:
-        """A removed volume and a later one may have the same name."""
+        """Returns the loops of the volumes with this name. There may be several, as a removed volume and a later
+        one can have the same name.
+        """
         return [loop for loop in list(self._loops.values()) if loop.files.name == name]
 
     def is_writable(self, name: str) -> bool:
-        """Whether the volume is mounted through DRBD, and may be used."""
+        """Returns whether the volume is mounted through DRBD, and may be used."""
         return any(loop.is_writable for loop in self._named(name))
 
     async def until_ready(self, name: str, *, is_synchronous: bool = False) -> None:
-        """Waits while DRBD has the volume or is to get it, and has not mounted it. Raises NotPrimary."""
+        """Waits until the volume is writable through DRBD, and raises NotPrimary after a timeout. Returns at once
+        for a volume that DRBD neither has nor is about to get, unless ``is_synchronous`` is set.
+        """
         until_s = self._clock.monotonic() + READY_TIMEOUT_S
         while not self.is_writable(name) and (is_synchronous or self._is_claimed(name)):
             loops = self._named(name)
@@ -211,6 +230,7 @@ class SynchronousVolumes(Replicas):
             await wait_at_most(self._changed, self._clock, left_s)
 
     def _is_claimed(self, name: str) -> bool:
+        """Returns whether DRBD has the volume, or is ordered to take it over."""
         return self._store.is_replicated(name) or any(
             loop.order is not None and loop.order.state.roles.stage is not Stage.OFF and loop.files.is_adoptable()
             for loop in self._named(name)
@@ -218,7 +238,9 @@ class SynchronousVolumes(Replicas):
 
     @asynccontextmanager
     async def released(self, name: str) -> AsyncIterator[None]:
-        """For a block that replaces or removes a volume. Raises VolumeInUse."""
+        """Keeps the volume's DRBD resource down during the block, so that the volume can be replaced or removed.
+        Raises VolumeInUse if the resource cannot be taken down.
+        """
         async with AsyncExitStack() as stack:
             for loop in self._named(name) if self._store.is_replicated(name) else ():
                 await stack.enter_async_context(loop.released())
@@ -227,7 +249,10 @@ class SynchronousVolumes(Replicas):
     # --- leaving the swarm ---
 
     async def fail_frozen_writes(self) -> None:
-        """For a host that is no longer in the swarm: no task can be stopped while its writes are frozen."""
+        """Makes writes fail on every volume that DRBD has frozen or freezes later, by taking its resource down.
+        Call it when this host is no longer in the swarm, because no task can be stopped while its writes are
+        frozen.
+        """
         await self.start()
         for loop in list(self._loops.values()):
             loop.take_order(None)
@@ -235,12 +260,17 @@ class SynchronousVolumes(Replicas):
             self._tasks.spawn(self._thaw_once_frozen(loop), "thaw")
 
     async def _thaw_once_frozen(self, loop: VolumeLoop) -> None:
-        """The standby may disconnect only later, and no manager answers the handler any more."""
+        """Waits until DRBD freezes the volume's writes, and then makes them fail. After this host has left the
+        swarm, the standby may disconnect at any time, and no manager answers the fence-peer handler.
+        """
         while loop.report is None or not loop.report.copy.is_suspended:
             await self._changed.wait()
         await self._thaw(loop)
 
     async def _thaw(self, loop: VolumeLoop) -> None:
+        """Takes the volume's resource down if its writes are frozen, which makes them fail. Errors are only
+        logged.
+        """
         try:
             async with asyncio.timeout(_LEAVE_TIMEOUT_S):
                 if (await self._host.drbd.read(loop.steps.resource_name)).is_suspended:
@@ -250,7 +280,9 @@ class SynchronousVolumes(Replicas):
             log.warning("a volume stays frozen", volume=loop.files.name, reason=str(exc))
 
     async def leave(self) -> str:
-        """Ends all resources, and keeps their data as ordinary volumes. Returns a warning, or an empty string."""
+        """Takes all DRBD resources down when this host leaves its swarm, and keeps their usable data as ordinary
+        volumes. Returns a warning about the volumes for which that has failed, or an empty string.
+        """
         await self.start()
         staying = []
         for loop in list(self._loops.values()):

@@ -1,4 +1,4 @@
-"""What is done to the directory of a volume before and after it is copied."""
+"""Measures the files of a volume before they are copied, and flushes them to the disk."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -6,10 +6,11 @@ from typing import NamedTuple
 
 from pyswarm.common.system.programs import output_of
 
-#: As a share of what the files take of their disk.
+#: Up to this share of the files' disk usage, their holes are not worth keeping in a copy.
 _NEGLIGIBLE_HOLES = 0.05
-#: Reads the length, blocks and links of each file. Prints the bytes of all blocks, of all holes and of the longest
-#: file. Blocks count once for all their hard links, which would otherwise make any hole seem negligible.
+#: An awk program that reads the length, blocks and links of each file. It prints the bytes of all blocks, of all
+#: holes and of the longest file. Blocks count once for all their hard links, which would otherwise make any hole
+#: seem negligible.
 _SUMS = """
 { bytes = $2 * 512; used += bytes / ($3 ? $3 : 1); if ($1 > bytes) holes += $1 - bytes }
 $1 > longest { longest = $1 }
@@ -18,28 +19,32 @@ END { printf "%.0f %.0f %.0f", used, holes, longest }
 
 
 class FileSizes(NamedTuple):
-    """What decides how files are best copied."""
+    """The measurements of a volume's files that decide with which options they are copied."""
 
-    #: The length of the longest, with its holes.
+    #: The length of the longest file, including its holes.
     longest_bytes: int
     #: Whether a copy needs to keep their holes, as it would otherwise take noticeably more of its disk.
     is_sparse: bool
 
 
 async def flush(directory: Path) -> None:
-    """Writes the changes of a directory's file system to its disk."""
+    """Flushes the whole file system that has the directory to its disk."""
     await output_of(["sync", "--file-system", directory])
 
 
 async def used_bytes(directory: Path, excluded: Iterable[Path] = ()) -> int:
-    """How much of its disk a directory takes. Files that vanish meanwhile are left out."""
+    """Returns the disk space that a directory takes, without the ``excluded`` paths. Files that vanish meanwhile
+    are left out.
+    """
     script = 'du --summarize --block-size=1 "$@" -- "$0" 2>/dev/null; true'
     options = [f"--exclude={path}" for path in excluded]
     return int((await output_of(["sh", "-c", script, directory, *options])).partition(b"\t")[0] or 0)
 
 
 async def file_sizes(path: Path) -> FileSizes:
-    """Measures a file, or those below a directory. Files that vanish meanwhile are left out."""
+    """Returns the length of the longest file at or below ``path``, and whether the files have enough holes to
+    count as sparse. Files that vanish meanwhile are left out.
+    """
     script = r"""find -H "$0" -type f -printf '%s %b %n\n' | awk "$1" """
     used, holes, longest = map(int, (await output_of(["sh", "-c", script, path, _SUMS])).split())
     return FileSizes(longest, is_sparse=holes > used * _NEGLIGIBLE_HOLES)

@@ -1,4 +1,6 @@
-"""How each file system is made, mounted and grown."""
+"""The commands that make and grow the file system of a volume with a size, its mount options, and the layout of
+the volume's directory.
+"""
 
 import os
 from pathlib import Path
@@ -10,7 +12,9 @@ from pyswarm.common.volumes.settings import BTRFS, XFS
 
 
 class FileSystem(NamedTuple):
-    """Each command is a program with its arguments, to which a path is added."""
+    """The commands that make and grow one kind of file system, and its mount options. Each command is a program
+    with its arguments, to which a path is added.
+    """
 
     make: tuple[str, ...]
     grow: tuple[str, ...]
@@ -38,8 +42,9 @@ _BTRFS_UUID_OFFSET = 0x10020
 
 
 def uncommitted_bytes(image: Path) -> int:
-    """The data that a mounted btrfs has taken since its last commit. ``df`` lacks it for up to 30 s, in which a
-    volume can fill up."""
+    """Returns how many bytes of data the mounted btrfs in ``image`` has accepted since its last commit, or 0 if
+    that cannot be read. ``df`` lacks these bytes for up to 30 s, in which a volume can fill up.
+    """
     try:
         with image.open("rb", buffering=0) as file:
             uuid = UUID(bytes=os.pread(file.fileno(), 16, _BTRFS_UUID_OFFSET))
@@ -50,13 +55,13 @@ def uncommitted_bytes(image: Path) -> int:
 
 
 class VolumePaths(NamedTuple):
-    """The files of a volume with a size, all in one directory."""
+    """The paths of the files that make up a volume with a size, which are all in one directory."""
 
     directory: Path
 
     @property
     def record(self) -> Path:
-        """What the volume is, as JSON."""
+        """The JSON file with the volume's size, file system, labels and flags."""
         return self.directory / "volume.json"
 
     @property
@@ -66,17 +71,19 @@ class VolumePaths(NamedTuple):
 
     @property
     def drbd_record(self) -> Path:
-        """With a synchronous standby: which volume of the swarm the image holds, as JSON."""
+        """The JSON file that says which volume of the swarm the image holds. Only a volume with a synchronous
+        standby has it.
+        """
         return self.directory / "drbd.json"
 
     @property
     def drbd_metadata(self) -> Path:
-        """With a synchronous standby: the file with DRBD's metadata."""
+        """The file with DRBD's metadata. Only a volume with a synchronous standby has it."""
         return self.directory / "drbd.img"
 
     @property
     def replica_record(self) -> Path:
-        """With an asynchronous standby: the volume's identity and epoch, as JSON."""
+        """The JSON file with the volume's uid and epoch, which btrfs replication keeps for standbys and moves."""
         return self.directory / "replica.json"
 
     @property
@@ -86,8 +93,9 @@ class VolumePaths(NamedTuple):
 
     @property
     def live(self) -> Path:
-        """What containers see; on btrfs a subvolume. Unlike the mount point, it does not exist without the
-        mount."""
+        """The directory that containers mount, which on btrfs is a subvolume. Unlike the mount point, it exists
+        only while the file system is mounted.
+        """
         return self.mount_point / "live"
 
     @property

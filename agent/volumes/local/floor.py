@@ -1,4 +1,6 @@
-"""Keeps the floor of free space while data is written that has no space reserved, as into a plain volume."""
+"""Keeps the floor free while data without reserved space is written, for example into a plain volume. The floor is
+the minimum of free disk space that ``volume-min-free`` sets.
+"""
 
 from collections.abc import Callable, Coroutine
 from pathlib import Path
@@ -10,19 +12,24 @@ from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.values.sizes import human_bytes
 
-#: What is written in this time can go below the floor, until it is removed.
+#: How often the free space is checked during a write. What is written between two checks can take the disk below
+#: the floor, until it is removed.
 _CHECK_INTERVAL_S = 0.1
 
 
 class Floor:
-    """``purpose`` is for messages, such as "the copy"."""
+    """Refuses or aborts writes that would leave a disk with less than its minimum of free space, the floor. The
+    methods' ``purpose`` names the data in error messages, such as "the copy".
+    """
 
     def __init__(self, store: VolumeStore, clock: Clock) -> None:
         self._store = store
         self._clock = clock
 
     def require(self, directory: Path, purpose: str, needed_bytes: int = 0) -> None:
-        """Raises FailedPrecondition unless that many bytes in the directory leave the floor free."""
+        """Raises FailedPrecondition if writing ``needed_bytes`` into the directory would leave its disk with less
+        than the minimum of free space.
+        """
         free_bytes, floor_bytes = self._store.free_and_floor_bytes(directory)
         if needed_bytes > free_bytes - floor_bytes:
             needs = f"it needs {human_bytes(needed_bytes)}, and " if needed_bytes else ""
@@ -32,8 +39,9 @@ class Floor:
             )
 
     async def guard(self, directory: Path, purpose: str, write: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Runs ``write``, whose amount cannot be known. Raises FailedPrecondition if the disk is below the floor
-        before, meanwhile or afterwards; the caller then removes what was written."""
+        """Runs ``write`` while it watches the free space on the directory's disk. Raises FailedPrecondition if
+        that is below the minimum before, during or after the write. The caller then removes what was written.
+        """
 
         async def watch() -> None:
             while True:

@@ -29,7 +29,7 @@ log = get_logger("volumes")
 
 #: Beyond this number, the mounts that were seen longest ago are forgotten.
 MAX_REMEMBERED_MOUNTS = 5000
-#: Containers start in bursts, and each scan lists all of them.
+#: The pause between two scans. Containers start in bursts, and each scan lists all of them.
 SCAN_PAUSE_S = 1.0
 
 
@@ -41,14 +41,18 @@ class ComposeMount(msgspec.Struct, frozen=True):
 
 
 class ComposeMounts(msgspec.Struct, frozen=True):
-    """What this host remembers. ``replaced_ids`` are those of the stopped containers of rule 3."""
+    """The volumes and paths that containers of Docker Compose have mounted on this host, as far as the host
+    remembers. ``replaced_ids`` are the IDs of the stopped containers that tasks have taken over from.
+    """
 
     mounts: tuple[ComposeMount, ...] = ()
     replaced_ids: frozenset[str] = frozenset()
 
 
 def after_scan(before: ComposeMounts, users: Sequence[MountUser], volume_names: Collection[str]) -> ComposeMounts:
-    """Returns what to remember, given what all containers mount now and which volumes exist."""
+    """Returns the updated memory of what Docker Compose has mounted, given what all containers mount now and which
+    volumes exist. The module's docstring has the rules.
+    """
     task_sources: dict[str, set[str]] = {}
     for user in users:
         if user.is_task:
@@ -77,7 +81,9 @@ def after_scan(before: ComposeMounts, users: Sequence[MountUser], volume_names: 
 
 
 class ForeignUseWatcher:
-    """Keeps ``ComposeMounts`` up to date in the file ``path``, and answers the leader."""
+    """Tracks which volumes and paths are mounted by containers that are not tasks, and reports that to the leader.
+    It remembers the mounts of Docker Compose in the file ``path``.
+    """
 
     def __init__(self, engine: Engine, path: Path) -> None:
         self._engine = engine
@@ -88,20 +94,22 @@ class ForeignUseWatcher:
         self._scanning = asyncio.Lock()
 
     def request_scan(self) -> None:
-        """Has the containers scanned soon, as any of them may have changed."""
+        """Requests a scan of all containers' mounts, which ``run`` carries out soon."""
         self._scan_is_due.set()
 
     def engine_event(self, event: EngineEvent) -> None:
-        """Requests a scan if the event may change what is remembered."""
+        """Requests a scan of the containers' mounts if this event of the engine may change what the host
+        remembers.
+        """
         if event.task_id or event.action == VOLUME_REMOVED:
-            # These can only make the host forget.
+            # The events of tasks and the removal of a volume can only make the host forget a mount.
             if self._remembered.mounts and event.action in ("start", VOLUME_REMOVED):
                 self.request_scan()
         elif event.action in ("create", "start"):
             self.request_scan()
 
     async def run(self, clock: Clock) -> None:
-        """Does the requested scans, until it is cancelled."""
+        """Scans the containers' mounts whenever a scan is requested, until it is cancelled."""
         while True:
             await self._scan_is_due.wait()
             self._scan_is_due.clear()
@@ -113,8 +121,10 @@ class ForeignUseWatcher:
             await clock.sleep(SCAN_PAUSE_S)
 
     async def report(self, names: Sequence[str]) -> dict[str, ForeignUse]:
-        """Returns who else uses each of these volumes and paths. A mount of a directory above a path does not
-        count, as backup tools and file managers have those."""
+        """Returns, for each of these volumes and paths, the containers other than tasks that mount it, and the
+        Compose projects that have mounted it. A mount of a directory above a path does not count, as backup tools
+        and file managers have such mounts.
+        """
         users = await self._scan()
         report = {}
         for name in names:

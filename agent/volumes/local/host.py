@@ -35,14 +35,19 @@ from pyswarm.proto import queries
 
 log = get_logger("agent")
 
-#: On a plain volume with the data that a failover has left behind, with the identity and epoch that replaced it.
+#: The label of a plain volume that keeps the data which a failover has left behind. Its value is the uid and the
+#: epoch of the volume that has replaced that data.
 UNSENT_LABEL = "com.pyswarm.unsent"
 _MAX_STEM_CHARS = 230
 
 
 class HostVolumes:
-    """All volumes of this host. Its methods take the volume's lock themselves. ``own_dirs`` are the daemon's
-    directories, which no path may be or contain."""
+    """Lists, creates, mounts and removes the volumes of this host, both the engine's plain volumes and those with
+    a size. The methods take the volume's lock themselves.
+
+    ``own_dirs`` are the daemon's directories. A host path that the swarm keeps may neither be nor contain one of
+    them.
+    """
 
     def __init__(self, engine: Engine, store: VolumeStore, own_dirs: Sequence[str] = ()) -> None:
         self._engine = engine
@@ -56,7 +61,7 @@ class HostVolumes:
         self._mount_errors: dict[str, str] = {}
 
     def register_queries(self, handlers: QueryHandlers) -> None:
-        """Lets the leader list, grow and remove volumes."""
+        """Registers the handlers of the queries by which the leader lists, inspects, grows and removes volumes."""
         handlers.register(queries.LIST_VOLUMES, lambda query: self.all(query.name))
         handlers.register(queries.INSPECT_VOLUME, lambda query: self.all(query.name))
         handlers.register(queries.GROW_VOLUME, lambda order: self.grow(order.name, order.size_bytes))
@@ -66,11 +71,13 @@ class HostVolumes:
         handlers.register(queries.FOREIGN_USE, self.foreign_use.report)
 
     def bind_options(self, name: str) -> dict[str, str]:
-        """The options with which the engine mounts a volume with a size."""
+        """Returns the options of the ``local`` driver with which the engine bind-mounts a volume with a size."""
         return {"type": "none", "o": "bind", "device": str(self.store.paths(name).live)}
 
     def is_bind(self, volume: VolumeInfo) -> bool:
-        """Whether a volume of the engine stands for one with a size."""
+        """Returns whether a volume of the engine is only the bind mount of one of pyswarm's volumes with a
+        size.
+        """
         return (
             volume.driver == "local"
             and "device" in volume.options
@@ -78,7 +85,7 @@ class HostVolumes:
         )
 
     async def all(self, name: str = "") -> list[VolumeInfo]:
-        """All volumes, or the one called ``name``, without incomplete copies."""
+        """Returns all volumes of this host, or only the volume called ``name``. Incomplete copies are left out."""
         found = {volume.name: volume for volume in await self._engine.volumes(name)}
         binds = [volume.name for volume in found.values() if self.is_bind(volume)]
         for sized in {*binds, *(each for each in self.store.names() if name in ("", each))}:
@@ -89,14 +96,18 @@ class HostVolumes:
         return list(found.values())
 
     async def free_name(self, name: str, suffix: str) -> str:
-        """``NAME-SUFFIX``, with a number if this host has such a volume."""
+        """Returns ``NAME-SUFFIX`` as an unused volume name, with a number appended if this host has such a volume
+        already.
+        """
         taken = {volume.name for volume in await self.all()}
         stem = f"{name[:_MAX_STEM_CHARS]}-{suffix}"
         names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
         return next(free for free in names if free not in taken)
 
     def _shown(self, info: VolumeInfo) -> VolumeInfo | None:
-        """A volume with a size as users see it; None for an incomplete copy."""
+        """Returns the description of a volume with a size as users see it, with its usage or its damage. Returns
+        None for an incomplete copy, which users do not see.
+        """
         paths = self.store.paths(info.name)
         info = replace(info, mountpoint=str(paths.live), options={})
         try:
@@ -116,7 +127,9 @@ class HostVolumes:
         )
 
     def usage(self, volume: SizedVolume) -> VolumeUsage:
-        """How full a volume is, and what is wrong with it."""
+        """Returns how full a volume with a size is, and its problem if it could not be mounted or is nearly
+        full.
+        """
         used = self.store.used_bytes(volume)
         problem = self._mount_errors.get(volume.name, "")
         if not problem and used is not None and is_nearly_full(used, volume.size_bytes):
@@ -132,16 +145,19 @@ class HostVolumes:
         )
 
     def forget_mount_error(self, name: str) -> None:
-        """For a volume whose data was replaced."""
+        """Forgets a volume's last mount error. Call it after the volume's data was replaced."""
         self._mount_errors.pop(name, None)
 
     def missing(self, name: str) -> VolumeDamaged:
-        """The error for a volume with a size that should be here."""
+        """Returns the error to raise when a volume with a size should be on this host, but its directory is
+        missing.
+        """
         return VolumeDamaged(name, f"{self.store.paths(name).directory} is missing")
 
     async def mount(self, name: str, *, is_synchronous: bool = False) -> Path:
-        """Mounts a volume with a size, and returns the directory with its files. Waits for DRBD to mount one with
-        a synchronous standby, and raises NotPrimary if it does not."""
+        """Mounts a volume with a size, and returns the directory with its files. For a volume with a synchronous
+        standby, it waits for DRBD's mount instead, and raises NotPrimary if that does not come.
+        """
         await self.store.replicas.until_ready(name, is_synchronous=is_synchronous)
         async with self.store.lock(name):
             try:
@@ -153,8 +169,10 @@ class HostVolumes:
             return paths.live
 
     async def directory(self, name: str) -> Path:
-        """The directory with the files of a volume of either kind. Raises NotFound, and FailedPrecondition for one
-        whose files are elsewhere."""
+        """Returns the directory with the files of a plain volume or a volume with a size, which it mounts if
+        necessary. Raises NotFound, and FailedPrecondition for a volume that is damaged or whose driver keeps the
+        files elsewhere.
+        """
         return await self._directory(name, await self.all(name))
 
     async def _directory(self, name: str, found: Sequence[VolumeInfo]) -> Path:
@@ -169,8 +187,9 @@ class HostVolumes:
         return Path(found[0].mountpoint)
 
     async def files(self, name: str, mount_point: str = "") -> Files:
-        """Like ``directory``, but also for a volume with ``o: bind``, and for a path, which has to be on
-        ``mount_point`` unless that is empty."""
+        """Returns where the files of a volume or a host path are. Unlike ``directory``, it also accepts a volume
+        with ``o: bind``. A path has to be on the file system at ``mount_point``, unless that is empty.
+        """
         if is_path(name):
             return await self.paths.files(name, mount_point)
         found = await self.all(name)
@@ -179,8 +198,9 @@ class HostVolumes:
         return Files(await self._directory(name, found))
 
     async def create(self, name: str, settings: VolumeSettings, labels: Mapping[str, str]) -> Path:
-        """Makes an empty volume of either kind and returns its directory. One with a size is incomplete until
-        ``store.set_complete``. Raises AlreadyExists."""
+        """Creates an empty volume, with a size if ``settings`` has one, and returns its directory. A volume with a
+        size is incomplete until ``store.set_complete`` is called. Raises AlreadyExists.
+        """
         async with self.store.lock(name):
             if self.store.has(name) or await self._engine.volumes(name):
                 raise AlreadyExists(f"volume {name} exists on {os.uname().nodename}")
@@ -190,14 +210,14 @@ class HostVolumes:
             return (await self.store.create(name, size, file_system, labels, is_complete=False)).live
 
     async def grow(self, name: str, size_bytes: int) -> None:
-        """Gives a volume at least that size."""
+        """Grows a volume to at least ``size_bytes``."""
         async with self.store.lock(name):
             await self.store.grow(name, size_bytes)
 
     async def remove(self, name: str, *, force: bool = False) -> None:
-        """Removes a volume with its data. Raises NotFound, unless ``force``, and VolumeInUse."""
+        """Removes a volume with its data. Raises VolumeInUse, and NotFound unless ``force`` is set."""
         async with self.store.lock(name):
-            # The engine first, as it refuses while a container has the volume.
+            # The engine comes first, because it refuses while a container has the volume.
             try:
                 await self._engine.remove_volume(name, force=force)
             except NotFound:
@@ -212,7 +232,9 @@ class HostVolumes:
         self._mount_errors.pop(name, None)
 
     async def prune(self, order: VolumePrune) -> list[VolumeInfo]:
-        """Removes the volumes that no container uses, except those that the swarm keeps, and returns them."""
+        """Removes the unused volumes that match the order's filters, except those that the swarm keeps. Returns
+        the removed volumes, each with the bytes that it has freed.
+        """
         sizes = await self._sizes()
         gone: list[VolumeInfo] = []
         for volume in await self.all():
@@ -229,7 +251,9 @@ class HostVolumes:
         return gone
 
     def _is_kept(self, name: str) -> bool:
-        """Whether a volume is needed although no container ever uses it."""
+        """Returns whether a volume is exempt from pruning, because it has data that is being moved or restored, or
+        that was replaced or salvaged.
+        """
         if name.startswith(STAGING_PREFIX) or name.endswith(STAGING_SUFFIX) or KEPT_INFIX in name:
             return True
         try:
@@ -238,7 +262,9 @@ class HostVolumes:
             return False
 
     async def _sizes(self) -> Mapping[str, int]:
-        """The sizes of volumes, or none: they take long on a host with much data, and pruning can do without."""
+        """Returns the sizes of the engine's volumes by name, or an empty mapping if the engine fails. Measuring
+        takes long on a host with much data, and pruning can do without the sizes.
+        """
         try:
             return await self._engine.volume_sizes()
         except PyswarmError as exc:
@@ -247,8 +273,9 @@ class HostVolumes:
 
 
 def _is_covered(volume: VolumeInfo, order: VolumePrune) -> bool:
-    """Whether to prune a volume. As with the engine's prune, data that a driver or its options keep elsewhere
-    stays."""
+    """Returns whether a prune order applies to a volume: no container uses the volume, and it matches the order's
+    filters. As with the engine's prune, a volume stays if its driver or its options keep the data elsewhere.
+    """
     return (
         not volume.used_by
         and volume.driver == "local"

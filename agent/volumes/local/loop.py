@@ -12,12 +12,15 @@ SECTOR_BYTES = 4096
 
 @asynccontextmanager
 async def attached(image: Path) -> AsyncIterator[str]:
-    """The file's device. After the block, the kernel frees it as soon as nothing has it open."""
-    # Two devices on one file would both mount it. Direct I/O keeps the data from being cached twice.
+    """Attaches an image file to a loop device, and yields the device's path. After the block, the kernel frees the
+    device as soon as nothing has it open.
+    """
+    # ``--nooverlap`` reuses the file's device, as two devices could both mount the file. Direct I/O keeps the data
+    # from being cached twice.
     attach = ("--find", "--show", "--nooverlap", f"--sector-size={SECTOR_BYTES}")
     device = (await run_program("losetup", *attach, image)).strip()
     try:
-        with suppress(ProgramFailed):  # not all file systems of hosts have it
+        with suppress(ProgramFailed):  # some file systems of hosts have no direct I/O
             await run_program("losetup", "--direct-io=on", device)
         # A discard, such as by the weekly fstrim, would give the reserved space back to the host.
         _queue(device, "discard_max_bytes").write_text("0")
@@ -27,13 +30,17 @@ async def attached(image: Path) -> AsyncIterator[str]:
 
 
 async def mount(image: Path, target: Path, file_system: str, options: str) -> None:
-    """Mounts the file. The kernel frees the device when the file system is unmounted."""
+    """Mounts the file system in an image file at ``target``. The kernel frees the loop device when the file system
+    is unmounted.
+    """
     async with attached(image) as device:
         await run_program("mount", "-t", file_system, "-o", options, device, target)
 
 
 async def unmount(image: Path, target: Path) -> None:
-    """Unmounts the file if it is mounted, and frees its device. Raises ProgramFailed while it is in use."""
+    """Unmounts an image file if it is mounted, and frees its loop device. Raises ProgramFailed while the file
+    system is in use.
+    """
     while os.path.ismount(target):
         await run_program("umount", target)
     # A daemon that was killed between attaching and mounting leaves a device.
@@ -43,7 +50,7 @@ async def unmount(image: Path, target: Path) -> None:
 
 
 async def refresh_size(image: Path) -> None:
-    """Tells the file's device that the file has grown."""
+    """Tells the loop device of an image file that the file has grown."""
     for device in await _devices(image):
         await run_program("losetup", "--set-capacity", device)
 

@@ -19,14 +19,16 @@ from pyswarm.common.types.node import MAX_REPORTED_VOLUMES, VolumeSpace
 
 log = get_logger("agent")
 
-#: A database can overwrite a tenth of a small volume in seconds.
+#: How often the mounted volumes are measured. A database can overwrite a tenth of a small volume in seconds.
 POLL_INTERVAL_S = 2.0
-#: Without volumes, there is only the disk to watch.
+#: How often the disk's free space is measured while no volume is mounted.
 IDLE_POLL_INTERVAL_S = 10.0
 
 
 class VolumeMonitor(Collector):
-    """``space`` is what the node reports; ``on_change`` is called when that changed."""
+    """Watches how full the volumes with a size and their disk are, and exports that as metrics. ``space`` is the
+    measurement that the node reports to the managers, and ``on_change`` is called when it has changed.
+    """
 
     def __init__(
         self, host: HostVolumes, clock: Clock, collectors: CollectorRegistry, on_change: Callable[[], None]
@@ -42,7 +44,9 @@ class VolumeMonitor(Collector):
         self._used: list[tuple[SizedVolume, int]] = []
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Mounts the volumes with a size, except DRBD's, and then measures them periodically until it is
+        cancelled.
+        """
         self._collectors.register(self)
         try:
             await self._store.recovered()
@@ -59,7 +63,9 @@ class VolumeMonitor(Collector):
             self._collectors.unregister(self)
 
     async def check(self) -> None:
-        """Measures once, warns of volumes that have become nearly full, and drops the snapshots of full ones."""
+        """Measures the volumes and their disk once, and updates ``space``. Logs a warning for each volume that has
+        become nearly full, and deletes the snapshots of volumes that have no room for them.
+        """
         try:
             space, self._used = await run_in_own_thread(self._measure, "volumes")
         except OSError as exc:
@@ -77,6 +83,7 @@ class VolumeMonitor(Collector):
             self._on_change()
 
     def _measure(self) -> tuple[VolumeSpace, list[tuple[SizedVolume, int]]]:
+        """Returns the node's report of its volume space, and each mounted volume with its used bytes."""
         sizes, mounted = {}, []
         for name in self._store.names():
             try:
@@ -106,7 +113,9 @@ class VolumeMonitor(Collector):
             log.warning("dropped snapshots before they fill their volume", volume=name, snapshots=len(dropped))
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """The metrics, as of the last measurement."""
+        """Yields the Prometheus metrics of the volumes' sizes and usage and of the free space, as last
+        measured.
+        """
         size = GaugeMetricFamily("pyswarm_volume_size_bytes", "Size of a mounted volume.", labels=["volume"])
         used = GaugeMetricFamily(
             "pyswarm_volume_used_bytes", "Used part of a volume's size, snapshots included.", labels=["volume"]

@@ -1,4 +1,6 @@
-"""Finds the mounts of a volume's file system, even if that has failed."""
+"""Finds where a volume's file system is mounted. It reads only the kernel's table, so it also works for a file
+system that has failed.
+"""
 
 import os
 from pathlib import Path
@@ -7,8 +9,9 @@ from pyswarm.common.system.mount_table import read_mounts
 
 
 def mounts_of(mount_point: Path) -> list[str]:
-    """Wherever the file system at ``mount_point`` is mounted, such as by the engine for a running container. The
-    latest mount comes first. Empty if nothing is mounted there."""
+    """Returns all mount points of the file system that is mounted at ``mount_point``, including the engine's bind
+    mounts for running containers. The latest mount comes first. The list is empty if nothing is mounted there.
+    """
     wanted = os.path.join(os.path.realpath(mount_point.parent), mount_point.name)
     mounts = read_mounts()[::-1]
     devices = {mount.device for mount in mounts if mount.point == wanted}

@@ -1,4 +1,4 @@
-"""What the store has to know of volumes with a synchronous standby, which ``agent.volumes.drbd`` mounts."""
+"""The volume store's interface to the volumes with a synchronous standby, which ``agent.volumes.drbd`` mounts."""
 
 import os
 from collections.abc import AsyncIterator
@@ -22,19 +22,21 @@ class NotPrimary(Unavailable):
 
 
 class DrbdRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """Marks an image that only DRBD may open."""
+    """The content of the file that marks a volume's image as DRBD's, so that nothing else opens the image."""
 
     uid: str = ""
-    #: The record does not count in a directory of another name, which holds replaced data.
+    #: The volume's name. The record does not count in a directory of another name, which holds replaced data.
     name: str = ""
-    #: In which the metadata was created; 0 until it is whole.
+    #: The generation of roles in which DRBD's metadata was created; 0 until the metadata is complete.
     generation: int = 0
     #: The size that the file system is known to have. A standby does not know it.
     file_system_bytes: int = 0
 
 
 def drbd_record(paths: VolumePaths) -> DrbdRecord | None:
-    """None for an ordinary volume. A corrupt record still protects the image. Raises OSError."""
+    """Returns the DRBD record in a volume's directory, or None for an ordinary volume. A corrupt file gives an
+    empty record, so that it still protects the image. Raises OSError.
+    """
     try:
         record = msgspec.json.decode(paths.drbd_record.read_bytes(), type=DrbdRecord)
     except (FileNotFoundError, NotADirectoryError):
@@ -45,27 +47,37 @@ def drbd_record(paths: VolumePaths) -> DrbdRecord | None:
 
 
 def remove_drbd_files(paths: VolumePaths) -> None:
-    """Makes an ordinary volume of one whose resource is down."""
+    """Deletes a volume's DRBD record and metadata, which makes it an ordinary volume. Its DRBD resource must be
+    down.
+    """
     if paths.drbd_record.exists() or paths.drbd_metadata.exists():
         remove_durably(paths.drbd_record)
         remove_durably(paths.drbd_metadata)
 
 
 class Replicas:
-    """The volumes that DRBD has or is about to get. This class stands for a host that runs no resources."""
+    """The interface through which the store asks about volumes that DRBD has or is about to get. This base class
+    answers for a host without DRBD resources, and ``SynchronousVolumes`` overrides it.
+    """
 
     def is_writable(self, name: str) -> bool:
-        """Whether the volume is mounted through DRBD, and may be used."""
+        """Returns whether the volume is mounted through DRBD, and may be used. In this base class, no volume
+        is.
+        """
         return False
 
     async def until_ready(self, name: str, *, is_synchronous: bool = False) -> None:
-        """Waits while DRBD has the volume or is to get it, and has not mounted it. With ``is_synchronous``, an
-        ordinary volume is not ready either. Raises NotPrimary."""
+        """Waits until a volume that DRBD has or is about to get is mounted, and raises NotPrimary if that does not
+        happen. ``is_synchronous`` demands that DRBD has the volume. This base class never waits, and raises only
+        if ``is_synchronous`` is set.
+        """
         if is_synchronous:
             raise NotPrimary(name)
 
     @asynccontextmanager
     async def released(self, name: str) -> AsyncIterator[None]:
-        """For a block that replaces or removes a volume, which DRBD does not have meanwhile. The caller must not
-        hold the volume's lock yet. Raises VolumeInUse."""
+        """Keeps the volume's DRBD resource down during the block, so that the volume can be replaced or removed.
+        This base class has nothing to take down. The caller must not hold the volume's lock yet. Subclasses raise
+        VolumeInUse.
+        """
         yield

@@ -1,4 +1,6 @@
-"""Read-only snapshots of btrfs volumes. They count towards the size, so they go when a volume is nearly full."""
+"""Takes and deletes read-only snapshots of btrfs volumes. Snapshots count towards a volume's size, so they are
+deleted when the volume is nearly full.
+"""
 
 import asyncio
 import os
@@ -29,28 +31,35 @@ class NoRoomForSnapshots(FailedPrecondition):
 
 
 class Snapshots:
-    """The snapshots of all volumes of a store. Each has a name, which is unique within its volume."""
+    """Takes, lists and deletes the btrfs snapshots of a store's volumes. Each snapshot has a name, which is unique
+    within its volume.
+    """
 
     def __init__(self, store: VolumeStore) -> None:
         self._store = store
-        #: By volume, the blocks that read its snapshots.
+        #: By volume, a timeout for each ``held`` block that reads its snapshots. Expiring the timeout interrupts
+        #: the block.
         self._readers: dict[str, list[asyncio.Timeout]] = {}
 
     def path(self, volume: str, snapshot: str) -> Path:
-        """Where the snapshot is or would be."""
+        """Returns the path of a volume's snapshot, whether or not it exists. Raises InvalidArgument for an invalid
+        name.
+        """
         if snapshot in ("", ".", "..") or "/" in snapshot or "\0" in snapshot:
             raise InvalidArgument(f'invalid snapshot name "{excerpt(snapshot)}"')
         return self._store.paths(volume).snapshots / snapshot
 
     def names(self, volume: str) -> list[str]:
-        """The snapshots of a mounted volume."""
+        """Returns the sorted names of a volume's snapshots. The list is empty if the volume is not mounted."""
         try:
             return sorted(os.listdir(self._store.paths(volume).snapshots))
         except FileNotFoundError:
             return []
 
     async def take(self, volume: str, snapshot: str) -> Path:
-        """Takes a snapshot, in place of any of that name. Raises NoRoomForSnapshots."""
+        """Takes a read-only snapshot of a volume, replacing any snapshot of that name, and returns its path.
+        Raises NoRoomForSnapshots if the volume is too full.
+        """
         paths = await self._store.mount(volume)
         record = self._store.get(volume)
         if record.file_system != BTRFS:
@@ -70,8 +79,10 @@ class Snapshots:
 
     @asynccontextmanager
     async def held(self, volume: str) -> AsyncIterator[None]:
-        """For a block that reads snapshots of the volume. If they have to be dropped, it is cancelled first and
-        raises NoRoomForSnapshots, so that it never takes a vanishing snapshot for the volume's data."""
+        """Marks the volume's snapshots as being read during the block. If they have to be dropped, the block is
+        cancelled first and raises NoRoomForSnapshots, so that it never takes a vanishing snapshot for the volume's
+        data.
+        """
         reader = asyncio.timeout(None)
         try:
             async with reader:
@@ -88,12 +99,13 @@ class Snapshots:
             raise
 
     def is_held(self, volume: str) -> bool:
-        """Whether any snapshot of the volume is being read."""
+        """Returns whether any snapshot of the volume is being read."""
         return volume in self._readers
 
     async def drop_all(self, volume: str) -> list[str]:
-        """Deletes the volume's snapshots and returns their names. While any is being read, it only interrupts the
-        readers: call it again."""
+        """Deletes the volume's snapshots and returns their names. While any snapshot is being read, it only
+        interrupts the readers and returns an empty list, so it has to be called again.
+        """
         if readers := self._readers.get(volume):
             for reader in readers:
                 if not reader.expired():

@@ -12,30 +12,38 @@ DROP_RATIO = 0.9
 
 
 def default_floor_bytes(disk_bytes: int) -> int:
-    """The space that volumes leave free on a disk, for images, logs and the swarm's own state."""
+    """Returns the default for the space that volumes leave free on a disk: a tenth of the disk, but from 1 to 10
+    GiB. Images, logs and the swarm's own state need that space.
+    """
     return min(max(disk_bytes // 10, GIB), 10 * GIB)
 
 
 def floor_bytes_of(disk_bytes: int, volumes_disk_bytes: int, configured_bytes: int | None) -> int:
-    """The floor of any disk. It is chosen for the disk of the volumes with a size, and would leave nothing of a
-    much smaller one, as the engine may have."""
+    """Returns how many bytes must stay free on a disk of ``disk_bytes``: the configured minimum, or else the
+    default.
+
+    The minimum is meant for the disk of the volumes with a size, which has ``volumes_disk_bytes``. It could leave
+    nothing of a smaller disk, such as the engine's, so there it is at most half of the disk.
+    """
     default_bytes = default_floor_bytes(min(disk_bytes, volumes_disk_bytes))
     floor_bytes = default_bytes if configured_bytes is None else configured_bytes
     return floor_bytes if disk_bytes >= volumes_disk_bytes else min(floor_bytes, disk_bytes // 2)
 
 
 def is_nearly_full(used_bytes: int, size_bytes: int) -> bool:
-    """Whether to warn about a volume."""
+    """Returns whether a volume is so full that users should be warned."""
     return used_bytes > size_bytes * WARN_RATIO
 
 
 def has_room_for_snapshots(used_bytes: int, size_bytes: int) -> bool:
-    """Whether a volume may have snapshots."""
+    """Returns whether a volume has enough free space to keep snapshots."""
     return used_bytes <= size_bytes * DROP_RATIO
 
 
 def is_news(space: VolumeSpace, reported: VolumeSpace | None) -> bool:
-    """Whether to report the node's space. Each report is stored, so small changes of the free space are not."""
+    """Returns whether a measurement of the node's volume space differs enough from the reported one to be
+    reported. The managers store each report, so a small change of the free space is not reported.
+    """
     if reported is None or replace(space, free_bytes=reported.free_bytes) != reported:
         return True
     return abs(space.free_bytes - reported.free_bytes) > max(reported.free_bytes // 20, 64 * MIB)

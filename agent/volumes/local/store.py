@@ -57,14 +57,19 @@ class SizedVolume(msgspec.Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = {}
     #: False for a copy that is being filled or kept in reserve. No task mounts it.
     is_complete: bool = True
-    #: A promoted copy that no task has mounted yet, so it has nothing that its sender lacks.
+    #: True for a promoted copy that no task has mounted yet, and so has nothing that its sender lacks.
     is_unused: bool = False
-    #: Kept because it may have the only copy of some writes. It is not pruned.
+    #: The volume is kept because it may have the only copy of some writes. It is not pruned.
     is_salvaged: bool = False
 
 
 class VolumeStore:
-    """``floor_bytes`` stay free on the disk; None for the default. Whoever changes a volume holds its ``lock``."""
+    """Creates, mounts, grows and removes this host's volumes with a size, each a file system in an image file
+    below ``directory``.
+
+    ``floor_bytes`` is the space that must stay free on the disk, or None for the default. Whoever changes a volume
+    holds its ``lock``.
+    """
 
     def __init__(self, directory: Path, clock: Clock, floor_bytes: int | None = None) -> None:
         self.directory = directory.absolute()
@@ -82,11 +87,15 @@ class VolumeStore:
         return self.directory / "backups"
 
     def lock(self, name: str) -> asyncio.Lock:
-        """The volume's lock. A task that is about to start waits for it, so it is not held during transfers."""
+        """Returns the lock that guards changes of the volume. A task that is about to start waits for the lock, so
+        it is not held during transfers.
+        """
         return self._locks.setdefault(name, asyncio.Lock())
 
     def paths(self, name: str) -> VolumePaths:
-        """Where the volume's files are or would be. Raises InvalidArgument for a name that no volume can have."""
+        """Returns the paths of the volume's files, whether or not they exist. Raises InvalidArgument for a name
+        that no volume can have.
+        """
         if not VOLUME_NAME.fullmatch(name):
             raise InvalidArgument(f'invalid volume name "{excerpt(name)}"')
         return VolumePaths(self.directory / "volumes" / name)
@@ -94,18 +103,22 @@ class VolumeStore:
     # --- reading ---
 
     def names(self) -> list[str]:
-        """The names of all volumes, including damaged and incomplete ones."""
+        """Returns the sorted names of all volumes with a size, including damaged and incomplete volumes."""
         try:
             return sorted(filter(VOLUME_NAME.fullmatch, os.listdir(self.directory / "volumes")))
         except FileNotFoundError:
             return []
 
     def has(self, name: str) -> bool:
-        """Whether there is anything of such a volume."""
+        """Returns whether the store has a directory for this volume, even if the volume is damaged or
+        incomplete.
+        """
         return VOLUME_NAME.fullmatch(name) is not None and self.paths(name).directory.exists()
 
     def get(self, name: str) -> SizedVolume:
-        """The volume's record. Raises NotFound and VolumeDamaged."""
+        """Returns the volume's record. Raises NotFound, and VolumeDamaged if the record cannot be read or is
+        invalid.
+        """
         if not self.has(name):
             raise NotFound(f"get {excerpt(name)}: no such volume")
         path = self.paths(name).record
@@ -120,14 +133,18 @@ class VolumeStore:
         return replace(volume, name=name)
 
     def is_replicated(self, name: str) -> bool:
-        """Whether the volume's image belongs to DRBD. It may, if that cannot be read."""
+        """Returns whether the volume's image belongs to DRBD. If the DRBD record cannot be read, it returns True
+        to be safe.
+        """
         try:
             return self.has(name) and drbd_record(self.paths(name)) is not None
         except OSError:
             return True
 
     def used_bytes(self, volume: SizedVolume) -> int | None:
-        """The part of its size that can no longer be written to; None unless the volume is mounted."""
+        """Returns how many bytes of the volume's size are not free. Returns None if the volume is not mounted, or
+        if DRBD has it and it is not writable.
+        """
         paths = self.paths(volume.name)
         # A frozen file system could keep the caller waiting.
         is_frozen = self.is_replicated(volume.name) and not self.replicas.is_writable(volume.name)
@@ -138,20 +155,26 @@ class VolumeStore:
         return volume.size_bytes - min(max(free, 0), volume.size_bytes)
 
     def free_bytes(self) -> int:
-        """The space above the floor, which volumes and backups may take."""
+        """Returns the disk space that volumes and backups may still take: what is free beyond the minimum that
+        must stay free.
+        """
         return max(self._disk()[0] - self.floor_bytes(), 0)
 
     def floor_bytes(self) -> int:
-        """The space that stays free."""
+        """Returns how many bytes must stay free on the store's disk."""
         return self.free_and_floor_bytes(self.directory)[1]
 
     def free_and_floor_bytes(self, directory: Path) -> tuple[int, int]:
-        """What is free and what has to stay free on the disk of a directory, which may be another one."""
+        """Returns the free bytes on the disk that has ``directory``, and how many bytes must stay free there. That
+        disk need not be the store's.
+        """
         free_bytes, total_bytes = self._disk(directory)
         return free_bytes, floor_bytes_of(total_bytes, self._disk()[1], self._floor_bytes)
 
     def _disk(self, directory: Path | None = None) -> tuple[int, int]:
-        """The free and the total bytes of the disk, or of another directory's."""
+        """Returns the free and the total bytes of the disk that has ``directory``, or by default of the store's
+        disk.
+        """
         path = directory or self.directory
         usage = shutil.disk_usage(next(p for p in (path, *path.parents) if p.exists()))
         return usage.free, usage.total
@@ -167,8 +190,9 @@ class VolumeStore:
         *,
         is_complete: bool = True,
     ) -> VolumePaths:
-        """Makes and mounts an empty volume. Raises AlreadyExists, and FailedPrecondition without the space or the
-        programs."""
+        """Creates and mounts an empty volume, and returns its paths. Raises AlreadyExists, and FailedPrecondition
+        if the disk lacks the space or the host lacks the programs.
+        """
         check_size(size_bytes, file_system)
         require_program(FILE_SYSTEMS[file_system].make[0])
         volume = self._new(name, size_bytes, file_system, labels, is_complete=is_complete)
@@ -196,6 +220,9 @@ class VolumeStore:
         )
 
     async def _make(self, volume: SizedVolume, fill: Callable[[VolumePaths], Awaitable[None]]) -> VolumePaths:
+        """Builds a volume in a temporary directory, where ``fill`` gives it its content, and then renames it into
+        place. After an error, the temporary directory is deleted.
+        """
         name, paths = volume.name, self.paths(volume.name)
         await self.recovered()
         if self.has(name):
@@ -228,7 +255,9 @@ class VolumeStore:
         await run_program("sync", "--file-system", paths.live)
 
     async def mount(self, name: str) -> VolumePaths:
-        """Mounts the volume unless it is mounted. Raises NotFound, VolumeDamaged and NotPrimary."""
+        """Mounts the volume unless it is mounted, and returns its paths. A volume that DRBD has is only checked
+        for being writable. Raises NotFound, VolumeDamaged and NotPrimary.
+        """
         volume, paths = self.get(name), self.paths(name)
         if self.is_replicated(name):
             if not self.replicas.is_writable(name):
@@ -254,8 +283,9 @@ class VolumeStore:
         return paths
 
     async def grow(self, name: str, size_bytes: int) -> None:
-        """Gives the volume at least that size, also while it is in use. For one that DRBD has, this only checks
-        the space: it grows on both hosts when the managers have stored the size."""
+        """Grows the volume to at least ``size_bytes``, even while it is in use. For a volume that DRBD has, it
+        only checks the free space: that volume grows on both hosts when the managers have stored the size.
+        """
         paths = await self.mount(name)
         volume = self.get(name)
         if self.is_replicated(name):
@@ -267,14 +297,17 @@ class VolumeStore:
                 await self._expand(replace(volume, size_bytes=size_bytes))
 
     async def _expand(self, volume: SizedVolume) -> None:
-        """Lets the file system use all of its file."""
+        """Grows the mounted file system to fill its image file, and stores ``volume`` as the new record."""
         paths = self.paths(volume.name)
         await loop.refresh_size(paths.image)
         await run_program(*FILE_SYSTEMS[volume.file_system].grow, paths.mount_point)
         await asyncio.to_thread(_write_record, paths, volume)
 
     async def reserve(self, name: str, image: Path, size_bytes: int, *, may_use_floor: bool = False) -> None:
-        """Gives a file of the volume at least that size. Raises FailedPrecondition without the space."""
+        """Allocates disk space, so that ``image``, a file of the volume, has at least ``size_bytes``. Raises
+        FailedPrecondition if that would leave less than the minimum of free space, unless ``may_use_floor`` is
+        set.
+        """
         async with self._reserving:
             lacks = (
                 _lacking_bytes(image, size_bytes)
@@ -285,7 +318,9 @@ class VolumeStore:
                 await asyncio.to_thread(_allocate, image, size_bytes)
 
     def _require_space(self, name: str, image: Path, size_bytes: int) -> int:
-        """Returns the bytes that the file lacks."""
+        """Returns by how many bytes ``image`` has to grow to reach ``size_bytes``. Raises FailedPrecondition if
+        that would leave less than the minimum of free space.
+        """
         needed = _lacking_bytes(image, size_bytes)
         if needed > (free := self.free_bytes()):
             raise FailedPrecondition(
@@ -296,7 +331,9 @@ class VolumeStore:
         return needed
 
     async def set_complete(self, name: str, is_complete: bool = True) -> None:
-        """Lets tasks mount the volume, once all that was written to it is on the disk; or keeps them from it."""
+        """Marks the volume as complete, so that tasks may mount it, after flushing its data to the disk. With
+        ``is_complete`` false, it marks the volume as incomplete instead.
+        """
         volume, paths = self.get(name), self.paths(name)
         with _reported(f"volume {name} cannot be changed"):
             if is_complete:
@@ -309,8 +346,9 @@ class VolumeStore:
             await asyncio.to_thread(_write_record, self.paths(name), replace(self.get(name), **fields))
 
     async def rename(self, name: str, new_name: str, *, is_released: bool = False) -> None:
-        """Renames a volume that no container uses; it stays mounted. Raises AlreadyExists, and VolumeInUse as
-        ``remove`` does."""
+        """Renames a volume that no container uses; it stays mounted. Raises AlreadyExists. Raises VolumeInUse for
+        a volume that DRBD has, unless ``is_released`` says that its resource is down.
+        """
         if name == new_name:
             return
         async with self.lock(name), self.lock(new_name):
@@ -322,12 +360,14 @@ class VolumeStore:
                 rename_durably(self.paths(name).directory, self.paths(new_name).directory)
 
     def _require_ordinary(self, name: str) -> None:
+        """Raises VolumeInUse if the volume's image belongs to DRBD."""
         if self.is_replicated(name):
             raise VolumeInUse(f"volume {name} on {os.uname().nodename} is a copy that DRBD keeps up to date")
 
     async def remove(self, name: str, *, is_released: bool = False) -> None:
-        """Deletes the volume with its data, if it exists. Raises VolumeInUse, also for one that DRBD has, unless
-        the caller has taken its resource down."""
+        """Deletes the volume with its data, if it exists. Raises VolumeInUse if it cannot be unmounted, and also
+        if DRBD has it, unless ``is_released`` says that its resource is down.
+        """
         if not self.has(name):
             return
         if not is_released:
@@ -344,7 +384,9 @@ class VolumeStore:
             await _delete(gone)
 
     async def recovered(self) -> None:
-        """Returns once that is deleted which a killed daemon left of volumes that it was making or removing."""
+        """Deletes the unfinished volumes that a killed daemon has left while it was creating or removing them.
+        Only the first call has an effect.
+        """
         async with self._recovering:
             for directory in () if self._is_recovered else list(self.directory.glob("tmp/*")):
                 try:
@@ -354,7 +396,9 @@ class VolumeStore:
             self._is_recovered = True
 
     def _temporary(self) -> Path:
-        """An unused path in ``tmp``."""
+        """Returns an unused path in the store's directory ``tmp``, and creates the store's directories if they are
+        missing.
+        """
         # Only root may enter: the volumes hold files of any owner and mode.
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for name in ("tmp", "volumes"):
@@ -364,6 +408,9 @@ class VolumeStore:
 
 @contextmanager
 def _reported(what: str) -> Iterator[None]:
+    """Turns an OSError or ProgramFailed of the block into a FailedPrecondition whose message begins with
+    ``what``.
+    """
     try:
         yield
     except OSError as exc:
@@ -377,7 +424,9 @@ def _lacking_bytes(file: Path, size_bytes: int) -> int:
 
 
 def _allocate(image: Path, size_bytes: int) -> None:
-    """Reserves the file's blocks: in a sparse file, the file system would fail when the host's disk is full."""
+    """Extends a file to ``size_bytes`` with allocated blocks, and creates it if it is missing. In a sparse file,
+    the volume's file system would fail when the host's disk is full.
+    """
     fd = os.open(image, os.O_RDWR | os.O_CREAT, 0o600)
     before = os.fstat(fd).st_size
     try:

@@ -26,7 +26,9 @@ log = get_logger("agent")
 
 
 class TaskVolumes:
-    """A task gets a volume's data or is rejected. It never gets an empty volume in place of a lost one."""
+    """Creates, checks and mounts a task's volumes before its container starts. A task gets a volume's data or is
+    rejected: it never gets an empty volume in place of a lost one.
+    """
 
     def __init__(self, engine: Engine, host: HostVolumes) -> None:
         self._engine = engine
@@ -35,8 +37,12 @@ class TaskVolumes:
 
     @asynccontextmanager
     async def provided(self, task: Task) -> AsyncIterator[Task]:
-        """For the block that creates the container: ``task``, whose templates are filled in, with the mounts for
-        the engine. If the task is rejected, the volumes that were made for it are removed again."""
+        """Makes the task's volumes ready, and yields the task with its mounts rewritten for the engine. The block
+        creates the container. The templates in ``task`` must be filled in already.
+
+        After an error that is not retryable, which rejects the task, the volumes that were created here are
+        removed again.
+        """
         container, wanted = task.spec.container_spec, {volume.name: volume for volume in task.volumes}
         created: list[str] = []
         try:
@@ -48,7 +54,9 @@ class TaskVolumes:
             raise
 
     async def require_paths(self, task: Task) -> None:
-        """Raises FailedPrecondition if the task would start without the data of a recorded path."""
+        """Raises FailedPrecondition if the task would start without the data of a host path that the swarm has
+        recorded, or if a link in restored data would redirect one of its mounts.
+        """
         for volume in task.volumes:
             if is_path(volume.name):
                 await self._host.paths.require_for_task(volume)
@@ -65,6 +73,9 @@ class TaskVolumes:
                 await self._host.mount(volume.name, is_synchronous=volume.is_synchronous)
 
     async def _provide(self, mount: Mount, wanted: TaskVolume | None, created: list[str]) -> Mount:
+        """Makes the volume of one mount ready, and returns the mount as the engine has to get it. The name of a
+        volume that it creates is added to ``created``.
+        """
         name = mount.source
         driver = mount.volume_options.driver_config if mount.volume_options is not None else None
         if mount.type != "volume" or (driver is not None and driver.name not in ("", "local")):
@@ -85,11 +96,14 @@ class TaskVolumes:
             if self._store.get(name).is_unused:
                 await self._store.mark(name, is_unused=False)
         await self._grow(wanted)
-        # Given with every mount: the engine would make a plain volume of one that it has forgotten.
+        # The options are given with every mount, because the engine would make a plain volume of one that it has
+        # forgotten.
         return _with_options(mount, self._host.bind_options(name))
 
     async def _ensure(self, mount: Mount, wanted: TaskVolume, created: list[str]) -> bool:
-        """Creates the volume if it has a size and is new. Returns whether it is one with a size."""
+        """Creates the volume if it is new and has a size, and returns whether the volume has a size. Raises
+        FailedPrecondition if this host has lost the volume's data, or has the wrong kind of volume.
+        """
         name, host = wanted.name, os.uname().nodename
         existing = next(iter(await self._engine.volumes(name)), None)
         if existing is not None and not self._host.is_bind(existing):

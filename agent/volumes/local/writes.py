@@ -11,8 +11,13 @@ from collections.abc import Collection
 
 
 def was_written(directory: str, created_s: float, started_s: float, mount_points: Collection[str]) -> bool:
-    """``mount_points`` are relative to ``directory``. The engine makes them when it starts the container. A volume
-    that is empty but for these has nothing to lose; one that cannot be read may have."""
+    """Returns whether a container has written to the volume in ``directory``, judged by the files' times and by
+    when the container was created and started.
+
+    ``mount_points`` are the container's other mounts, relative to ``directory``. They are ignored, because the
+    engine makes them when it starts the container. A volume that is otherwise empty counts as not written, and a
+    volume that cannot be read counts as written.
+    """
     made_by_engine = {parent for path in mount_points for parent in _parents(path)}
     waiting, is_changed, is_empty = [""], False, True
     try:
@@ -38,5 +43,6 @@ def was_written(directory: str, created_s: float, started_s: float, mount_points
 
 
 def _parents(path: str) -> list[str]:
+    """Returns the directories above a relative path, beginning with the empty path for the top."""
     parts = path.split("/")
     return ["/".join(parts[:count]) for count in range(len(parts))]

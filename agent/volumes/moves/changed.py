@@ -20,9 +20,11 @@ from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.system.programs import PIECE_BYTES, output_of, started
 from pyswarm.proto.streams import ByteStream
 
-#: As ``stat`` names those on which the first write to a clean page of a memory mapping sets the file's times.
+#: The file systems on which the first write to a clean page of a memory mapping sets the file's times, as ``stat``
+#: names them.
 _FILE_SYSTEMS = (b"ext2/ext3", b"xfs", b"btrfs")
-#: File times come from a coarse clock, and a write sets them before it has stored its data.
+#: A file that has changed this recently before the listing counts as changed afterwards too. File times come from
+#: a coarse clock, and a write sets them before it has stored its data.
 RECENT_S = 5.0
 _LIST = r"""find . -type f "$@" -printf '%i %C@ %P\0' | LC_ALL=C sort -z"""
 _CHANGED = f'{_LIST} | LC_ALL=C comm -z -23 - "$0" | cut -z -d " " -f 3-'
@@ -32,21 +34,24 @@ _MAX_PATH_BYTES = 64 * 1024
 
 
 class InitialListing:
-    """The files of a directory before its first round. It is in a file, as a volume may have millions.
+    """The inode and change time of each file in a directory before the first round of its move. The listing is
+    kept in a temporary file, as a volume may have millions of files.
 
-    Against an empty one, all files have changed.
+    Compared with an empty listing, all files count as changed.
     """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        # Without a name, so that a killed daemon leaves nothing.
+        # The file has no name, so that a killed daemon leaves nothing behind.
         file = tempfile.TemporaryFile()  # noqa: SIM115 - it lasts for several jobs
         weakref.finalize(self, file.close)
         self._path = f"/proc/{os.getpid()}/fd/{file.fileno()}"
 
     @classmethod
     async def of(cls, directory: Path) -> Self:
-        """Lists the files as they are now. It is empty if change times cannot be relied on there."""
+        """Returns the listing of the directory's files as they are now. The listing is empty on a file system
+        whose change times cannot be relied on.
+        """
         baseline, not_recent = cls(directory), ("!", "-newerct", f"@{time.time() - RECENT_S}")
         if (await output_of(["stat", "--file-system", "--format=%T", directory])).strip() in _FILE_SYSTEMS:
             # The error of find is ignored: a file that it has left out counts as changed.
@@ -56,8 +61,9 @@ class InitialListing:
         return baseline
 
     async def send_changed(self, stream: ByteStream) -> None:
-        """Writes the path of each file that is new or has changed, and then an empty one. Each ends with a null
-        byte."""
+        """Writes to the stream the path of each file that is new or has changed since the listing, and then an
+        empty path. Each path ends with a null byte.
+        """
         async with started(["bash", "-o", "pipefail", "-c", _CHANGED, self._path], cwd=self._directory) as program:
             while data := await program.stdout.read(PIECE_BYTES):
                 await stream.write(data)
@@ -65,7 +71,9 @@ class InitialListing:
 
 
 async def receive_changed(stream: ByteStream, copy: Path) -> None:
-    """Reads that list, and sees to it that rsync transfers its files. The paths are not trusted."""
+    """Reads the sender's list of changed files from the stream, and marks these files in ``copy`` as outdated, so
+    that rsync transfers them again. The paths are not trusted.
+    """
     rest = b""
     while data := await stream.read():
         *paths, rest = (rest + data).split(b"\0")
@@ -78,6 +86,9 @@ async def receive_changed(stream: ByteStream, copy: Path) -> None:
 
 
 def _mark_outdated(copy: Path, paths: list[bytes]) -> None:
+    """Makes rsync transfer these files of the copy again: gives each a modification time that no source file has,
+    or unlinks it if it has further hard links. No symbolic link is followed.
+    """
     for path in paths:
         *parents, name = path.split(b"/")
         if b".." in parents:

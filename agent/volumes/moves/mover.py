@@ -1,8 +1,10 @@
-"""The jobs of a move (``manager.volume_data.operations.move``).
+"""The jobs that move a volume or a path to another host (``manager.volume_data.operations.move``).
 
-No task can mount a copy before it is installed. That of a plain volume is a volume of the engine under another
-name, whose directory is renamed in the end; that of an xfs volume is marked as incomplete. That of a path is in
-a hidden directory.
+No task can mount the copy on the target before it is installed:
+
+- A plain volume's copy is a volume of the engine under another name, whose directory is renamed in the end.
+- An xfs volume's copy is marked as incomplete.
+- A path's copy is in a hidden directory.
 """
 
 import asyncio
@@ -34,19 +36,22 @@ from pyswarm.common.volumes.settings import BTRFS
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.jobs import MovedVolumes
 
-#: The operation that has made a plain volume.
+#: The label with the ID of the move that has created a plain volume.
 MOVE_LABEL = "com.pyswarm.move"
-#: The source is not told of a move that is cancelled, so it keeps those of the latest ones.
+#: How many initial listings the source keeps. It is not told of a move that is cancelled, so it keeps the listings
+#: of the latest moves.
 _MAX_BASELINES = 32
 
 
 def staging_name(name: str) -> str:
-    """The name of a plain volume's copy. A later move finds and removes what an interrupted one has left."""
+    """Returns the name of the temporary volume that receives a plain volume's copy. It depends only on the
+    volume's name, so that a later move finds and removes what an interrupted move has left.
+    """
     return STAGING_PREFIX + hashlib.sha256(name.encode()).hexdigest()[:12]
 
 
 class Mover:
-    """This host's part in moves, as their source or their target."""
+    """Runs this host's jobs in moves of volumes, both as the source and as the target."""
 
     def __init__(self, engine: Engine, volumes: HostVolumes, clock: Clock) -> None:
         self._engine = engine
@@ -54,11 +59,12 @@ class Mover:
         self._store = volumes.store
         self._paths = volumes.paths
         self._floor = Floor(volumes.store, clock)
-        #: By the volume's name. Without one, as after a restart, the last round reads all files.
+        #: The initial listing of each volume, by name. Without a listing, as after a restart, the last round reads
+        #: all files.
         self._baselines: dict[str, InitialListing] = {}
 
     def register(self, jobs: Jobs) -> None:
-        """Has ``jobs`` hand the orders of moves to this object."""
+        """Registers the handlers of the jobs of moves."""
         jobs.register(actions.MEASURE_MOVE, self._measure)
         jobs.register(actions.SEND_MOVE, self._send)
         jobs.register(actions.REMOVE_MOVED, self._remove)
@@ -84,6 +90,9 @@ class Mover:
         return MovedVolume(name=moved.name, mount_point=moved.mount_point, used_bytes=size_bytes)
 
     async def _source_files(self, moved: MovedVolume, *, tasks_may_run: bool) -> Files:
+        """Returns the files to send for a volume or a path. Raises an error if a container that would disturb the
+        move uses them.
+        """
         if not is_path(moved.name):
             directory = await self._volumes.directory(moved.name)
             await self._require_unused(await self._found(moved.name), tasks_may_run=tasks_may_run)
@@ -97,6 +106,9 @@ class Mover:
         return files
 
     async def _measured(self, name: str) -> MovedVolume:
+        """Returns a volume's size, file system and usage, and takes the initial listing of its files unless btrfs
+        will send it.
+        """
         directory, info = await self._volumes.directory(name), await self._found(name)
         await self._require_unused(info, tasks_may_run=True)
         usage = info.usage
@@ -125,6 +137,9 @@ class Mover:
         raise NotFound(f"get {name}: no such volume")
 
     async def _require_unused(self, info: VolumeInfo, *, tasks_may_run: bool) -> None:
+        """Raises FailedPrecondition if a container that is not a task's has the volume, or if a task runs with it
+        and ``tasks_may_run`` is false.
+        """
         for container_id in info.used_by:
             with suppress(NoSuchContainer):
                 container = await self._engine.inspect(container_id)
@@ -134,10 +149,10 @@ class Mover:
                     )
 
     async def _send(self, job: Job[MoveRound]) -> int:
-        """Returns the number of bytes sent."""
+        """Sends one round of a move to the target with rsync, and returns the number of bytes sent."""
         order = job.request
         name = order.volume.name
-        # A round that fails loses it: the target may have lost power with a file half written.
+        # A round that fails loses the listing, because the target may have lost power with a file half written.
         baseline = self._baselines.pop(name, None)
         async with job.stream() as stream:
             files = await self._source_files(order.volume, tasks_may_run=not order.is_last)
@@ -207,7 +222,7 @@ class Mover:
             # Nothing but the floor limits what a sender writes into a plain volume.
             await (receive() if moved.size_bytes else self._floor.guard(directory, "the copy", receive))
             await flush(directory)
-        # Here, as its failure still lets the tasks go on at the source.
+        # The path is checked in this job, because a failure now still lets the tasks continue at the source.
         if is_path(moved.name) and order.is_last:
             await self._paths.require_writable(moved.name)
 
@@ -227,7 +242,7 @@ class Mover:
             volume = await self._engine.create_volume(moved.name, moved.options, labels)
             if volume.labels.get(MOVE_LABEL) != job.operation_id or volume.used_by:
                 raise _taken(moved.name)
-            # It is gone if a daemon was killed after this step.
+            # The directory is gone already if a daemon was killed after this step.
             if directory.exists():
                 await asyncio.to_thread(rename_durably, directory, Path(volume.mountpoint))
 
@@ -243,5 +258,6 @@ class Mover:
 
 
 def _taken(name: str) -> AlreadyExists:
+    """Returns the error for a target that has a volume of this name already."""
     command = quoted_command("pyswarm volume rm", on_host(os.uname().nodename, name))
     return AlreadyExists(f"a volume {name} exists already: choose another node, or run {command}")

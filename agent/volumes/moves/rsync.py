@@ -33,17 +33,20 @@ _OPTIONS = (
     *("--archive", "--hard-links", "--acls", "--xattrs", "--numeric-ids", "--delete"),
     *("--inplace", "--no-whole-file", "--modify-window=-1", "--no-motd", "--blocking-io"),
 )
-#: Smaller blocks than rsync's own choice send less for a database's scattered pages. Its memory grows with their
-#: number in one file, holes included, and it gives up at 1 GiB. So only up to a length.
+#: The block sizes to choose from, and the most blocks that one file may have. Smaller blocks than rsync's own
+#: choice send less for a database's scattered pages. But rsync's memory grows with the number of blocks in one
+#: file, holes included, and it gives up at 1 GiB.
 _BLOCK_SIZES_BYTES, _MAX_BLOCKS = (8 * 1024, 16 * 1024), 4 * 2**20
-#: Costs less than the relay of what it saves. The ends agree on the algorithm, which is zstd since rsync 3.2.
+#: Compression costs less than relaying the bytes that it saves. The two ends agree on the algorithm, which is zstd
+#: since rsync 3.2.
 _COMPRESSION = ("--compress", "--compress-level=1")
 #: rsync starts a remote shell, which here only connects it with the socket that was its standard input.
 _WITH_SOCKET = ("sh", "-c", 'exec "$@" 3<&0 </dev/null', "sh")
 _REMOTE_SHELL = "sh -c 'exec 2>&- 4<&0; cat <&4 >&3 & exec cat <&3'"
 _CAPABILITIES = "-all,+chown,+dac_override,+fowner,+fsetid,+setfcap,+setgid,+setuid,+sys_chroot"
 _RECEIVER = Confinement(is_isolated=True, capabilities=_CAPABILITIES)
-#: The module's path is the working directory, so that no character of it can mean anything in this file.
+#: The configuration of the receiving rsync daemon. The module's path is the working directory, so that no
+#: character of the real path can have a meaning in this file.
 _CONFIGURATION = """\
 log file = /dev/stderr
 reverse lookup = no
@@ -71,9 +74,13 @@ async def send(
     is_last: bool,
     baseline: InitialListing | None = None,
 ) -> None:
-    """Makes the receiver's directory the same as this one. A round goes by size and time, and leaves files that
-    change meanwhile to the next. The last one also compares the contents of all files that have changed since the
-    ``baseline``, or without one of all files. A single file arrives in that directory."""
+    """Runs one round of rsync over the stream, which makes the receiver's directory the same as ``files``. A
+    single file arrives inside that directory.
+
+    A round compares sizes and modification times, and leaves files that change meanwhile to the next round. The
+    last round also compares the contents of all files that have changed since ``baseline``, or of all files if
+    there is no baseline.
+    """
     directory, name = (files.path.parent, files.path.name) if files.is_file else (files.path, "")
     if is_last and files.is_file:
         await stream.write(os.fsencode(name) + b"\0\0")
@@ -101,7 +108,8 @@ async def send(
 
 async def _options(path: Path, *, is_first: bool) -> list[str]:
     if is_first:
-        # Not compressed, as its progress is the share of the volume's bytes that it has sent.
+        # The first round is not compressed, because its progress is the share of the volume's bytes that it has
+        # sent.
         return [*_OPTIONS, "--sparse"]
     sizes = await file_sizes(path)
     blocks = [f"--block-size={size}" for size in _BLOCK_SIZES_BYTES if sizes.longest_bytes <= size * _MAX_BLOCKS]
@@ -111,8 +119,11 @@ async def _options(path: Path, *, is_first: bool) -> list[str]:
 
 
 async def receive(stream: ByteStream, directory: Path, *, is_last: bool) -> None:
-    """Lets the sender change the directory, and nothing else. The sender's rsync does not report every file that
-    fails here, so a copy is whole only if both ends return."""
+    """Receives one round of rsync from the stream into ``directory``. The sender can change nothing outside that
+    directory.
+
+    The sender's rsync does not report every file that fails here, so a copy is complete only if both ends succeed.
+    """
     if is_last:
         await receive_changed(stream, directory)
     with tempfile.NamedTemporaryFile("w", prefix="pyswarm-rsyncd-") as configuration:
@@ -127,6 +138,7 @@ async def receive(stream: ByteStream, directory: Path, *, is_last: bool) -> None
 
 
 def _explained(exit_code: int, stderr: str) -> PyswarmError:
+    """Returns the error to raise for a failed rsync, with a message for users."""
     if exit_code < 0:
         return Unavailable(f"rsync was ended by signal {-exit_code}")
     if any(text in stderr for text in _NO_ROOM):
@@ -148,7 +160,9 @@ async def _run(
     *,
     to_socket: bool = True,
 ) -> tuple[int, str]:
-    """Runs a program whose standard input is a socket to the stream; returns its exit code and its messages."""
+    """Runs a program whose standard input is a socket that is relayed to and from the stream. Returns its exit
+    code and its standard error. With ``to_socket``, the socket is its standard output too.
+    """
     ours, theirs = socket.socketpair()
     with ours, theirs, suppress(ProgramFailed):
         stdout = theirs.fileno() if to_socket else DEVNULL
@@ -160,7 +174,9 @@ async def _run(
 
 
 async def _from_stream(stream: ByteStream, sock: socket.socket) -> None:
-    """Ends only with the stream's error."""
+    """Passes the stream's data on to the socket, and then waits for the stream to fail. It never returns normally,
+    and ends only by raising the stream's error.
+    """
     async for data in stream:
         with suppress(ConnectionError):
             await asyncio.get_running_loop().sock_sendall(sock, data)
@@ -170,7 +186,7 @@ async def _from_stream(stream: ByteStream, sock: socket.socket) -> None:
 
 
 async def _to_stream(sock: socket.socket, stream: ByteStream, ended: asyncio.Future[tuple[int, str]]) -> None:
-    """Passes the program's output on until it has ended."""
+    """Passes a program's output from the socket on to the stream, and returns when the program has ended."""
     with suppress(ConnectionError):
         while data := await asyncio.get_running_loop().sock_recv(sock, PIECE_BYTES):
             await stream.write(data)

@@ -1,1 +1,3 @@
-"""The paths of this host that the swarm keeps like volumes. Their files are never deleted."""
+"""Inspects, fills and renames the host directories and files that the swarm keeps like volumes. A user's own files
+in them are never deleted.
+"""

@@ -30,14 +30,20 @@ _NEW, _OLD_PREFIX = "new", "old-"
 
 
 class Exchange:
-    """The exchange of one mount point's entries. No container may use the mount point meanwhile."""
+    """Replaces the entries of one mount point with other data, in steps that can be completed or undone after a
+    crash. No container may use the mount point meanwhile.
+    """
 
     def __init__(self, mount_point: str) -> None:
         self._path = Path(mount_point)
 
     def run(self, source: Path | None, kept_name: str) -> None:
-        """Gives the mount point the entries of ``source``, a directory of its file system, or else none. The
-        present entries are kept under ``kept_name``, which ``source`` may have had. Call ``settle`` first."""
+        """Replaces the mount point's entries with those of ``source``, a directory on the same file system. If
+        ``source`` is None, the mount point is only emptied.
+
+        The former entries are kept in ``KEPT_DIRECTORY`` under ``kept_name``, which may be where ``source`` was.
+        Call ``settle`` first.
+        """
         with opened(self._path) as top:
             outgoing = self._outgoing(top, source, kept_name)
             (top / EXCHANGE_DIRECTORY).mkdir(mode=0o700)
@@ -53,7 +59,9 @@ class Exchange:
         self.settle()
 
     def settle(self) -> None:
-        """Undoes or completes an exchange that has begun. Does nothing if there is none."""
+        """Completes an interrupted exchange if it was decided already, and otherwise undoes it. Does nothing if no
+        exchange has begun.
+        """
         with opened(self._path) as top:
             if not os.path.lexists(top / EXCHANGE_DIRECTORY):
                 return
@@ -72,7 +80,9 @@ class Exchange:
             sync_folder(top)
 
     def _outgoing(self, top: Path, source: Path | None, kept_name: str) -> list[str]:
-        """Returns the entries that are to be kept. Raises an error for what would block a decided exchange."""
+        """Returns the names of the mount point's entries that have to make way for the new data. Raises an error
+        now for anything that would block the exchange once it is decided.
+        """
         kept = top / KEPT_DIRECTORY / kept_name
         if os.path.lexists(kept) and not (source is not None and os.path.samestat(kept.lstat(), source.lstat())):
             raise AlreadyExists(f"{self._path / KEPT_DIRECTORY / kept_name} exists already: move it away")
@@ -94,6 +104,7 @@ class Exchange:
         return outgoing
 
     def _keep_old(self, top: Path, work: Path) -> None:
+        """Moves the directory with the former entries into ``KEPT_DIRECTORY``, or removes it if it has no data."""
         for name in _old_directories(work):
             with opened_in(work, name) as old, os.scandir(old) as entries:
                 has_data = any(map(is_data, entries))
@@ -126,7 +137,9 @@ class Exchange:
             (work / name).rmdir()
 
     def _move(self, names: Iterable[str], source: Path, target: Path) -> None:
-        """Moves entries, so that a crash after the return does not undo it."""
+        """Moves the named entries from ``source`` to ``target``, and flushes both directories, so that a crash
+        after the return does not undo the move. Raises FailedPrecondition instead of overwriting an entry.
+        """
         for name in names:
             if os.path.lexists(target / name):
                 raise FailedPrecondition(f"something else has written {self._path / name} meanwhile: move it away")

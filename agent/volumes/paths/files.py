@@ -6,13 +6,13 @@ from typing import NamedTuple
 
 
 class Files(NamedTuple):
-    """The files of a volume or a path."""
+    """Says where the files of a volume or a host path are, and which directories among them a copy leaves out."""
 
     path: Path
     is_file: bool = False
-    #: The network file systems that are mounted among them.
+    #: The mount points of network file systems below the path.
     shares: tuple[Path, ...] = ()
-    #: Containers may have them by a bind mount, too.
+    #: Whether the files are a path of the host, which containers may also reach by a bind mount.
     is_host_path: bool = False
     #: The directories that pyswarm keeps inside a mount point, such as that of its replaced data.
     hidden: tuple[Path, ...] = ()

@@ -1,4 +1,6 @@
-"""Reads, fills and renames the paths of this host, with the checks that no order can skip."""
+"""Reads, fills and renames the host paths that the swarm keeps like volumes. The host makes its own safety checks
+here, which no order of the leader can skip.
+"""
 
 import asyncio
 import itertools
@@ -27,21 +29,26 @@ from pyswarm.common.types.volume import TaskVolume
 
 T = TypeVar("T")
 
-#: Within the time that the leader waits for the answer to a query.
+#: The timeout for inspecting a path for a query. It is shorter than the leader waits for the answer.
 _QUERY_TIMEOUT_S = 2.0
-#: A disk may have to spin up.
+#: The timeout for inspecting a path for a job or a task. A disk may have to spin up.
 _TIMEOUT_S = 30.0
 
 
 class _Calls(Generic[T]):
-    """Runs calls that hang for as long as a file server is away, with at most one thread for each key."""
+    """Runs blocking calls in threads, with a timeout, and with at most one thread for each key. Such a call can
+    hang for as long as a file server is unreachable.
+    """
 
     def __init__(self) -> None:
         #: By key, the call and when it began.
         self._running: dict[str, tuple[asyncio.Future[T], float]] = {}
 
     async def result(self, key: str, call: Callable[[], T], timeout_s: float) -> T | None:
-        """Returns None once the call has taken ``timeout_s``, and so at once if an earlier one still hangs."""
+        """Runs ``call`` in a thread and returns its result, or None if it takes longer than ``timeout_s``. An
+        earlier call with the same key is waited for first. If that has hung for ``timeout_s`` already, None is
+        returned at once.
+        """
         # The result of an earlier call may be from before a change that the caller has made.
         if key in self._running and not await self._ends(key, timeout_s):
             return None
@@ -53,6 +60,9 @@ class _Calls(Generic[T]):
         return running.result() if await self._ends(key, timeout_s) else None
 
     async def _ends(self, key: str, timeout_s: float) -> bool:
+        """Waits for the key's running call until ``timeout_s`` after its start, and returns whether it has
+        ended.
+        """
         running, began_s = self._running[key]
         left_s = began_s + timeout_s - asyncio.get_running_loop().time()
         await asyncio.wait([running], timeout=max(left_s, 0))
@@ -60,8 +70,12 @@ class _Calls(Generic[T]):
 
 
 class HostPaths:
-    """``notes`` is a directory that remembers which operation has last filled each path, so that a repeated job
-    does not take that data for a user's. ``space`` returns the free bytes of a path's disk, and its floor."""
+    """Inspects, fills and renames the host directories and files that the swarm keeps like volumes.
+
+    ``notes`` is a directory that records which operation has last filled each path, so that a repeated job does
+    not take that data for a user's. ``space`` returns the free bytes of a path's disk, and how many must stay
+    free.
+    """
 
     def __init__(
         self, engine: Engine, inspector: Inspector, notes: Path, space: Callable[[Path], tuple[int, int]]
@@ -77,13 +91,16 @@ class HostPaths:
     # --- reading ---
 
     async def inspect(self, paths: Iterable[str]) -> list[PathInfo]:
-        """Answers the leader's query."""
+        """Returns what this host has at each of the paths, as the answer to the leader's query."""
         return [seen.info for seen in await self._see_all(list(paths), _QUERY_TIMEOUT_S)]
 
     async def _seen(self, path: str) -> Seen:
         return (await self._see_all([path], _TIMEOUT_S))[0]
 
     async def _see_all(self, paths: Sequence[str], timeout_s: float) -> list[Seen]:
+        """Inspects the paths in parallel. For a path whose file system does not answer in time, the result is a
+        guess that refuses any use.
+        """
         if any(not path.startswith("/") or "\0" in path for path in paths):
             raise InvalidArgument("the order names no absolute path")
         probes = await asyncio.gather(
@@ -108,14 +125,18 @@ class HostPaths:
         return found
 
     async def files(self, path: str, mount_point: str = "") -> Files:
-        """The files to copy. Raises FailedPrecondition if they are left out, missing or off ``mount_point``."""
+        """Returns the files of a path, for a backup or a move. Raises FailedPrecondition if the swarm leaves such
+        a path out, or if its data is missing or no longer on the file system at ``mount_point``.
+        """
         seen = await self._seen(path)
         if reason := seen.info.left_out or seen.why_missing(mount_point):
             raise FailedPrecondition(f"{path} cannot be copied, as it {reason}")
         return seen.files
 
     async def require_for_task(self, volume: TaskVolume) -> None:
-        """Raises FailedPrecondition if a task would start without the path's data."""
+        """Raises FailedPrecondition if a task would start without the path's data. An interrupted exchange of a
+        mount point's entries is completed or undone first.
+        """
         seen = await self._seen(volume.name)
         if seen.is_half_exchanged:
             await self.require_unused(volume.name, tasks_may_run=False)
@@ -127,8 +148,12 @@ class HostPaths:
             )
 
     async def require_no_received_link(self, source: str, *, is_recorded: bool) -> None:
-        """Raises FailedPrecondition if a link in data that the swarm has written here would give a task a system's
-        directory, or other files in place of recorded ones. Whoever made that data has chosen where it leads."""
+        """Raises FailedPrecondition if a symbolic link in restored or moved data leads a task's mount ``source``
+        out of that data. Whoever made the data has chosen where the link leads.
+
+        Such a link is refused if the swarm has recorded ``source``, or if it leads to a path that the swarm leaves
+        out, such as a system directory.
+        """
         received = {str(above) for above in Path(source).parents if (self._notes / key_of(str(above))).exists()}
         if received:
             seen = await self._seen(source)
@@ -139,8 +164,9 @@ class HostPaths:
                 )
 
     async def require_leading_to(self, path: str, real_path: str) -> None:
-        """Raises FailedPrecondition unless the path's links lead to ``real_path``. A container may have changed
-        one."""
+        """Raises FailedPrecondition unless the path's symbolic links lead to ``real_path``. A container may have
+        changed a link.
+        """
         seen = await self._seen(path)
         if reason := seen.info.left_out or (not seen.info.real_path and seen.info.refusal):
             raise FailedPrecondition(f"{path} cannot be written, as it {reason}")
@@ -148,7 +174,9 @@ class HostPaths:
             raise FailedPrecondition(f"{path} no longer leads to {real_path}: see 'pyswarm status'")
 
     async def require_unused(self, path: str, *, tasks_may_run: bool, readers_may_run: bool = False) -> None:
-        """Raises VolumeInUse if a container runs that has mounted the path or one below it."""
+        """Raises VolumeInUse if a running container has mounted the path, or a path below it. ``tasks_may_run``
+        exempts the containers of tasks, and ``readers_may_run`` exempts read-only mounts.
+        """
         for user in await self._engine.mount_users():
             may_run = (user.is_task and tasks_may_run) or (readers_may_run and not user.is_writable)
             if user.is_running and is_within(user.source, path) and not may_run:
@@ -157,8 +185,9 @@ class HostPaths:
     # --- writing ---
 
     async def require_writable(self, path: str, *, replaces: bool = False) -> Seen:
-        """Raises FailedPrecondition unless new data may be put at the path, and AlreadyExists if it has some,
-        unless the new data ``replaces`` that."""
+        """Checks that new data may be put at the path, and returns the path's state. Raises FailedPrecondition if
+        the path may not be written, and AlreadyExists if it has data and ``replaces`` is false.
+        """
         seen = await self._seen(path)
         if seen.info.refusal:
             raise FailedPrecondition(f"{path} cannot be written, as it {seen.info.refusal}")
@@ -167,7 +196,9 @@ class HostPaths:
         return seen
 
     async def begin(self, path: str, labels: Mapping[str, str], *, replaces: bool = False) -> None:
-        """Makes the empty directory that ``staged`` opens. ``labels`` say whether the path is a single file."""
+        """Creates the empty staging directory in which new data for the path is collected, in place of any earlier
+        one. ``labels`` say whether the data is a single file. Raises an error if the path cannot take the data.
+        """
         seen, is_file = await self.require_writable(path, replaces=replaces), FILE_LABEL in labels
         is_empty = seen.info.state is PathState.EMPTY
         if is_file and seen.is_mount_point:
@@ -181,24 +212,26 @@ class HostPaths:
 
     @contextmanager
     def staged(self, path: str) -> Iterator[Path]:
-        """The directory for the new data. Raises NotFound."""
+        """Yields the staging directory in which the path's new data is collected. Raises NotFound if ``begin`` has
+        not created it, or it was removed.
+        """
         with Staging(path).data() as data:
             yield data
 
     def is_filled_by(self, path: str, operation_id: str) -> bool:
-        """Whether the operation has begun to install its data."""
+        """Returns whether this operation is the last one that has begun to install data at the path."""
         with suppress(FileNotFoundError):
             return (self._notes / key_of(path)).read_bytes() == operation_id.encode()
         return False
 
     def note_filled(self, path: str, operation_id: str) -> None:
-        """Remembers that the operation has begun to install its data."""
+        """Records durably that this operation has begun to install its data at the path."""
         for directory in (self._notes.parent, self._notes):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_durably(self._notes / key_of(path), operation_id.encode())
 
     async def has_staged(self, path: str) -> bool:
-        """Whether new data waits to be installed."""
+        """Returns whether new data for the path waits in its staging directory."""
 
         def look() -> bool:
             with suppress(NotFound), self.staged(path) as data:
@@ -208,12 +241,17 @@ class HostPaths:
         return await run_in_own_thread(look, "paths")
 
     async def _seal(self, path: str, *, is_file: bool) -> None:
+        """Removes setuid and setgid bits and file capabilities from the path's staged files, and flushes them to
+        the disk.
+        """
         await _uninterrupted(partial(Staging(path).seal, is_file=is_file))
         with self.staged(path) as data:
             await output_of(["sync", "--file-system", data])
 
     async def install(self, path: str, labels: Mapping[str, str], operation_id: str) -> None:
-        """Puts the new data at the path, which has to be missing or empty."""
+        """Moves the staged data to the path, which has to be missing or empty, and removes the staging directory.
+        The same operation can repeat the call after an interruption.
+        """
         if not self.is_filled_by(path, operation_id):
             await self._seal(path, is_file=FILE_LABEL in labels)
             await self.require_writable(path)
@@ -223,8 +261,10 @@ class HostPaths:
         await self.discard(path)
 
     async def exchange_entries(self, path: str, kept: str, operation_id: str, *, is_staged: bool) -> None:
-        """Gives a mount point the new data, or else the entries of ``kept``, which then gets the present ones. The
-        caller has checked ``require_writable`` and ``require_unused``."""
+        """Replaces the entries of the mount point ``path`` with the staged data, or with the entries of ``kept``
+        if ``is_staged`` is false. In both cases, ``kept`` gets the former entries. The caller has checked
+        ``require_writable`` and ``require_unused``.
+        """
         if is_staged:
             await self._seal(path, is_file=False)
         self.note_filled(path, operation_id)
@@ -247,14 +287,16 @@ class HostPaths:
                     raise FailedPrecondition(f"the restore of {path} cannot continue: {exc.strerror}") from exc
 
     async def discard(self, path: str) -> None:
-        """Removes the new data that was not installed."""
+        """Deletes the path's staging directory, with any new data that was not installed."""
         staging = Staging(path)
         with staging.holder() as holder:
             if holder is not None:
                 await output_of(["rm", "-rf", "--one-file-system", "--", holder / staging.name])
 
     async def rename(self, path: str, new_path: str) -> None:
-        """Gives the path another name on its file system. The caller has checked ``require_writable``."""
+        """Renames a path within its file system. Raises AlreadyExists if ``new_path`` exists. The caller has
+        checked ``require_writable``.
+        """
 
         def work() -> None:
             with entry_of(path) as source, entry_of(new_path) as target:
@@ -277,18 +319,23 @@ class HostPaths:
             raise FailedPrecondition(f"{path} cannot be swapped with {other}: {exc.strerror}") from exc
 
     async def inode(self, path: str) -> int:
-        """Tells the path's data from that of another after a rename. Raises FailedPrecondition."""
+        """Returns the inode number of the path, by which its data is recognized after a rename. Raises
+        FailedPrecondition if the path is missing or may not be read.
+        """
         files = await self.files(path)
         return (await run_in_own_thread(files.path.lstat, "paths")).st_ino
 
     async def exists(self, path: str) -> bool:
-        """Whether anything is at the path."""
+        """Returns whether anything is at the path. A path whose file system does not answer counts as existing."""
         return (await self._seen(path)).info.state is not PathState.MISSING
 
     async def set_aside(self, path: str, suffix: str) -> str:
-        """Renames an outdated copy to ``PATH-SUFFIX``, with a number if that is taken, and returns that path.
-        Empty if there is no data. A mount point keeps its entries under such a name inside itself. Raises
-        VolumeInUse while any container that is not a task mounts the path."""
+        """Renames an outdated copy to ``PATH-SUFFIX``, with a number if that is taken, and returns the new path.
+        Returns an empty string if the path has no data. A mount point keeps its entries under such a name inside
+        itself.
+
+        Raises VolumeInUse while a task runs with the path, or any other container mounts it.
+        """
         await self.require_writable(path, replaces=True)
         await self.settle_exchange(path)
         seen = await self._seen(path)
@@ -311,7 +358,9 @@ class HostPaths:
 
 
 async def _uninterrupted(work: Callable[[], T]) -> T:
-    """A thread that outlived its cancelled job would work beside the next one."""
+    """Runs ``work`` in a thread and returns its result. If the caller is cancelled, it still waits for the thread,
+    which would otherwise work at the same time as the next job.
+    """
     running = asyncio.ensure_future(run_in_own_thread(work, "paths"))
     try:
         return await asyncio.shield(running)

@@ -30,7 +30,9 @@ _NO_LOGIN = ("nologin", "false")
 
 
 class PathProbe(NamedTuple):
-    """What the file system says about a path. ``real`` is where its links lead."""
+    """What the file system says about one path, before it is judged. ``real`` is the path with its symbolic links
+    resolved.
+    """
 
     path: str
     real: str
@@ -47,7 +49,7 @@ class PathProbe(NamedTuple):
 
 
 class HostTables(NamedTuple):
-    """What holds for all paths of this host at one moment."""
+    """The facts about this host that are needed to judge any path: its mounts, fstab and protected directories."""
 
     mounts: Sequence[MountEntry]
     #: The entries of fstab that are not mounted.
@@ -58,21 +60,27 @@ class HostTables(NamedTuple):
 
 
 class Seen(NamedTuple):
-    """A path at one moment. ``files`` is where its links lead."""
+    """The result of inspecting a host path. ``info`` is what the leader is told, and ``files`` has the path with
+    its symbolic links resolved.
+    """
 
     info: PathInfo
     files: Files
-    #: Why its files may not be all that belong there, as a phrase that follows "it".
+    #: Why files that belong at the path may be missing, as a phrase that follows "it". Empty if nothing suggests
+    #: that.
     gap: str = ""
     is_half_exchanged: bool = False
 
     @property
     def is_mount_point(self) -> bool:
-        """Whether a file system begins there."""
+        """Whether the path, with its links resolved, is a mount point."""
         return self.info.mount_point == str(self.files.path)
 
     def why_missing(self, mount_point: str) -> str:
-        """Why this is not the data that was recorded on ``mount_point``, which is empty if that is not known."""
+        """Returns why the path lacks its recorded data, as a phrase that follows "it", or an empty string if
+        nothing is wrong. ``mount_point`` is where the path's file system was mounted when it was recorded, or
+        empty if that is unknown.
+        """
         if mount_point not in ("", self.info.mount_point):
             return f"is no longer on the file system at {mount_point}"
         if self.is_half_exchanged:
@@ -81,7 +89,9 @@ class Seen(NamedTuple):
 
 
 def probe(path: str) -> PathProbe:
-    """Asks the file system about a path. ``free_bytes`` is left at 0."""
+    """Asks the file system about a path, and returns the answers. It blocks for as long as the file system does
+    not respond. ``free_bytes`` is left at 0.
+    """
     real = os.path.realpath(path)
     state, mode = _state_and_mode(real)
     return PathProbe(
@@ -99,7 +109,10 @@ def probe(path: str) -> PathProbe:
 
 @dataclass(frozen=True, kw_only=True)
 class Inspector:
-    """``own`` returns the directories of the engine and of pyswarm, and ``rule`` is ``why_left_out``."""
+    """Reads the host's mounts and accounts, and judges whether the swarm may read or write at a path. ``own``
+    returns the directories of the engine and of pyswarm. ``rule`` returns why a path is left out, or an empty
+    string.
+    """
 
     own: Callable[[], Iterable[str]] = tuple
     rule: Callable[[str, Iterable[str], Iterable[str]], str] = why_left_out
@@ -107,11 +120,15 @@ class Inspector:
     fstab: Path = FSTAB
 
     def mounts(self) -> list[MountEntry]:
-        """Reads the kernel's table, which never waits for a file system."""
+        """Returns the host's mounts, without autofs. It reads the kernel's table, which never waits for a file
+        system.
+        """
         return [mount for mount in read_mounts(self.mountinfo) if mount.type != "autofs"]
 
     def tables(self) -> HostTables:
-        """Reads the mounts, fstab and the accounts. It may block."""
+        """Returns the host's mounts, the entries of fstab that are not mounted, and the directories of the engine,
+        pyswarm and the users. It may block.
+        """
         mounts = self.mounts()
         points = {"/", *(mount.point for mount in mounts)}
         unmounted = []
@@ -127,7 +144,9 @@ class Inspector:
         return HostTables(mounts, unmounted, own, homes)
 
     def judge(self, found: PathProbe, tables: HostTables) -> Seen:
-        """Returns what a probe means for backups and restores."""
+        """Judges a probed path: returns its state, its files, and why it may not be backed up or written, if so.
+        It does no I/O.
+        """
         real = found.real
         holder = _holder(real, tables.mounts)
         inside = [mount for mount in tables.mounts if mount.point != real and is_within(mount.point, real)]
@@ -152,6 +171,7 @@ class Inspector:
         return Seen(info, files, escaped(gap), found.has_exchange_directory and holder.point == real)
 
     def _why_left_out(self, found: PathProbe, holder: MountEntry, tables: HostTables) -> str:
+        """Returns why the swarm does not keep this path, as a phrase that follows "it", or an empty string."""
         if reason := self.rule(found.path, tables.own, tables.homes):
             return reason
         if found.real != found.path and (reason := self.rule(found.real, tables.own, tables.homes)):
@@ -162,7 +182,9 @@ class Inspector:
 
 
 def guess(path: str, mounts: Sequence[MountEntry]) -> Seen:
-    """Returns what can be said of a path whose file system does not answer."""
+    """Returns the result for a path whose file system does not answer. The path is assumed to have data, and may
+    be neither copied nor written.
+    """
     holder = _holder(path, mounts)
     info = PathInfo(
         state=PathState.DATA,
@@ -197,13 +219,17 @@ def _own_mode(path: Path) -> int:
 
 
 def _holder(path: str, mounts: Sequence[MountEntry]) -> MountEntry:
-    """The mount that has the path. Of several at one point, the latest hides the others."""
+    """Returns the mount whose file system has the path. Of several mounts at one point, the latest hides the
+    others.
+    """
     above = (mount for mount in reversed(mounts) if is_within(path, mount.point))
     return max(above, key=lambda mount: len(mount.point), default=MountEntry("/", "", ""))
 
 
 def _hidden(found: PathProbe, holder: MountEntry, inside: Sequence[MountEntry]) -> tuple[Path, ...]:
-    """Returns where pyswarm may have directories of its own in the path."""
+    """Returns the directories in the path that pyswarm may have made for staged, exchanged or replaced data.
+    Backups and copies leave them out.
+    """
     if not stat.S_ISDIR(found.mode):
         return ()
     points = [mount.point for mount in inside if not mount.is_network]
@@ -217,11 +243,17 @@ def _hidden(found: PathProbe, holder: MountEntry, inside: Sequence[MountEntry]) 
 
 
 def _outside_of(path: str, real: str) -> list[str]:
+    """Returns the directories above ``path`` that its symbolic links lead out of. ``real`` is the resolved
+    path.
+    """
     parents = map(str, Path(path).parents) if real != path else ()
     return [above for above in parents if not is_within(real, os.path.realpath(above))]
 
 
 def _why_unreachable(path: str) -> str:
+    """Returns which symbolic link or file is in the way of the path, as a phrase that follows "it", or an empty
+    string.
+    """
     for above in reversed(Path(path).parents):
         mode = _own_mode(above)
         if stat.S_ISLNK(mode):
@@ -232,6 +264,7 @@ def _why_unreachable(path: str) -> str:
 
 
 def _not_mounted(path: str, entry: MountEntry) -> str:
+    """Returns how the path relates to an entry of fstab that is not mounted, as a phrase that follows "it"."""
     if entry.point == path:
         return "is listed in fstab, but not mounted"
     relation = "is below" if is_within(path, entry.point) else "contains"
@@ -239,14 +272,18 @@ def _not_mounted(path: str, entry: MountEntry) -> str:
 
 
 def _hides_data(entry: MountEntry, path: str, state: PathState) -> bool:
-    """Whether data of the path is likely to be on the file system of an entry that is not mounted."""
+    """Returns whether some of the path's data is likely to be on the file system of ``entry``, which is in fstab
+    but not mounted.
+    """
     if is_within(path, entry.point):
         return state is not PathState.DATA
     return not entry.is_network and "noauto" not in entry.options
 
 
 def _why_fixed(found: PathProbe, holder: MountEntry, inside: Sequence[MountEntry]) -> str:
-    """Why no other data can take the path's place."""
+    """Returns why the path's data cannot be replaced, such as a mount inside it or a read-only file system. The
+    result is a phrase that follows "it", or empty if the data can be replaced.
+    """
     if inside:
         return f"contains the mount point {inside[0].point}"
     if holder.point == found.real and not stat.S_ISDIR(found.mode):

@@ -1,4 +1,6 @@
-"""The entries of a user's directory that are not the user's data."""
+"""The names of the entries in a user's directory that are not the user's data, such as pyswarm's staging
+directories and ``lost+found``.
+"""
 
 import hashlib
 import os
@@ -14,7 +16,7 @@ LOST_AND_FOUND = "lost+found"
 
 
 def key_of(path: str) -> str:
-    """Returns a short text that stands for the path in the names of files."""
+    """Returns a short hash of the path, which stands for the path in the names of files."""
     return hashlib.sha256(os.fsencode(path)).hexdigest()[:16]
 
 

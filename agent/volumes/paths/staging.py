@@ -22,7 +22,11 @@ _PRIVILEGES = stat.S_ISUID | stat.S_ISGID
 
 @contextmanager
 def opened(directory: Path, *, creates: bool = False) -> Iterator[Path]:
-    """A name for the directory that no rename changes, also for child processes. Raises OSError for a link."""
+    """Opens a directory without following any symbolic link, and yields a path in ``/proc`` for its descriptor. No
+    rename changes where that path leads, and child processes can use it too.
+
+    ``creates`` makes the missing directories. Raises OSError for a link.
+    """
     with ExitStack() as descriptors:
         descriptor = None
         for name in directory.parts:
@@ -36,7 +40,9 @@ def opened(directory: Path, *, creates: bool = False) -> Iterator[Path]:
 
 @contextmanager
 def opened_in(directory: Path, name: str) -> Iterator[Path]:
-    """Like ``opened``, for an entry of a directory that is opened already."""
+    """Opens the subdirectory ``name`` of a directory that is opened already, and yields a path in ``/proc`` for
+    its descriptor. Raises OSError if the entry is a symbolic link.
+    """
     descriptor = os.open(directory / name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
         yield Path(f"/proc/{os.getpid()}/fd/{descriptor}")
@@ -46,13 +52,17 @@ def opened_in(directory: Path, name: str) -> Iterator[Path]:
 
 @contextmanager
 def entry_of(path: str | Path) -> Iterator[Path]:
-    """The path, in its ``opened`` directory."""
+    """Opens the path's parent directory without following symbolic links, and yields the path by way of that
+    descriptor, so that nobody can redirect it meanwhile.
+    """
     with opened(Path(path).parent) as parent:
         yield parent / Path(path).name
 
 
 class Staging:
-    """The hidden directory of one path, which is inside or beside it."""
+    """The hidden staging directory in which new data for one host path waits until it is complete. It is inside
+    the path or beside it.
+    """
 
     def __init__(self, path: str) -> None:
         self._path = Path(path)
@@ -60,7 +70,9 @@ class Staging:
 
     @contextmanager
     def holder(self) -> Iterator[Path | None]:
-        """The directory in which it is; None if there is none."""
+        """Yields the opened directory that contains the staging directory: the path itself or its parent. Yields
+        None if there is no staging directory.
+        """
         for directory in (self._path, self._path.parent):
             with ExitStack() as stack:
                 try:
@@ -73,7 +85,9 @@ class Staging:
         yield None
 
     def create(self, *, is_inside: bool) -> None:
-        """Makes it, and the directories above the path as Docker would."""
+        """Creates the staging directory inside or beside the path, and any missing directories above it, as Docker
+        would.
+        """
         with opened(self._path if is_inside else self._path.parent, creates=True) as holder:
             (holder / self.name).mkdir(mode=0o700)
         with self.data() as data:
@@ -81,7 +95,11 @@ class Staging:
 
     @contextmanager
     def data(self) -> Iterator[Path]:
-        """The directory for the new files, or for the one new file. It is gone once they are installed."""
+        """Yields the path of the directory with the new files, or with the one new file. Installing the data
+        empties that directory or renames it away.
+
+        Raises NotFound without a staging directory, and FailedPrecondition if other users have access to it.
+        """
         with self.holder() as holder:
             if holder is None:
                 raise NotFound(f"the new data for {self._path} was removed")
@@ -92,7 +110,10 @@ class Staging:
                 yield staging / _DATA
 
     def seal(self, *, is_file: bool) -> None:
-        """Takes from the new files what would give the users of this host other privileges."""
+        """Removes the setuid and setgid bits and the file capabilities from the staged files, as they would give
+        this host's users further privileges. With ``is_file``, raises FailedPrecondition unless the data is a
+        single file.
+        """
         with self.data() as data:
             if is_file and [entry.is_file(follow_symlinks=False) for entry in os.scandir(data)] != [True]:
                 raise FailedPrecondition(f"{self._path} is a file, but the new data is not a single file")
@@ -106,7 +127,9 @@ class Staging:
                             _drop_privileges(entry)
 
     def install(self, *, is_file: bool) -> None:
-        """Gives the path the new data, or what an interrupted call has left of it. Overwrites no data."""
+        """Moves the staged data to the path, or the rest of it after an interrupted call. Raises
+        FailedPrecondition instead of overwriting any data.
+        """
         with suppress(NotFound), self.data() as data, entry_of(self._path) as target:
             if not data.exists():
                 return
@@ -120,7 +143,9 @@ class Staging:
                 self._rename(data, target)
 
     def _fill(self, data: Path) -> None:
-        """The directory stays, as it may be a mount point, or be mounted in a container."""
+        """Moves the entries of ``data`` into the existing directory at the path, which also gets the attributes of
+        ``data``. The directory itself is not replaced, as it may be a mount point or be mounted in a container.
+        """
         with opened(self._path) as target:
             for name in os.listdir(data):
                 if name != LOST_AND_FOUND:
@@ -138,7 +163,9 @@ class Staging:
 
 
 def _remove_if_empty(target: Path) -> None:
-    """Docker makes a directory where a file is missing."""
+    """Removes ``target`` if it is an empty file or an empty directory, which Docker makes where a mounted file is
+    missing. Raises OSError for a directory that is not empty.
+    """
     with suppress(FileNotFoundError):
         status = target.lstat()
         if stat.S_ISDIR(status.st_mode):

@@ -14,19 +14,23 @@ from pyswarm.common.types.replacement import FormerData, Swap
 
 
 class PathSwaps:
-    """The steps of ``volume restore --replace`` for a path."""
+    """Carries out the steps of ``volume restore --replace`` for a host path."""
 
     def __init__(self, paths: HostPaths) -> None:
         self._paths = paths
 
     async def prepare(self, swap: Swap) -> None:
-        """Checks the path while its tasks may still run, and removes what an earlier restore has left."""
+        """Checks that the path's data can be replaced, while its tasks may still run. Also cleans up what an
+        earlier restore has left.
+        """
         await self._paths.settle_exchange(swap.location)
         await self._require_swappable(swap, tasks_may_run=True)
         await self._paths.discard(swap.location)
 
     async def check(self, swap: Swap) -> int:
-        """Checks the path once its tasks have stopped, and returns the inode of the new data."""
+        """Checks that the path's data can be replaced, now that its tasks have stopped. Returns the inode of the
+        new data.
+        """
         await self._require_swappable(swap, tasks_may_run=False)
         if not swap.is_staged:
             return await self._paths.inode(swap.incoming)
@@ -34,7 +38,9 @@ class PathSwaps:
             return data.stat().st_ino
 
     async def swap(self, swap: Swap, operation_id: str) -> FormerData:
-        """Gives the path the new data, unless an earlier call has done that."""
+        """Gives the path the new data, unless an earlier call has done that. Returns whether the former data is
+        kept (``INTACT``) or there was none (``MISSING``).
+        """
         if swap.is_staged and swap.location != swap.name:
             # Tasks mount the path by its name, and the links in restored data are not trusted.
             self._paths.note_filled(swap.name, operation_id)
@@ -47,7 +53,9 @@ class PathSwaps:
         return FormerData.INTACT if await self._paths.exists(swap.kept) else FormerData.MISSING
 
     async def discard(self, swap: Swap) -> None:
-        """Leaves the path with all of its old data or all of the new, and removes new data that it did not get."""
+        """Cleans up after a swap, however far it came: leaves the path with all of its old data or all of the new,
+        and deletes staged data that was not installed.
+        """
         await self._paths.settle_exchange(swap.location)
         await self._paths.discard(swap.location)
         if swap.is_staged and not await self._paths.exists(swap.location) and await self._paths.exists(swap.kept):
@@ -76,6 +84,7 @@ class PathSwaps:
         await self._paths.install(swap.location, swap.labels, operation_id)
 
     async def _bring_back(self, swap: Swap) -> None:
+        """Puts data that was replaced earlier back at the path, in exchange for the path's present data."""
         if not await self._paths.exists(swap.location):
             await self._require_swappable(swap, tasks_may_run=False)
             await self._paths.rename(swap.kept, swap.location)
@@ -84,7 +93,12 @@ class PathSwaps:
             await self._paths.exchange(swap.kept, swap.location)
 
     async def _require_swappable(self, swap: Swap, *, tasks_may_run: bool) -> None:
-        """A container that runs would go on with the old data. One that is stopped gets the new."""
+        """Raises an error if the path's data cannot be replaced now, for example because the path is not writable
+        or a running container uses it.
+
+        A running container would continue with the old data. A stopped container is no obstacle, as it gets the
+        new data.
+        """
         paths = self._paths
         if swap.location != swap.name:
             await paths.require_leading_to(swap.name, swap.location)

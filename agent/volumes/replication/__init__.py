@@ -1,1 +1,3 @@
-"""Copies btrfs volumes to other hosts, and makes such a copy the volume: for standbys and moves."""
+"""Replicates btrfs volumes to other hosts, and promotes such a copy to be the volume. Standbys and moves use
+it.
+"""

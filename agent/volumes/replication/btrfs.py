@@ -1,4 +1,4 @@
-"""``btrfs send`` and a confined ``btrfs receive``."""
+"""Runs ``btrfs send`` and a confined ``btrfs receive``, and inspects and deletes subvolumes."""
 
 import asyncio
 import fcntl
@@ -29,7 +29,8 @@ END_COMMAND = bytes.fromhex("00000000 1500 506cc99d")
 _SUBVOLUME_INODE = 256
 #: ``BTRFS_IOC_GET_SUBVOL_INFO`` of linux/btrfs.h, and the ``ctransid`` in its result. No command prints that.
 _GET_SUBVOL_INFO, _SUBVOL_INFO = 0x81F8943C, struct.Struct("=344xQ152x")
-#: For owners, modes and xattrs, the chroot, and the search for the parent snapshot.
+#: The receiver's capabilities. It needs them for owners, modes and xattrs, the chroot, and the search for the
+#: parent snapshot.
 _CAPABILITIES = "-all,+chown,+dac_override,+fowner,+fsetid,+setfcap,+sys_chroot,+sys_admin"
 _RECEIVER = Confinement(is_isolated=True, drops_mknod=True, capabilities=_CAPABILITIES)
 
@@ -39,7 +40,7 @@ class ParentMissing(Unavailable):
 
 
 async def send(snapshot: Path, parent: Path | None, write: Callable[[bytes], Awaitable[None]]) -> None:
-    """Writes the stream of a snapshot, or of its difference from ``parent``."""
+    """Passes the output of ``btrfs send`` to ``write``: the whole snapshot, or its difference from ``parent``."""
     argv = [require_program("btrfs"), "-q", "send", *(("-p", parent) if parent else ()), snapshot]
     acl = read_xattr(snapshot, DEFAULT_ACL)
     parent_has_acl = parent is not None and read_xattr(parent, DEFAULT_ACL) is not None
@@ -60,8 +61,9 @@ async def send(snapshot: Path, parent: Path | None, write: Callable[[bytes], Awa
 
 
 async def receive(stream: AsyncIterable[bytes], directory: Path, name: str) -> None:
-    """Makes the snapshot ``name`` in ``directory`` from an untrusted stream, which reaches nothing outside that
-    directory. After an error, the directory may have anything in it."""
+    """Runs ``btrfs receive`` on an untrusted stream, to create the snapshot ``name`` in ``directory``. The stream
+    can reach nothing outside that directory. After an error, the directory may contain anything.
+    """
     argv = [require_program("btrfs"), "-q", "receive", "-e", "--chroot"]
     end = b""
     try:
@@ -81,6 +83,7 @@ async def receive(stream: AsyncIterable[bytes], directory: Path, name: str) -> N
 
 
 def _explained(error: ProgramFailed) -> Exception:
+    """Returns the error to raise for a failed ``btrfs receive``, with a message for users."""
     if "cannot find parent subvolume" in error.stderr:
         return ParentMissing("the copy lacks the parent snapshot; the next round sends the whole volume")
     if "No space left on device" in error.stderr:
@@ -94,7 +97,9 @@ def _explained(error: ProgramFailed) -> Exception:
 
 
 def is_subvolume(path: Path) -> bool:
-    """Whether the path itself is a subvolume. btrfs follows links, and a stream may have made one."""
+    """Returns whether the path itself is a btrfs subvolume. A symbolic link to a subvolume does not count: the
+    btrfs program follows links, and an untrusted stream may have made one.
+    """
     try:
         status = path.lstat()
     except FileNotFoundError:
@@ -103,7 +108,9 @@ def is_subvolume(path: Path) -> bool:
 
 
 def last_change(subvolume: Path) -> int:
-    """The transaction that last changed a file of the subvolume. A snapshot has that of its origin."""
+    """Returns the ID of the btrfs transaction that last changed a file of the subvolume. A snapshot has the ID
+    that its origin had when it was taken.
+    """
     descriptor = os.open(subvolume, os.O_RDONLY | os.O_DIRECTORY)
     try:
         return int(_SUBVOL_INFO.unpack(fcntl.ioctl(descriptor, _GET_SUBVOL_INFO, bytes(_SUBVOL_INFO.size)))[0])

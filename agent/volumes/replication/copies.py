@@ -1,10 +1,11 @@
-"""The receiving side: keeps a copy of another host's volume, and promotes it.
+"""The receiving side of btrfs replication: keeps a copy of another host's volume, and promotes it.
 
-Whenever a daemon is killed, the record names a snapshot that is whole and on the disk. A stream without a parent
-goes into a new file system, as the volume's size may have no room for two copies.
+Whenever a daemon is killed, the copy's record names a snapshot that is complete and on the disk. A stream without
+a parent snapshot goes into a new file system, as the volume's size may have no room for two copies.
 
-The snapshots of a set stay pending until all of them are here, so that a promotion finds copies of one moment
-wherever the sender has stopped. That follows from the records alone, and so outlasts a crash of this host.
+A set is the snapshots of several volumes from one moment. They stay pending until all of them have arrived, so
+that a promotion finds copies of one moment wherever the sender has stopped. Whether a set is complete follows from
+the records alone, and so outlasts a crash of this host.
 """
 
 import asyncio
@@ -26,13 +27,16 @@ from pyswarm.common.volumes.settings import BTRFS
 
 
 class Copies:
-    """The copies on this host. The caller runs one method at a time for each volume."""
+    """Receives, promotes and deletes this host's copies of other hosts' btrfs volumes. The caller runs one method
+    at a time for each volume.
+    """
 
     def __init__(self, volumes: HostVolumes, records: Records) -> None:
         self._volumes = volumes
         self._store = volumes.store
         self._records = records
-        #: Held while it is decided or used which snapshot of a copy counts, as that concerns several volumes.
+        #: The lock for deciding which snapshot of a copy counts. All volumes share it, because a set concerns
+        #: several of them.
         self._settling = asyncio.Lock()
         #: The uids of the volumes whose streams are arriving.
         self._receiving: set[str] = set()
@@ -44,7 +48,9 @@ class Copies:
             await self._empty(order)
 
     async def parent(self, order: ReplicaOrder) -> str:
-        """The snapshot that a stream may build on; empty if there is none."""
+        """Returns the name of the received snapshot on which the sender may base an incremental stream, or an
+        empty string if there is none.
+        """
         await self._require_acceptable(order)
         async with self._settling:
             await self._settle(order.uid)
@@ -59,7 +65,9 @@ class Copies:
     async def receive(
         self, order: ReplicaOrder, stream: AsyncIterable[bytes], snapshot: str, *, is_incremental: bool
     ) -> None:
-        """Receives a snapshot, and deletes the former one once the new one and its set are on the disk."""
+        """Receives a snapshot of the volume from the stream. The former snapshot is deleted once the new one, and
+        all others of its set, are on the disk.
+        """
         async with self._settling:
             self._receiving.add(order.uid)
         try:
@@ -102,13 +110,17 @@ class Copies:
             await self._accept(copy, received)
 
     async def _accept(self, copy: RecordedFileSystem, received: Received) -> None:
-        """Makes the snapshot the one that counts, and deletes all others of the volume."""
+        """Records a received snapshot as the one that a promotion uses, and deletes the volume's other received
+        snapshots and copies.
+        """
         record = replace(copy.record, received=received, pending=None)
         await self._trim(await self._records.write(copy.key, record))
         await self.drop(record.uid, keep=copy.key)
 
     async def _settle(self, uid: str) -> None:
-        """Accepts the pending snapshots of the set that the volume was last sent with, if none is missing."""
+        """Accepts the pending snapshots of the volume's latest set, if all of them have arrived. A set is the
+        snapshots of several volumes from one moment.
+        """
         if (own := self._latest(uid)) is None:
             return
         last = own.record.snapshots[0]
@@ -128,15 +140,19 @@ class Copies:
                 await self._records.write(copy.key, replace(copy.record, pending=None))
 
     async def _final(self, uid: str) -> RecordedFileSystem | None:
-        """The newest copy. No snapshot that arrives later completes a set that it would have belonged to."""
+        """Returns the copy that a promotion would use, or None. It first accepts the volume's pending snapshot if
+        its set is complete, and otherwise discards it, so that no snapshot that arrives later completes that set.
+        """
         async with self._settling:
             await self._settle(uid)
             await self._discard_pending(uid)
         return self._newest(uid)
 
     async def promote(self, order: ReplicaOrder) -> int:
-        """Makes the newest copy the volume that tasks mount, and returns its epoch, which is above the order's.
-        A volume that has such an epoch already stays as it is."""
+        """Makes the newest copy the volume that tasks mount, and returns its new epoch, which is above the
+        order's. A volume that has such an epoch already keeps its data. Raises NotFound if there is no complete
+        copy.
+        """
         live = self._records.live(order.uid, order.name)
         if live is None or live.epoch <= order.epoch:
             await self._require_free(order)
@@ -162,7 +178,9 @@ class Copies:
                 await self._store.remove(order.name)
 
     async def release(self, uid: str) -> str:
-        """Makes the newest copy an ordinary volume, which users see, and returns its name; empty without one."""
+        """Turns the volume's newest copy into an ordinary volume named ``NAME-standby``, and deletes any other
+        copies. Returns the new volume's name, or an empty string if there is no complete copy.
+        """
         name = ""
         if (copy := await self._final(uid)) is not None:
             name = await self._volumes.free_name(copy.record.name, "standby")
@@ -175,7 +193,7 @@ class Copies:
         return name
 
     async def drop(self, uid: str, keep: str = "") -> None:
-        """Deletes the copies of a volume, except the one with the key ``keep``."""
+        """Deletes this host's received copies of a volume, except the copy whose name in the store is ``keep``."""
         recorded = [copy.key for copy in self._records.copies(uid)]
         # A daemon may have ended before it wrote the record.
         named = [key for key in self._store.names() if key.startswith(_prefix(uid))]
@@ -184,14 +202,18 @@ class Copies:
                 await self._store.remove(key)
 
     def _newest(self, uid: str) -> RecordedFileSystem | None:
+        """Returns the volume's copy with the newest accepted snapshot, or None."""
         return next((copy for copy in self._records.copies(uid) if copy.record.received is not None), None)
 
     def _latest(self, uid: str) -> RecordedFileSystem | None:
-        """The copy with the last snapshot that arrived, be it pending."""
+        """Returns the volume's copy with the last snapshot that has arrived, even if that is still pending, or
+        None.
+        """
         pending = (copy for copy in self._records.copies(uid) if copy.record.pending is not None)
         return next(pending, None) or self._newest(uid)
 
     async def _require_acceptable(self, order: ReplicaOrder) -> None:
+        """Raises an error if this host has newer data than the sender, or has a volume of that name."""
         own = (self._records.live(order.uid, order.name), self._newest(order.uid))
         if any(held is not None and held.epoch > order.epoch for held in own):
             raise FailedPrecondition(
@@ -213,7 +235,9 @@ class Copies:
             )
 
     async def _empty(self, order: ReplicaOrder) -> RecordedFileSystem:
-        """A file system for a whole stream, beside the newest copy."""
+        """Returns a file system without an accepted snapshot, which can receive a full stream of the volume. If
+        there is none, it is created beside the newest copy.
+        """
         for copy in self._records.copies(order.uid):
             if copy.record.received is None:
                 return copy
@@ -227,21 +251,27 @@ class Copies:
         return await self._records.write(key, ReplicaRecord(uid=order.uid, name=order.name))
 
     async def _directory(self, key: str) -> Path:
-        """Where received snapshots are. Unlike the volume's own ones, they stay when it is nearly full."""
+        """Mounts a copy, and returns its directory for received snapshots. Unlike a volume's own snapshots, these
+        are not deleted when the volume is nearly full.
+        """
         await self._volumes.mount(key)
         directory = self._store.paths(key).mount_point / "received"
         directory.mkdir(exist_ok=True)
         return directory
 
     async def _snapshot(self, copy: RecordedFileSystem, received: Received | None) -> Path:
-        """A snapshot of the copy. Raises FailedPrecondition if it is missing or cannot be mounted."""
+        """Returns the path of a received snapshot in the copy. Raises FailedPrecondition if the snapshot is
+        missing or the copy cannot be mounted.
+        """
         path = await self._directory(copy.key) / (received.snapshot if received is not None else "")
         if not btrfs.is_subvolume(path):
             raise FailedPrecondition(f"the copy of volume {copy.record.name} is damaged: {path} is missing")
         return path
 
     async def _trim(self, copy: RecordedFileSystem) -> Path:
-        """Deletes all that was received except the recorded snapshots, and returns the directory."""
+        """Deletes everything in the copy's directory of received snapshots, except the snapshots that its record
+        names. Returns that directory.
+        """
         directory = await self._directory(copy.key)
         for path in list(directory.iterdir()):
             if all(path.name != each.snapshot for each in copy.record.snapshots):
@@ -249,6 +279,7 @@ class Copies:
         return directory
 
     async def _make_writable(self, copy: RecordedFileSystem) -> None:
+        """Replaces the copy's ``live`` subvolume with a writable snapshot of the accepted one."""
         snapshot, live = await self._snapshot(copy, copy.record.received), self._store.paths(copy.key).live
         await btrfs.delete(live)
         await run_program("btrfs", "subvolume", "snapshot", snapshot, live)

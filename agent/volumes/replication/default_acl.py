@@ -23,7 +23,9 @@ _CRC32C_POLYNOMIAL = 0x82F63B78
 async def with_default_acl_last(
     stream: asyncio.StreamReader, acl: bytes | None, *, parent_has_acl: bool
 ) -> AsyncIterator[bytes]:
-    """Yields the rewritten stream. ``acl`` is the default ACL of the snapshot's top directory."""
+    """Yields the commands of a ``btrfs send`` stream, rewritten so that the top directory has no default ACL until
+    the end. ``acl`` is the default ACL that the directory gets then, or None.
+    """
     # The top directory has the empty path.
     names_the_acl = _attribute(_PATH, b"") + _attribute(_XATTR_NAME, DEFAULT_ACL.encode())
     # The exit code of ``btrfs send`` says whether the stream was complete.
@@ -52,7 +54,7 @@ def _command(kind: int, payload: bytes) -> bytes:
 
 
 def _crc32c(data: bytes) -> int:
-    """Returns the checksum as btrfs computes it, which begins with 0 and does not invert the result."""
+    """Returns the CRC-32C of the data as btrfs computes it: starting with 0, and without inverting the result."""
     checksum = 0
     for byte in data:
         checksum ^= byte

@@ -33,7 +33,9 @@ _NAMES = re.compile(rb"[a-z0-9 -]*")
 
 
 class VolumeReplicator:
-    """This host's part in replication."""
+    """Runs this host's jobs of btrfs replication: it sends and receives snapshots, promotes copies, and sets
+    outdated volumes aside.
+    """
 
     def __init__(self, engine: Engine, volumes: HostVolumes) -> None:
         self._volumes = volumes
@@ -42,11 +44,12 @@ class VolumeReplicator:
         self._copies = Copies(volumes, self._records)
         self._source = ReplicationSource(volumes, self._records)
         self._outdated = Outdated(engine, volumes, self._records, self._source)
-        #: By volume and target: what interrupts the job that runs, and what says that it has ended.
+        #: By the volume's uid and the target node: the timeout that interrupts the running job, and the event that
+        #: is set at its end.
         self._running: dict[tuple[str, str], tuple[asyncio.Timeout, asyncio.Event]] = {}
 
     def register(self, jobs: Jobs) -> None:
-        """Has ``jobs`` hand the orders of replication to this object."""
+        """Registers the handlers of the replication jobs, except the one that ``register_sets`` adds."""
         jobs.register(actions.LIST_REPLICAS, self._list)
         jobs.register(actions.SEND_REPLICA, self._send)
         jobs.register(actions.RECEIVE_REPLICA, self._receive)
@@ -61,7 +64,9 @@ class VolumeReplicator:
         jobs.register(actions.SET_ASIDE_BY_NAME, self._handler(self._outdated.set_aside_by_name))
 
     def register_sets(self, jobs: Jobs, pauses: EnginePauses) -> None:
-        """Adds the job that needs an engine which can pause containers."""
+        """Registers the handler of the job that snapshots several volumes at one moment. It is separate because it
+        needs an engine that can pause containers.
+        """
 
         async def snapshot(job: Job[list[ReplicaOrder]]) -> None:
             async with AsyncExitStack() as stack:
@@ -80,7 +85,9 @@ class VolumeReplicator:
 
     @asynccontextmanager
     async def _alone(self, order: ReplicaOrder) -> AsyncIterator[None]:
-        """Interrupts an earlier job for the same copy. A promotion must not wait for a stream from a dead host."""
+        """Runs the block as the only job for the order's volume and target. An earlier job is interrupted and
+        raises Unavailable, because a promotion must not wait for a stream from a dead host.
+        """
         key = (order.uid, order.target_id)
         while (earlier := self._running.get(key)) is not None:
             if not earlier[0].expired():
@@ -100,7 +107,9 @@ class VolumeReplicator:
             ended.set()
 
     async def _restored(self, name: str = "") -> list[Replica]:
-        """The volumes whose epoch is only in their label. A record is more recent."""
+        """Returns the restored volumes whose epoch is known only from their label, or only the one called
+        ``name``. A volume that has a replication record is left out, because the record is more recent.
+        """
         found = (restored_replica(volume.name, volume.labels) for volume in await self._volumes.all(name))
         return [each for each in found if each is not None and self._records.live(each.uid, each.name) is None]
 
@@ -126,7 +135,9 @@ class VolumeReplicator:
         ]
 
     async def _send(self, job: Job[ReplicaOrder]) -> int:
-        """Returns the number of bytes sent."""
+        """Sends one snapshot of the volume to the target, incrementally if possible. Returns the number of bytes
+        sent.
+        """
         order = job.request
         async with self._alone(order), job.stream() as stream:
             offered, _ = await _read_names(stream)
@@ -150,7 +161,9 @@ class VolumeReplicator:
 
 
 async def _read_names(stream: ByteStream) -> tuple[list[str], bytes]:
-    """The names of snapshots in the first line, and what was read beyond it."""
+    """Reads the stream's first line. Returns the names of snapshots in it, and the bytes that were read beyond the
+    line.
+    """
     data = b""
     while b"\n" not in data and len(data) <= _MAX_LINE_BYTES and (piece := await stream.read()):
         data += piece

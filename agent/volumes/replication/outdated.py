@@ -1,4 +1,6 @@
-"""Keeps the data of a volume that has failed over as ``NAME-unsent``, so that no task gets it."""
+"""Renames this host's outdated copy of a volume that has failed over to ``NAME-unsent``, so that its data is kept
+but no task mounts it.
+"""
 
 import os
 from pathlib import Path
@@ -18,12 +20,14 @@ from pyswarm.common.volumes.names import is_path
 log = get_logger("volumes")
 
 _SUFFIX = "unsent"
-#: For a task that the managers have not had stopped before.
+#: The grace period for stopping a task that the managers have not stopped yet.
 _GRACE_S = 10.0
 
 
 class Outdated:
-    """The methods that set a volume aside stop its tasks and rename it. They return the new name, or ""."""
+    """Deals with this host's outdated copies of volumes that have failed over to another host. Setting a volume
+    aside removes the containers of its tasks, and renames it to ``NAME-unsent``.
+    """
 
     def __init__(self, engine: Engine, volumes: HostVolumes, records: Records, source: ReplicationSource) -> None:
         self._engine = engine
@@ -32,12 +36,17 @@ class Outdated:
         self._source = source
 
     async def set_aside(self, order: ReplicaOrder) -> str:
-        """For a volume whose record on this host has an earlier epoch than the order's."""
+        """Renames the volume to ``NAME-unsent`` if its record on this host has an earlier epoch than the order.
+        Returns the new name, or an empty string if nothing was renamed.
+        """
         live = self._records.live(order.uid, order.name)
         return await self._rename(order) if live is not None and live.epoch < order.epoch else ""
 
     async def set_aside_by_name(self, order: ReplicaOrder) -> str:
-        """For any volume, as the swarm knows that this host's is outdated. Only a record can overrule that."""
+        """Renames the volume or path with the order's name to ``NAME-unsent``, as the swarm knows that this host's
+        data is outdated. A volume with a replication record is renamed only if that has an earlier epoch. Returns
+        the new name, or an empty string if nothing was renamed.
+        """
         if is_path(order.name):
             return await self._volumes.paths.set_aside(order.name, _SUFFIX)
         if self._records.live(order.uid, order.name) is not None:
@@ -73,8 +82,10 @@ class Outdated:
         return new_name
 
     async def _move(self, volume: VolumeInfo, order: ReplicaOrder) -> str:
-        """The engine cannot rename a volume, so its directory goes into a new one. By the label, a repetition
-        finds the one that an interrupted job has made."""
+        """Moves a plain volume's data into a new volume ``NAME-unsent``, removes the old volume, and returns the
+        new name. The engine cannot rename a volume. A label lets a repeated job find the new volume that an
+        interrupted job has created.
+        """
         mark = f"{order.uid}/{order.epoch}"
         kept = next((v for v in await self._engine.volumes("") if v.labels.get(UNSENT_LABEL) == mark), None)
         if kept is None:

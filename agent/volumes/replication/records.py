@@ -1,4 +1,5 @@
-"""Which volume of the swarm each of this host's file systems holds, and of which epoch.
+"""The replication records, which say for each of this host's file systems which volume of the swarm it holds, and
+at which epoch.
 
 A received copy is an incomplete volume of the store under a name of its own, so that it is in no task's way.
 """
@@ -15,40 +16,45 @@ from pyswarm.common.system.durable import remove_durably, write_durably
 
 
 class Received(msgspec.Struct, frozen=True, kw_only=True):
-    """A snapshot that arrived whole."""
+    """The record of a snapshot that has been received completely."""
 
     snapshot: str
     epoch: int
-    #: Counts the rounds. If a daemon ended before it removed a replaced copy, this tells which is the newer one.
+    #: The number of the round. If a daemon ended before it removed a replaced copy, the higher number marks the
+    #: newer copy.
     number: int
     copied_at_s: int = 0
     #: False once btrfs has failed to find it as the parent of a stream.
     is_parent: bool = True
-    #: As in the order of its round.
+    #: The set of volumes that were copied at one moment, as in the ``ReplicaOrder`` of the round.
     set_id: str = ""
     set_uids: tuple[str, ...] = ()
 
 
 class ReplicaRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """Kept beside the volume's file, where no stream reaches it."""
+    """The record of which volume of the swarm a file system holds, with its epoch and its received snapshots. It
+    is stored beside the image file, where no untrusted stream reaches it.
+    """
 
     uid: str
     name: str
-    #: Only that of a complete volume counts.
+    #: The volume's epoch. It counts only for a complete volume, as a copy has the epoch of its snapshot.
     epoch: int = 0
-    #: What a promotion uses.
+    #: The accepted snapshot, which a promotion uses.
     received: Received | None = None
-    #: A later snapshot, which takes its place once the other volumes of its set have arrived too.
+    #: A later snapshot, which replaces ``received`` once the other volumes of its set have arrived too.
     pending: Received | None = None
 
     @property
     def snapshots(self) -> list[Received]:
-        """Both, the later one first."""
+        """The pending and the accepted snapshot, in that order, as far as they exist."""
         return [each for each in (self.pending, self.received) if each is not None]
 
 
 class RecordedFileSystem(NamedTuple):
-    """A file system with its record. ``key`` is its name in the store."""
+    """A file system of the volume store with its replication record. ``key`` is its name in the store, and
+    ``is_live`` says whether it is the volume that tasks mount rather than a received copy.
+    """
 
     key: str
     record: ReplicaRecord
@@ -56,38 +62,48 @@ class RecordedFileSystem(NamedTuple):
 
     @property
     def epoch(self) -> int:
-        """The epoch of its data."""
+        """The epoch of the data: the record's for a live volume, and the accepted snapshot's for a copy. It is 0
+        for a copy without an accepted snapshot.
+        """
         received = self.record.received
         return self.record.epoch if self.is_live else received.epoch if received is not None else 0
 
 
 class Records:
-    """The records of a store's volumes."""
+    """Reads and writes the replication records of the volumes in a store."""
 
     def __init__(self, store: VolumeStore) -> None:
         self._store = store
 
     def all(self) -> list[RecordedFileSystem]:
-        """All file systems that have a valid record."""
+        """Returns all file systems of the store that have a valid replication record."""
         return [held for key in self._store.names() if (held := self._read(key)) is not None]
 
     def live(self, uid: str, name: str) -> RecordedFileSystem | None:
-        """The volume that tasks can mount, if it is that of the swarm."""
+        """Returns the volume ``name`` with its record, if tasks can mount it and the record has this ``uid``.
+        Otherwise returns None.
+        """
         held = self._read(name)
         return held if held is not None and held.is_live and held.record.uid == uid else None
 
     def copies(self, uid: str) -> list[RecordedFileSystem]:
-        """The received copies of a volume, the newest first. Empty ones come last."""
+        """Returns the received copies of a volume, the newest first. Copies without an accepted snapshot come
+        last.
+        """
         found = (held for held in self.all() if held.record.uid == uid and not held.is_live)
         return sorted(found, key=lambda held: -held.record.received.number if held.record.received else 0)
 
     async def write(self, key: str, record: ReplicaRecord) -> RecordedFileSystem:
-        """Stores a record durably."""
+        """Stores the replication record of the file system ``key`` durably, and returns the file system with
+        it.
+        """
         await asyncio.to_thread(write_durably, self._path(key), msgspec.json.encode(record) + b"\n")
         return RecordedFileSystem(key, record, self._store.get(key).is_complete)
 
     def delete(self, key: str) -> None:
-        """Deletes a record, so that its volume is no copy of any other."""
+        """Deletes the replication record of the file system ``key``, which leaves a volume without a uid and an
+        epoch.
+        """
         remove_durably(self._path(key))
 
     def _read(self, key: str) -> RecordedFileSystem | None:

@@ -1,4 +1,6 @@
-"""The sending side: snapshots of a volume that tasks write to."""
+"""The sending side of btrfs replication: takes and deletes the snapshots of the volumes that this host's tasks
+write to.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Container, Sequence
@@ -21,7 +23,9 @@ MAX_PAUSE_S = 1.0
 
 
 class ReplicationSource:
-    """The volumes of this host that are copied to others. Each target has snapshots of its own."""
+    """Takes and deletes the snapshots by which this host's volumes are replicated to other hosts. Each target node
+    has snapshots of its own.
+    """
 
     def __init__(self, volumes: HostVolumes, records: Records) -> None:
         self._volumes = volumes
@@ -30,8 +34,12 @@ class ReplicationSource:
 
     @asynccontextmanager
     async def snapshot(self, order: ReplicaOrder, parent: str) -> AsyncIterator[tuple[Path, Path | None]]:
-        """A new snapshot to send, and the target's ``parent`` if this host has it too. The end of the block says
-        that the target has the new one."""
+        """Yields the path of a new snapshot to send, and the path of the target's snapshot ``parent``, or None if
+        this host lacks it. For an order of a set, the new snapshot is the one that ``snapshot_set`` has taken.
+
+        If the block ends without an error, the target is taken to have the new snapshot, and the older snapshots
+        for that target are deleted.
+        """
         name = order.name
         await self._require_current(order)
         await btrfs.require_no_subvolumes(await self._volumes.mount(name))
@@ -49,8 +57,9 @@ class ReplicationSource:
         await self._delete(order, keep=(path.name,))
 
     async def snapshot_set(self, orders: Sequence[ReplicaOrder], pauses: EnginePauses) -> None:
-        """Takes snapshots of one moment, for ``snapshot`` to hand out. Tasks are paused only if they have written
-        to several of the volumes."""
+        """Takes snapshots of several volumes at one moment, which ``snapshot`` hands out later. Tasks are paused
+        only if they have written to more than one of the volumes, or write to a further one meanwhile.
+        """
         for order in orders:
             await self._require_current(order)
             await self._delete_unsent(order)
@@ -58,7 +67,7 @@ class ReplicationSource:
         if len(orders) - len(quiet) <= 1:
             for order in sorted(orders, key=lambda each: each not in quiet):
                 await self._take(order, _of_set(order))
-            # Then they were still the same at the moment of the last snapshot.
+            # If the quiet volumes are still unchanged, their snapshots also show the moment of the last snapshot.
             if await self._unchanged(quiet) == quiet:
                 return
             for order in orders:
@@ -76,7 +85,9 @@ class ReplicationSource:
             ) from exc
 
     async def _unchanged(self, orders: Sequence[ReplicaOrder]) -> list[ReplicaOrder]:
-        """Those whose volume is as in one of its snapshots. The flush also shortens a pause that follows."""
+        """Flushes the volumes, and returns the orders whose volume has not changed since one of its snapshots for
+        the target. The flush also shortens a pause that follows.
+        """
         lives = [await self._volumes.mount(order.name) for order in orders]
         await asyncio.gather(*(run_program("sync", "--file-system", live) for live in lives))
         return [
@@ -95,22 +106,24 @@ class ReplicationSource:
         await self._delete(order, keep=[each for each in self._names(order) if _UNSENT not in each])
 
     def target_ids(self, name: str) -> tuple[str, ...]:
-        """The nodes for which a volume has snapshots."""
+        """Returns the IDs of the target nodes for which the volume has snapshots."""
         sent = (each for each in self._snapshots.names(name) if each.startswith(_PREFIX))
         return tuple(sorted({each.split("-")[1] for each in sent}))
 
     async def forget(self, order: ReplicaOrder) -> None:
-        """Deletes the snapshots for a node that no longer gets the volume."""
+        """Deletes the volume's snapshots for the order's target, which no longer gets the volume."""
         if self._records.live(order.uid, order.name) is not None:
             await self._delete(order)
 
     async def forget_all(self, name: str) -> None:
-        """Deletes the snapshots for all nodes."""
+        """Deletes the volume's replication snapshots for all target nodes."""
         for target_id in self.target_ids(name):
             await self._delete(ReplicaOrder(name=name, target_id=target_id))
 
     async def _require_current(self, order: ReplicaOrder) -> None:
-        """Records the volume's identity at its first round, and refuses if its epoch is not the swarm's."""
+        """Raises FailedPrecondition if the volume is missing, or has another epoch than the order. At the volume's
+        first round, it records the order's uid and epoch instead of comparing them.
+        """
         store = self._volumes.store
         if not store.has(order.name) or not store.get(order.name).is_complete:
             raise self._volumes.missing(order.name)
@@ -122,6 +135,7 @@ class ReplicationSource:
             raise FailedPrecondition(f"this host has {age} copy of volume {order.name} than the swarm expects")
 
     def _names(self, order: ReplicaOrder) -> list[str]:
+        """Returns the names of the volume's snapshots for the order's target."""
         prefix = f"{_PREFIX}{order.target_id}-"
         return [each for each in self._snapshots.names(order.name) if each.startswith(prefix)]
 
@@ -132,4 +146,5 @@ class ReplicationSource:
 
 
 def _of_set(order: ReplicaOrder) -> str:
+    """Returns the name that the snapshot of the order's set has until it is sent."""
     return f"{_PREFIX}{order.target_id}{_UNSENT}{order.set_id}"

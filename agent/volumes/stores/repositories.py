@@ -1,4 +1,6 @@
-"""Takes restic's requests to the store that has the repository, and serves those for this node's disk."""
+"""Routes the requests of this node's restic to the store that has the repository, and serves other nodes' requests
+for the store on this node's disk.
+"""
 
 import asyncio
 import hashlib
@@ -37,7 +39,9 @@ _NAMED_FILES: tuple[FileType, ...] = ("keys", "index", "locks", "data")
 
 
 async def _read_intact(send: Send, request: StoreRequest, body: bytes) -> bytes:
-    """restic would ask for such a file again and again, for up to a quarter of an hour."""
+    """Sends a request to the store, and returns the answer. Raises DamagedFile if a file that it reads is missing,
+    cut off or corrupt, because restic would retry such a file for up to a quarter of an hour.
+    """
     if request.verb != "get" or request.type in ("config", "locks"):
         return await send(request, body)
     try:
@@ -52,8 +56,12 @@ async def _read_intact(send: Send, request: StoreRequest, body: bytes) -> bytes:
 
 
 class Repositories:
-    """``disk`` is the store on this node. ``managers`` returns their addresses in the order in which to ask them
-    about a name, the leader's last."""
+    """Gives this node's restic access to backup repositories, on its own disk or through a manager, and serves the
+    store on its disk to the leader.
+
+    ``disk`` is that store. ``managers`` gets a volume's ID, and returns the managers' addresses in the order in
+    which to try them, with the leader's last.
+    """
 
     def __init__(
         self,
@@ -66,29 +74,32 @@ class Repositories:
         self._identity = identity
         self._managers = managers
         self._clock = clock
-        # The leader gets their errors.
+        # The failure of a request needs no handling here, because the leader gets its error.
         self._tasks = TaskGroupOwner("backup-store", on_failure=lambda _name, _error: None)
         #: The managers whose last request failed. They are asked after the others.
         self._failing: set[str] = set()
 
     def register_queries(self, handlers: QueryHandlers) -> None:
-        """Lets the leader use the store on this node's disk."""
+        """Registers the handler of the query by which the leader uses the backup store on this node's disk."""
         handlers.register(queries.REQUEST_REPOSITORY, self._accept)
 
     async def stop(self) -> None:
-        """Ends the requests for this node's disk."""
+        """Cancels the running requests to the store on this node's disk."""
         await self._tasks.stop()
 
     def open(self, grant: RepositoryGrant) -> AbstractAsyncContextManager[ServedRepository]:
-        """Serves a repository to this node's restic, as far as the grant allows."""
+        """Returns a context manager that serves a repository to this node's restic over REST, with the access that
+        the grant allows.
+        """
         send = self._sender(grant)
         if grant.access is RepositoryAccess.READ:
             send = partial(_read_intact, send)
         return serve_repository(send, grant.password, self._clock)
 
     async def drop(self, grant: RepositoryGrant, snapshot_ids: Sequence[str]) -> None:
-        """Deletes snapshots without restic, which may be unable to open the repository. Their data stays until
-        the last one goes, and then the whole repository is deleted."""
+        """Deletes snapshots without restic, which may be unable to open a damaged repository. Their data stays
+        until the last snapshot is deleted, and then the whole repository is deleted.
+        """
         send = self._sender(grant)
         for snapshot_id in snapshot_ids:
             await send(StoreRequest("delete", "snapshots", snapshot_id), b"")
@@ -127,7 +138,9 @@ class Repositories:
             raise
 
     def _accept(self, asked: DiskRequest) -> None:
-        """Answers the query at once. The file travels on a stream."""
+        """Starts serving the leader's request to the store on this node's disk, and returns at once. The file
+        travels on a separate stream.
+        """
         self._tasks.spawn(self._serve(asked), "request")
 
     async def _serve(self, asked: DiskRequest) -> None:

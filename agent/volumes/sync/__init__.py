@@ -1,1 +1,1 @@
-"""Brings the edits in a directory of a Compose project into its volume."""
+"""Writes a user's edits of a Compose project's directory into the volume or the host path that holds its files."""

@@ -1,14 +1,14 @@
-"""Compares and updates the files of a volume or of a host's path:
-``python -m pyswarm.agent.volumes.sync.files KIND VOLUME [RECEIVED]``.
+"""Compares and updates the files of a volume or of a host's path: ``python -m pyswarm.agent.volumes.sync.files
+KIND VOLUME [RECEIVED]``.
 
 KIND is ``volume``, ``directory`` or ``file``. The last two are paths of the host, whose files keep their modes.
-The only name of a ``file`` is the empty one.
+For a ``file``, the empty name stands for the file itself.
 
-Without RECEIVED it reads an ``Expected`` from standard input, after four bytes with its length. With it, that
-directory has one, and the files to write if the volume is as expected. It prints the ``Differences``, or exits
-with 1 and one line on standard error.
+Without RECEIVED, the program only compares. It reads an ``Expected`` from standard input, after four bytes with
+its length. RECEIVED is a directory with an ``Expected`` and with new files, which are written if the volume is as
+expected. The program prints the ``Differences``, or exits with 1 and one line on standard error.
 
-Neither the names nor the volume's links are trusted, so this process makes VOLUME its root first, or the
+Neither the names nor the volume's links are trusted, so this process first chroots into VOLUME, or into the
 directory above a ``file``.
 """
 
@@ -40,14 +40,15 @@ from pyswarm.common.volumes.file_digests import (
 
 _MAX_MEMORY_BYTES = 1024**3
 _LIBC = ctypes.CDLL(None, use_errno=True)
-#: Files are copied here first, so that a full disk changes nothing and no file is ever half written.
+#: The directory into which files are copied first, so that a full disk changes nothing and no file is ever half
+#: written.
 _COPIES = b"/.pyswarm-sync"
 
 
 def _differences(expected: Expected) -> Differences:
     found, directories = Differences(), {b""}
-    # Limits what is read of files that containers have let grow. Those that they have made count apart, so that
-    # they cannot keep a sent file from being read.
+    # These budgets limit what is read of files that containers have let grow. Files that should be absent have a
+    # budget of their own (True), so that they cannot keep a sent file from being read.
     left_bytes = {True: MAX_BYTES, False: 2 * MAX_BYTES}
     for name, wanted in sorted(expected.digests.items()):
         path = b"/" + name
@@ -79,11 +80,14 @@ def _status(path: bytes) -> os.stat_result | None:
 
 
 def _is_empty(path: bytes) -> bool:
+    """Returns whether a directory's tree has no files but placeholders."""
     return all(PLACEHOLDERS.issuperset(files) for _, _, files in os.walk(path))
 
 
 def _opened(name: str, received: int) -> BinaryIO:
-    """``received`` lies outside the root, so no link in it is followed."""
+    """Opens a file in the directory with the descriptor ``received`` for reading. That directory lies outside the
+    chroot, so a symbolic link in it is not followed.
+    """
     return open(os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=received), "rb")
 
 
@@ -100,7 +104,9 @@ def _write(names: list[bytes], received: int, *, keeps_modes: bool) -> None:
 
 
 def _flush() -> None:
-    """Keeps a power cut from leaving empty files. An ``fsync`` of each could take minutes."""
+    """Flushes the volume's whole file system, so that a power cut leaves no empty files. An ``fsync`` of each file
+    could take minutes.
+    """
     descriptor = os.open("/", os.O_RDONLY)
     try:
         if _LIBC.syncfs(descriptor):
@@ -122,6 +128,9 @@ def _copy(name: str, received: int) -> tuple[bytes, os.stat_result]:
 
 
 def _put(path: bytes, copy: bytes, status: os.stat_result, *, keeps_mode: bool) -> None:
+    """Renames ``copy`` to ``path``, with the mode and the modification time in ``status``. The owner is that of
+    the former file, or else of the directory. With ``keeps_mode``, a former file's mode stays too.
+    """
     # The client's user means nothing here, and an entrypoint may have given the files to its own.
     present = _status(path)
     owner = present or os.stat(os.path.dirname(path))
@@ -151,7 +160,9 @@ def _compare_and_write(expected: Expected, received: int | None, *, keeps_modes:
 
 
 def _compare_and_write_file(name: bytes, expected: Expected, received: int | None) -> Differences:
-    """Works on the file ``name`` alone, as the other files in its directory are not the swarm's."""
+    """Compares and updates the single file ``name``, and returns its differences under the empty name. The other
+    files in its directory are not the swarm's, and are left alone.
+    """
     if any(expected.digests) or any(expected.sent):
         raise InvalidArgument("the path is a file, and no directory")
     digests = {name: expected.digests[b""]} if expected.digests else {}
@@ -161,7 +172,9 @@ def _compare_and_write_file(name: bytes, expected: Expected, received: int | Non
 
 
 def main(kind: str, volume: str, received: str = "") -> str | None:
-    """Does the work, and returns why that failed."""
+    """Compares the volume's files with the expected ones, writes the received files if they match, and prints the
+    differences. Returns None on success, and otherwise the error message.
+    """
     resource.setrlimit(resource.RLIMIT_AS, (_MAX_MEMORY_BYTES, _MAX_MEMORY_BYTES))
     descriptor = os.open(received, os.O_RDONLY | os.O_DIRECTORY) if received else None
     # A module that is imported later would be looked for among the volume's files.

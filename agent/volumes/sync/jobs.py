@@ -1,4 +1,6 @@
-"""The jobs of a sync, and the query that compares a volume with what was sent to it."""
+"""The jobs that write a user's edited files into a volume, and the query that compares a volume with the files
+that were sent to it.
+"""
 
 import sys
 from asyncio.subprocess import PIPE
@@ -26,7 +28,9 @@ _PROGRAM = (sys.executable, "-I", "-m", "pyswarm.agent.volumes.sync.files")
 
 
 class SyncJobs:
-    """Received files wait in a directory of their own, where they outlast a restart of the daemon."""
+    """Runs the jobs that receive a user's edited files and write them into a volume or a path. The received files
+    wait in a directory of their own, where they outlast a restart of the daemon.
+    """
 
     def __init__(self, volumes: HostVolumes, jobs: Jobs, clock: Clock) -> None:
         self._volumes = volumes
@@ -36,7 +40,9 @@ class SyncJobs:
         jobs.register(actions.DISCARD_EDITS, self._discard)
 
     def register_queries(self, handlers: QueryHandlers) -> None:
-        """Lets the leader have a volume compared."""
+        """Registers the handler of the query by which the leader has a volume's files compared with expected
+        digests.
+        """
         handlers.register(queries.COMPARE_FILES, self._compare)
 
     async def _compare(self, query: FilesQuery) -> bytes:
@@ -47,6 +53,7 @@ class SyncJobs:
         return await self._volumes.files(name) if is_path(name) else Files(await self._volumes.directory(name))
 
     def _received(self, order: EditOrder) -> Path:
+        """Returns the directory in which the received files for the order's volume wait."""
         if is_path(order.volume):
             # No volume's name begins with a dot.
             return self._volumes.store.directory / "sync" / f".{key_of(order.volume)}"
@@ -81,15 +88,18 @@ class SyncJobs:
 
 
 async def compare(files: Files, expected: bytes) -> bytes:
-    """The packed ``Differences`` of the files from a packed ``Expected``. Raises ProgramFailed."""
+    """Compares the files with a packed ``Expected`` in a child process, and returns the packed ``Differences``.
+    Raises ProgramFailed.
+    """
     async with started([*_PROGRAM, _kind_of(files), files.path], stdin=PIPE) as program:
         await program.write(len(expected).to_bytes(4) + expected)
         return await program.stdout.read()
 
 
 async def write(files: Files, received: Path) -> bool:
-    """Writes the files of an unpacked archive. Returns False, and writes nothing, if the volume is not as the
-    archive expects. Raises ProgramFailed."""
+    """Writes the edited files from ``received``, an unpacked archive, into ``files``, and returns True. Returns
+    False, and writes nothing, if the present files are not as the archive expects. Raises ProgramFailed.
+    """
     async with started([*_PROGRAM, _kind_of(files), files.path, received]) as program:
         found = await program.stdout.read()
     return not unpacked(found, Differences).digests
