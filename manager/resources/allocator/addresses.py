@@ -15,7 +15,9 @@ from pyswarm.manager.resources.allocator.pool import AddressPool, mac_of
 
 
 class Allocation(msgspec.Struct, frozen=True):
-    """The addresses of one task, in ``networks``, or in ``err`` why it has to wait for them."""
+    """The planner's result for one task: its addresses in ``networks``, or in ``err`` the reason why it has to
+    wait.
+    """
 
     task: Task
     networks: tuple[TaskNetwork, ...] = ()
@@ -23,13 +25,16 @@ class Allocation(msgspec.Struct, frozen=True):
 
 
 def needs_allocation(task: Task) -> bool:
-    """Whether a task waits for the allocator: it is new, or there was no free address for it yet."""
+    """Returns whether a task should run and still waits for the allocator: it is new, or no address was free for
+    it yet.
+    """
     return task.is_wanted and (task.status.state is TaskState.NEW or task.waits_for_address)
 
 
 class AddressPlanner:
-    """Knows which addresses are in use, and which tasks wait for one. It has to observe every change of the
-    store."""
+    """Assigns free addresses to the tasks that wait for them. It keeps its own record of the addresses in use, so
+    it has to be told of every change of a network, service or task.
+    """
 
     def __init__(self) -> None:
         self._pools: dict[str, AddressPool] = {}
@@ -42,7 +47,7 @@ class AddressPlanner:
         self._freed: set[str] = set()
 
     def observe_network(self, network_id: str, network: Network | None) -> None:
-        """Takes in that a network was made, changed or removed."""
+        """Updates the network's address pool after the network was created, changed or removed (None)."""
         pool = self._pools.get(network_id)
         if network is None or not network.subnet:
             self._pools.pop(network_id, None)
@@ -54,7 +59,9 @@ class AddressPlanner:
         self._freed.add(network_id)
 
     def observe_task(self, task_id: str, task: Task | None) -> None:
-        """Takes in that a task was made, changed or removed."""
+        """Records which addresses a task holds, and whether it waits for any, after it was created, changed or
+        removed (None).
+        """
         held = held_addresses(task) if task is not None else []
         if held != self._held.get(task_id, []):
             self._release(task_id)
@@ -66,7 +73,9 @@ class AddressPlanner:
             self._new[task_id] = task
 
     def observe_service(self, service_id: str, service: Service | None) -> None:
-        """Takes in that a service was made, changed or removed, as no task may get its virtual IPs."""
+        """Records a service's virtual IPs, which no task may get, after the service was created, changed or
+        removed (None).
+        """
         held = virtual_addresses(service) if service is not None else []
         if held == self._held.get(service_id, []):
             return
@@ -78,8 +87,11 @@ class AddressPlanner:
             self._hold(service_id, key)
 
     def plan(self) -> Iterator[Allocation]:
-        """Gives addresses to the tasks that can have them now. They count as in use at once. If an allocation
-        cannot be stored, ``observe_task`` with the task as it is stored gives them back."""
+        """Yields an allocation for each waiting task: its new addresses, or a new reason why it still has to wait.
+
+        The addresses count as in use at once. If an allocation cannot be stored, call ``observe_task`` with the
+        stored task to free them.
+        """
         while self._new or self._retry():
             task_id = next(iter(self._new))
             task = self._new.pop(task_id)
@@ -89,8 +101,9 @@ class AddressPlanner:
                 yield allocation
 
     def _retry(self) -> bool:
-        """Takes up as many waiting tasks of each network as it has addresses left; returns whether there are
-        any."""
+        """Queues blocked tasks for another attempt, on each network as many as it has free addresses. Returns
+        whether any task is queued.
+        """
         for network_id in sorted(self._freed):
             pool, waiting = self._pools.get(network_id), self._blocked.get(network_id, {})
             left = pool.capacity - pool.used if pool is not None else 0
@@ -101,6 +114,9 @@ class AddressPlanner:
         return bool(self._new)
 
     def _allocate(self, task: Task) -> Allocation | None:
+        """Takes an address for the task on each of its networks, or blocks the task if a network is full or
+        missing. Returns None if the blocked task's status has that error already.
+        """
         targets = task.network_ids
         for target in targets:
             pool = self._pools.get(target)
@@ -121,7 +137,7 @@ class AddressPlanner:
         return Allocation(task, tuple(networks))
 
     def _hold(self, holder_id: str, key: AddressKey) -> None:
-        """``holder_id`` is a task's or a service's."""
+        """Records an address as in use by the task or the service with the ID ``holder_id``."""
         self._held.setdefault(holder_id, []).append(key)
         self._users.setdefault(key[0], {})[key] = holder_id
         pool = self._pools.get(key[0])

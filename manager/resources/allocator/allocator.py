@@ -16,8 +16,11 @@ log = get_logger("allocator")
 
 
 class Allocator(StoreLoop):
-    """Takes tasks from NEW to PENDING. A task for which no address is free becomes PENDING too, with an error that
-    says why, and is tried again when one is freed. The scheduler does not place it before it has its addresses."""
+    """The leader's loop that gives new tasks their addresses, and so moves them from NEW to PENDING.
+
+    A task for which no address is free becomes PENDING too, with an error that says why, and is retried when an
+    address is freed. The scheduler places no task before it has its addresses.
+    """
 
     name = "allocator"
 
@@ -75,7 +78,9 @@ class Allocator(StoreLoop):
             self._planner.observe_task(task_id, self.store.view.tasks.get(task_id))
 
     async def _complete_network(self, network_id: str) -> None:
-        """Gives a network its subnet and VNI. Most have them from the transaction that made them."""
+        """Allocates and stores the subnet and VNI of a network that lacks them. Most networks get them in the
+        transaction that creates them.
+        """
 
         def build(tx: Transaction) -> None:
             network = tx.view.networks.get(network_id)
@@ -92,6 +97,9 @@ class Allocator(StoreLoop):
 
 
 def _carry_out(tx: Transaction, allocation: Allocation) -> bool:
+    """Stores an allocation in its task, and returns True. Returns False if the task has changed, or one of the
+    addresses was taken, since the allocation was planned.
+    """
     task = tx.view.tasks.get(allocation.task.id)
     if task is None or task.version != allocation.task.version or not needs_allocation(task):
         return False

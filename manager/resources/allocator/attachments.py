@@ -27,12 +27,15 @@ from pyswarm.manager.resources.allocator.names import require_no_service
 from pyswarm.manager.resources.allocator.pool import mac_of, reserved_numbers
 from pyswarm.manager.resources.allocator.transports import require_capable
 
-#: The last addresses of a subnet, which the engines keep for what they would allocate themselves, come last.
+#: How many addresses at the end of a subnet are tried last. The engines keep them for what they allocate
+#: themselves.
 _ENGINE_SLICE = 4
 
 
 class AttachmentRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """What a user asks for. ``addr`` has no mask; it is empty if any address will do."""
+    """A user's request to attach a standalone container to a network. ``addr`` is the wanted address without a
+    mask, or empty if any address will do.
+    """
 
     network: str
     addr: str = ""
@@ -41,10 +44,13 @@ class AttachmentRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def attachment(view: View, node_id: str, task_id: str, request: AttachmentRequest, now: datetime) -> Task:
-    """The task that represents the container, with its node and address. Raises NotFound, PermissionDenied for a
-    network that is not attachable, AlreadyExists for a name or address that is taken, InvalidArgument for an
-    address that cannot be used, and FailedPrecondition when there is none left or the node cannot run the
-    network."""
+    """Returns a new task that represents a standalone container on a network, with its node and an allocated
+    address.
+
+    Raises NotFound, PermissionDenied for a network that is not attachable, AlreadyExists for a name or address
+    that is taken, InvalidArgument for an address that cannot be used, and FailedPrecondition if no address is left
+    or the node cannot run the network.
+    """
     network = view.networks.find(request.network)
     if not network.spec.attachable:
         raise PermissionDenied(
@@ -70,6 +76,9 @@ def attachment(view: View, node_id: str, task_id: str, request: AttachmentReques
 
 
 def _asked(view: View, network: Network, text: str) -> str:
+    """Returns the address that a user has asked for, with its mask. Raises InvalidArgument if it cannot be used,
+    and AlreadyExists if it is taken.
+    """
     subnet = IPv4Network(network.subnet)
     try:
         wanted = IPv4Address(text)
@@ -90,6 +99,7 @@ def _asked(view: View, network: Network, text: str) -> str:
 
 
 def _free(view: View, network: Network, task_id: str) -> str:
+    """Returns a free address of the network, with its mask. Raises FailedPrecondition if none is left."""
     prefix, reserved = IPv4Network(network.subnet).prefixlen, reserved_numbers(network)
     for number in _candidates(network, task_id):
         addr = f"{IPv4Address(number)}/{prefix}"
@@ -103,7 +113,9 @@ def _free(view: View, network: Network, task_id: str) -> str:
 
 
 def _candidates(network: Network, task_id: str) -> Iterator[int]:
-    """Every address of the network once, in the order in which they are tried."""
+    """Yields each address of the network's range once, as an integer, in the order in which they are tried. The
+    start depends on the task's ID.
+    """
     subnet = IPv4Network(network.subnet)
     config = network.spec.ipam[0] if network.spec.ipam else None
     span = IPv4Network(config.ip_range) if config is not None and config.ip_range else subnet

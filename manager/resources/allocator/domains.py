@@ -16,7 +16,12 @@ from pyswarm.manager.consensus.state.view import View
 
 
 def allocate_domains(view: View, service: Service, visible: View) -> Service:
-    """The service, which has its ports already, with its domains. ``view`` may hold an older state of it."""
+    """Returns the service with the domains of its labels in its endpoint. The service has its ports already, and
+    ``view`` may hold an older state of it.
+
+    Raises an error if a domain is taken, if a published port conflicts with the proxy, if a secret is missing or
+    conflicts with another service's certificate, or if a node is too old.
+    """
     labels = read_spec(service.spec)
     stored = view.services.get(service.id)
     before = stored.endpoint if stored is not None else Endpoint()
@@ -35,7 +40,7 @@ def allocate_domains(view: View, service: Service, visible: View) -> Service:
         return service
     if endpoint.domains and not before.domains:
         require_format(view.nodes.values(), features.DOMAINS, "a domain")
-    # A host that was downgraded serves no service with options, so it blocks no further change of those.
+    # A host that was downgraded serves no service with options, so it blocks no further change of such a service.
     if endpoint.has_domain_options and not before.has_domain_options:
         require_format(view.nodes.values(), features.DOMAIN_OPTIONS, "this option of a domain")
     if _has_wildcard(endpoint) and not _has_wildcard(before):
@@ -51,7 +56,10 @@ def allocate_domains(view: View, service: Service, visible: View) -> Service:
 def port_refusal(
     port: PortConfig, publisher: Service, routed: Service, changed: Service, visible: View, advice: str = ""
 ) -> InvalidArgument:
-    """The error for a conflict of ``state.domains.port_conflicts``. ``advice`` is a further remedy."""
+    """Returns the error for a port that ``publisher`` publishes, but that the proxy needs for the domains of
+    ``routed``. ``changed`` is the service that is being created or updated, and ``advice`` is appended to the
+    message as a further remedy.
+    """
     number = port.published_port
     if publisher.id == routed.id:
         problem = f"a service with a domain cannot publish port {number}, which the proxy needs: it needs no port"
@@ -69,8 +77,9 @@ def port_refusal(
 
 
 def refuse_host_without_proxy(view: View, reads: int) -> None:
-    """Raises FailedPrecondition if a joining host, which reads formats up to ``reads``, does not know domains or
-    their options."""
+    """Raises FailedPrecondition if a joining host is too old for the domains, domain options or wildcard domains
+    that services use. ``reads`` is the newest format version that the host understands.
+    """
     endpoints = [service.endpoint for service in view.services.values()]
     if reads < features.DOMAINS and any(endpoint.domains for endpoint in endpoints):
         unknown = "domains"
@@ -91,6 +100,9 @@ def _has_wildcard(endpoint: Endpoint) -> bool:
 
 
 def _secret_id(view: View, name: str, id_before: str, visible: View) -> str:
+    """Returns the ID of the named secret, or an empty string without a name. Raises InvalidArgument if the secret
+    is missing, or if the caller does not see it and the service did not have it before.
+    """
     if not name:
         return ""
     secret = view.secrets.by_name(name)
@@ -101,8 +113,11 @@ def _secret_id(view: View, name: str, id_before: str, visible: View) -> str:
 
 
 def _require_one_certificate(view: View, service: Service, before: Endpoint, visible: View) -> None:
-    """TLS shows one certificate for a name, before the path is known. Services that share a name and a certificate
-    can still change to another one after the other."""
+    """Raises AlreadyExists if another service has one of this service's host names with a different certificate
+    secret. TLS shows one certificate for a name, before the path is known.
+
+    Services that share a name and a certificate can still change to a new certificate, one service at a time.
+    """
     secret_id = service.endpoint.domain_certificate
     had = names_of(before.domains)
     for name, other in sharing_names(view, service.id, names_of(service.endpoint.domains) if secret_id else ()):

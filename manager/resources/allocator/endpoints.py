@@ -16,9 +16,12 @@ from pyswarm.manager.resources.allocator.vips import virtual_ips
 
 
 def allocate_endpoint(view: View, service: Service, visible: View | None = None) -> Service:
-    """The service with the endpoint that its spec calls for. It keeps what it already has, where that is allowed.
-    ``view`` may hold an older state of the service. Raises PyswarmError when a port, a domain or an address
-    cannot be allocated; it names only services in ``visible``, if that is given."""
+    """Returns the service with the ports, virtual IPs and domains that its spec calls for. The service keeps those
+    that it has already, where that is allowed. ``view`` may hold an older state of the service.
+
+    Raises PyswarmError if a port, a domain or an address cannot be allocated. The error names only services in
+    ``visible``, if that is given.
+    """
     visible = visible or view
     ports = allocate_ports(view, service, visible)
     mesh_network_id = mesh_network(view, service.spec)
@@ -31,8 +34,9 @@ def allocate_endpoint(view: View, service: Service, visible: View | None = None)
 
 
 def refuse_host_that_opens_ports(view: View, reads: int) -> None:
-    """Raises FailedPrecondition if a joining host, which reads formats up to ``reads``, would let everybody reach
-    a restricted port."""
+    """Raises FailedPrecondition if a service restricts who may reach its ports, and a joining host is too old to
+    enforce that. ``reads`` is the newest format version that the host understands.
+    """
     if reads < features.RESTRICTED_PORTS and any(each.endpoint.ports_allow for each in view.services.values()):
         raise FailedPrecondition(
             f"this swarm has services with the label {PORTS_ALLOW_LABEL}, which the release of pyswarm on this "

@@ -1,4 +1,6 @@
-"""The ingress network, on which published ports and domains reach services that have no network of their own."""
+"""Chooses the network on which the routing mesh reaches a service, and creates the ingress network. Published
+ports and domains use the ingress network for services that have no network of their own.
+"""
 
 from typing import Final
 
@@ -13,23 +15,26 @@ INGRESS: Final = NetworkSpec(name="ingress", ingress=True)
 
 
 def ingress_network(view: View) -> Network | None:
-    """The cluster's ingress network; there is at most one."""
+    """Returns the cluster's ingress network, or None if it has none. There is at most one."""
     return next((network for network in view.networks.values() if network.spec.ingress), None)
 
 
 def ingress_ports(spec: ServiceSpec) -> list[PortConfig]:
-    """The ports that a service publishes on every node."""
+    """Returns the ports that a service publishes in ``ingress`` mode, which is on every node."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
     return [port for port in ports if port.publish_mode == "ingress"]
 
 
 def uses_mesh(spec: ServiceSpec) -> bool:
-    """Whether hosts reach the service's tasks through the routing mesh."""
+    """Returns whether the service uses the routing mesh, because it has a port in ``ingress`` mode or a domain."""
     return bool(ingress_ports(spec) or read_spec(spec).domains)
 
 
 def mesh_network(view: View, spec: ServiceSpec) -> str:
-    """The id of the network on which the routing mesh reaches the tasks; empty if it does not."""
+    """Returns the ID of the network on which the routing mesh reaches the service's tasks: its first network, or
+    else the ingress network. Returns an empty string for a service that does not use the mesh, and raises an error
+    if the mesh could not reach it.
+    """
     if not uses_mesh(spec):
         return ""
     if attached := spec.task_template.networks:
@@ -42,8 +47,12 @@ def mesh_network(view: View, spec: ServiceSpec) -> str:
 
 
 def _require_reachable(view: View, spec: ServiceSpec) -> None:
-    """The mesh reaches a task on the egress bridge. A published port connects it to that bridge, and so to the
-    outside; a domain must not silently do that to a service on internal networks."""
+    """Raises InvalidArgument if the proxy could not reach a service that has a domain but no ingress port: one on
+    a network of the engine, or only on internal networks.
+
+    The mesh reaches a task on the egress bridge. A published port connects a task to that bridge, and so to the
+    outside. A domain must not silently do that to a service on internal networks.
+    """
     if ingress_ports(spec):
         return
     targets = [attachment.target for attachment in spec.task_template.networks]

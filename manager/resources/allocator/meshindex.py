@@ -5,6 +5,6 @@ from pyswarm.overlay.etcd.model import MAX_MESH_INDEX
 
 
 def free_mesh_index(view: View) -> int:
-    """The smallest number that no node has; 0 when all are taken."""
+    """Returns the smallest index in the routing mesh that no node has, or 0 if all are taken."""
     used = {node.mesh_index for node in view.nodes.values()}
     return next((number for number in range(1, MAX_MESH_INDEX + 1) if number not in used), 0)

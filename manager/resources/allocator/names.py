@@ -11,11 +11,15 @@ from pyswarm.manager.consensus.state.view import View
 
 
 class ContainerNameConflict(AlreadyExists):
-    """A standalone container has the name. It may have been removed a moment ago."""
+    """Raised when a standalone container has a name that a service needs on a network. The container may have been
+    removed a moment ago.
+    """
 
 
 def answers_to(spec: ServiceSpec, network_id: str, name: str) -> bool:
-    """Whether a name leads to a service, or to tasks of it, on a network."""
+    """Returns whether service discovery on this network resolves ``name`` to the service or its tasks: as its name
+    or an alias, as ``tasks.NAME``, or as ``NAME.SLOT``.
+    """
     attached = next((a for a in spec.task_template.networks if a.target == network_id), None)
     if attached is None:
         return False

@@ -10,8 +10,9 @@ _MAC_PREFIX = "02:42:"
 
 
 class AddressPool:
-    """Hands out addresses in turn, so that a freed one is not used again at once: clients may still take it for
-    its former owner."""
+    """Tracks which addresses of one network are in use, and hands out the free ones in turn. So a freed address is
+    not reused at once, while clients may still take it for its former owner.
+    """
 
     def __init__(self, network: Network) -> None:
         self.network_id = network.id
@@ -28,19 +29,21 @@ class AddressPool:
         self.capacity = max(self._last - self._first + 1 - inside, 0)
         self._holders: dict[int, str] = {}
         self._outside = 0
-        #: Addresses are taken once round the range, beginning above the highest one in use, then from those that
-        #: were released, oldest first.
+        #: The next address to try. Addresses are taken once round the range, beginning above the highest in use,
+        #: and after that from the released addresses, oldest first.
         self._next = self._first
         self._unvisited = self._last - self._first + 1
         self._released: deque[int] = deque()
 
     def fits(self, network: Network) -> bool:
-        """Whether the network still has the subnet and settings that the pool was made for."""
+        """Returns whether the network still has the subnet, gateway and IPAM settings that the pool was made
+        for.
+        """
         return self._shape == _shape(network)
 
     @property
     def used(self) -> int:
-        """How many of its addresses are held."""
+        """How many of the addresses that the pool can hand out are in use."""
         return len(self._holders) - self._outside
 
     @property
@@ -49,7 +52,7 @@ class AddressPool:
         return self.used >= self.capacity
 
     def take(self, task_id: str) -> str | None:
-        """A free address with its mask, now held by the task; None when the pool is full."""
+        """Takes a free address for the task, and returns it with its mask. Returns None if the pool is full."""
         if self.full:
             return None
         number = self._free_number()
@@ -57,7 +60,9 @@ class AddressPool:
         return f"{IPv4Address(number)}/{self.subnet.prefixlen}"
 
     def _free_number(self) -> int:
-        """Each number is passed over at most once per release, so this is cheap however full the pool is."""
+        """Returns the next free address as an integer. The pool must not be full. Each address is passed over at
+        most once per release, so this is cheap however full the pool is.
+        """
         while self._unvisited:
             number = self._next if self._next <= self._last else self._first
             self._next = number + 1
@@ -70,7 +75,7 @@ class AddressPool:
                 return number
 
     def hold(self, addr: str, task_id: str, *, virtual: bool = False) -> None:
-        """Records an address that a task has, or a service as its virtual IP."""
+        """Marks an address as in use by a task, or with ``virtual`` by a service as its virtual IP."""
         number = _number(addr)
         usable = self._first <= number <= self._last and number not in self._reserved
         if number not in self._holders and not usable:
@@ -93,18 +98,24 @@ class AddressPool:
 
 
 def reserved_numbers(network: Network) -> set[int]:
-    """The addresses that are never given out: the gateway's, and those the user reserved."""
+    """Returns, as integers, the network's addresses that are never allocated: the gateway and the user's auxiliary
+    addresses.
+    """
     texts = [network.gateway, *(addr for c in network.spec.ipam for addr in c.auxiliary_addresses.values())]
     return {int(IPv4Address(text)) for text in texts if text}
 
 
 def mac_of(addr: str) -> str:
-    """``10.0.1.3/24`` -> ``02:42:0a:00:01:03``: as unique in its network as the address."""
+    """Returns the MAC address for an IP address, such as ``02:42:0a:00:01:03`` for ``10.0.1.3/24``. It is as
+    unique in its network as the IP address.
+    """
     return _MAC_PREFIX + ":".join(f"{byte:02x}" for byte in IPv4Address(addr.partition("/")[0]).packed)
 
 
 def planned_for(mac: str) -> IPv4Address | None:
-    """The address whose ``mac_of`` this is; None for any other."""
+    """Returns the IP address from which ``mac_of`` has derived this MAC address, or None for a MAC address with
+    another prefix.
+    """
     if not mac.startswith(_MAC_PREFIX):
         return None
     return IPv4Address(bytes.fromhex(mac.removeprefix(_MAC_PREFIX).replace(":", "")))

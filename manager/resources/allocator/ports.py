@@ -1,4 +1,11 @@
-"""Checks the ports that services publish, and chooses one where a service asks for any. Pure.
+"""Checks the ports that services publish, and chooses a number for each port that has none. Pure.
+
+1. A service keeps the ports that it has, without a further check.
+2. No service may publish a port that pyswarm itself uses.
+3. Services may share a port only if all publish it in ``host`` mode, as their tasks then run on different nodes.
+4. A port in ``ingress`` mode is refused if a host listens on it, or if an engine has chosen it for a task.
+5. A port in ``ingress`` mode without a number keeps its former number, or gets the first free one from 30000 to
+   32767. In ``host`` mode, the engine of each task's host chooses.
 
 A port that is in use is refused when the service is created or changed, because nothing would report it later: in
 ``ingress`` mode every host forwards the port to the service, whatever else listens there.
@@ -32,11 +39,13 @@ _OWN: Final = {
 
 
 def allocate_ports(view: View, service: Service, visible: View) -> tuple[PortConfig, ...]:
-    """The ports of a service.
+    """Checks the ports in a service's spec, and returns them with a number chosen for each ingress port that has
+    none.
 
-    Ports that the service has already are kept without a check: hosts may listen on them because of the service.
-    Raises InvalidArgument for a port that is taken or reserved, FailedPrecondition when none is left to choose
-    from. Errors name only services in ``visible``."""
+    Ports that the service has already are kept without a check, because hosts may listen on them for this very
+    service. Raises InvalidArgument for a port that is taken or reserved, and FailedPrecondition if none is left to
+    choose from. Errors name only services in ``visible``.
+    """
     spec = service.spec.endpoint_spec
     if spec is None or not spec.ports:
         return ()
@@ -50,7 +59,7 @@ def allocate_ports(view: View, service: Service, visible: View) -> tuple[PortCon
     if new := [
         port for port in spec.ports if port.published_port and (_key(port), port.publish_mode) not in known
     ]:
-        # Indexed, as there may be a thousand new ports.
+        # The ports in use are indexed first, as there may be a thousand new ports.
         holders, lent = _holders(others), _lent(view, others)
         listeners = {text: node for node in reversed(nodes) for text in node.description.listening}
         for port in new:
@@ -69,7 +78,9 @@ def _holders(services: Iterable[Service]) -> dict[PortKey, list[tuple[Service, P
 
 
 def _lent(view: View, services: Iterable[Service]) -> dict[PortKey, tuple[Service, Task]]:
-    """Ports of mode ``host`` whose numbers were chosen by engines. Only the tasks know them."""
+    """Returns the ports of the tasks of services that let the engines choose a port in ``host`` mode, each with
+    its service and task. Only the tasks know these numbers.
+    """
     found: dict[PortKey, tuple[Service, Task]] = {}
     for service in services:
         if not any(p.publish_mode == "host" and not p.published_port for p in service.endpoint.ports):
@@ -87,6 +98,9 @@ def _check_free(
     own: Mapping[PortKey, str],
     visible: View,
 ) -> None:
+    """Raises InvalidArgument if a new port conflicts with pyswarm's own ports, with another service's, or with a
+    listener on a host.
+    """
     number = port.published_port
     owner = own.get((port.protocol, number))
     if owner is not None:
@@ -109,6 +123,9 @@ def _check_free(
 
 
 def _check_not_lent(port: PortConfig, lent: Mapping[PortKey, tuple[Service, Task]], visible: View) -> None:
+    """Raises InvalidArgument if an ingress port has a number that an engine has chosen for another service's
+    task.
+    """
     if port.publish_mode == "host" or _key(port) not in lent:
         return
     other, task = lent[_key(port)]
@@ -133,8 +150,9 @@ def _key(port: PortConfig) -> PortKey:
 
 
 def own_ports(view: View) -> dict[PortKey, str]:
-    """The ports that pyswarm itself uses on the hosts, and what for. Managers may listen on other than the usual
-    ports."""
+    """Returns the ports that pyswarm itself uses on the hosts, each with its purpose. They include any unusual
+    ports on which managers listen.
+    """
     cluster = view.cluster
     found = {**_OWN, ("udp", cluster.data_path_port if cluster is not None else 4789): "overlay networks"}
     if uses_wireguard(view):
@@ -160,8 +178,10 @@ def require_unpublished(view: View, port: int) -> None:
 def _choose(
     wanted: Sequence[PortConfig], held: Sequence[PortConfig], taken: set[PortKey], nodes: Iterable[Node]
 ) -> tuple[PortConfig, ...]:
-    """Replaces each ``ingress`` port 0 by the number that it had, or by the first free one. In ``host`` mode the
-    engine of each task's host chooses."""
+    """Returns the ``wanted`` ports, with each ``ingress`` port 0 replaced by the number that it had before, or
+    else by the first free number. Ports in ``host`` mode stay as they are, as the engine of each task's host
+    chooses.
+    """
     dynamic = {port for port in wanted if port.publish_mode == "ingress" and not port.published_port}
     if not dynamic:
         return tuple(wanted)

@@ -9,7 +9,9 @@ from pyswarm.common.types.synchronous import Stage
 
 
 class Replicated(NamedTuple):
-    """A volume's port and its two nodes. ``standby_id`` is empty while it has only one."""
+    """The port on which DRBD replicates a volume, and the volume's two nodes. ``standby_id`` is empty while the
+    volume has no standby.
+    """
 
     port: int
     primary_id: str
@@ -17,7 +19,7 @@ class Replicated(NamedTuple):
 
 
 def replicated(volumes: Iterable[Volume]) -> Iterator[Replicated]:
-    """One for each volume that is on DRBD, or is still to be taken off it."""
+    """Yields the replication port and the nodes of each volume that is on DRBD, or has yet to be taken off it."""
     for volume in volumes:
         record = volume.replication.synchronous
         if record is not None and (roles := record.roles).stage is not Stage.OFF:

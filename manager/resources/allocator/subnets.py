@@ -1,4 +1,15 @@
-"""Chooses the subnet, VNI and MTU of a network, and checks those that a user asks for. Pure."""
+"""Chooses the subnet, VXLAN ID (VNI) and MTU of a network, and checks those that a user asks for. Pure.
+
+1. A subnet overlaps no other network and no route of a host, and contains no host's address.
+2. Without a user's choice, a network gets the first free subnet of the address pools. The first subnet of all is
+   kept for the ingress network, unless it is the only one of its pool.
+3. The /16 around a host's private address or route is probably its provider's network. A subnet is taken from
+   there only if the pools have no other.
+4. With the default pool, a new subnet is larger than a /24 if the swarm has so many nodes that it needs more
+   addresses.
+5. The ingress network has the VNI 4096, and any other network the first free VNI after that.
+6. The default MTU is lowered to what all hosts can carry. A user's MTU that some host cannot carry is refused.
+"""
 
 from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv4Network, ip_address, ip_network
@@ -20,7 +31,8 @@ from pyswarm.manager.resources.allocator.transports import choose_transport, is_
 INGRESS_VNI: Final = 4096
 FIRST_VNI: Final = 4097
 LAST_VNI: Final = (1 << 24) - 1
-#: Docker's /24 is full with two or three tasks on each of 100 hosts.
+#: For how many addresses per node a new subnet has room. Docker's /24 is full with two or three tasks on each of
+#: 100 hosts.
 ADDRESSES_PER_NODE: Final = 16
 MTU_OPTION: Final = "com.docker.network.driver.mtu"
 #: The option's name in Docker, and a short one.
@@ -28,14 +40,16 @@ MTU_OPTIONS: Final = (MTU_OPTION, "mtu")
 #: The packet size that IPv4 requires every host to take, and the largest one it allows.
 MIN_MTU: Final = 576
 MAX_MTU: Final = 65_535
-#: Nodes report the MTU that VXLAN leaves. WireGuard takes more, and routed networks may ask for VXLAN's part.
+#: The overhead of VXLAN. Nodes report the MTU that is left after it. WireGuard takes more, and a routed network
+#: may ask for these bytes too.
 _VXLAN_BYTES: Final = 50
 #: A /30 has one address for a task, beside the gateway's.
 LONGEST_PREFIX: Final = 30
 SHORTEST_PREFIX: Final = 8
 #: The usual size of a provider's private network.
 _PROVIDER_PREFIX: Final = 16
-#: Used first if hosts are in the default pool, as networks that are peered with theirs tend to be 10.1, 10.2 ...
+#: The range that is tried first if hosts have addresses in the default pool. The networks that are peered with the
+#: hosts' network tend to be 10.1, 10.2 and so on.
 _FAR_POOL: Final = "10.213.0.0/16"
 
 #: Ranges that a network cannot use, and why.
@@ -51,7 +65,7 @@ _OVERLAP = "invalid pool request: Pool overlaps with other one on this address s
 
 
 class NetworkAllocation(NamedTuple):
-    """What a new network is given."""
+    """The subnet, gateway and VXLAN ID that are allocated to a new network."""
 
     subnet: str
     gateway: str
@@ -59,9 +73,12 @@ class NetworkAllocation(NamedTuple):
 
 
 def allocate_network(view: View, network: Network, visible: View | None = None) -> Network:
-    """The network with its subnet, gateway, VNI, transport and MTU; addresses that it already has are kept. Raises
-    InvalidArgument for a subnet or option that cannot be used, FailedPrecondition when there is no subnet left.
-    Errors name only networks in ``visible``, if that is given."""
+    """Returns the network with its subnet, gateway, VNI, transport and MTU filled in. A subnet, gateway or VNI
+    that it has already is kept.
+
+    Raises InvalidArgument for a subnet or option that cannot be used, and FailedPrecondition if no subnet is left.
+    Errors name only networks in ``visible``, if that is given.
+    """
     transport = choose_transport(network.spec, swarm_encrypted=is_encrypted(view))
     allocation = choose_allocation(view, network.spec, visible)
     return msgspec.structs.replace(
@@ -75,8 +92,9 @@ def allocate_network(view: View, network: Network, visible: View | None = None) 
 
 
 def _choose_mtu(view: View, network: Network, transport: NetworkTransport) -> int:
-    """The MTU that the user asked for, or else the usual one, lowered to what all hosts can carry. Raises
-    InvalidArgument for one that some host cannot carry."""
+    """Returns the MTU that the user has asked for, or else the default lowered to what all hosts can carry. Raises
+    InvalidArgument if some host cannot carry the user's MTU, or not even the minimum.
+    """
     known = [node for node in view.nodes.values() if node.description.mtu]
     narrow = min(known, key=lambda node: node.description.mtu, default=None)
     options = network.spec.options
@@ -98,7 +116,9 @@ def _choose_mtu(view: View, network: Network, transport: NetworkTransport) -> in
 
 
 def choose_allocation(view: View, spec: NetworkSpec, visible: View | None = None) -> NetworkAllocation:
-    """What a new network of this spec would be given now; raises as ``allocate_network`` does."""
+    """Returns the subnet, gateway and VNI that a new network with this spec would get now. Raises InvalidArgument
+    for IPAM settings that cannot be used, and FailedPrecondition if no subnet or VNI is left.
+    """
     if len(spec.ipam) > 1:
         raise InvalidArgument("a network has one subnet; more than one is not supported")
     config = spec.ipam[0] if spec.ipam else IPAMConfig()
@@ -113,8 +133,9 @@ def choose_allocation(view: View, spec: NetworkSpec, visible: View | None = None
 
 
 def check_subnet(view: View, config: IPAMConfig, visible: View | None = None) -> IPv4Network:
-    """The subnet that a user asked for. Raises InvalidArgument if it, its gateway or range is malformed or
-    taken."""
+    """Checks and returns the subnet that a user has asked for. Raises InvalidArgument if the subnet, its gateway
+    or its range is invalid, or if the subnet overlaps another network, a host's route or a node's address.
+    """
     subnet = parse_subnet(config.subnet)
     if config.gateway:
         _check_inside("gateway", config.gateway, subnet)
@@ -137,7 +158,7 @@ def check_subnet(view: View, config: IPAMConfig, visible: View | None = None) ->
 
 
 def _route_into(view: View, subnet: IPv4Network) -> str:
-    """Describes the route of a host that ``subnet`` would take over; empty if there is none."""
+    """Returns a message about a host's route that ``subnet`` overlaps, or an empty string if there is none."""
     for node in view.nodes.values():
         if route := overlapping_route(subnet, node.description.routes):
             return f"{subnet} overlaps with {route.described_for(f'host {node.display_name}')}"
@@ -145,7 +166,9 @@ def _route_into(view: View, subnet: IPv4Network) -> str:
 
 
 def parse_subnet(text: str, what: str = "subnet", longest: int = LONGEST_PREFIX) -> IPv4Network:
-    """An IPv4 subnet in CIDR form. Raises InvalidArgument saying what is wrong with it."""
+    """Parses an IPv4 subnet in CIDR notation, with a prefix length of at most ``longest``. Raises InvalidArgument,
+    whose message calls the value ``what`` and says what is wrong with it.
+    """
     given = f"invalid {what} {excerpt(text)}"
     try:
         subnet = ip_network(text, strict=False)
@@ -209,27 +232,32 @@ def _free_vni(view: View) -> int:
 
 
 def keeps_first_subnet(cluster: Cluster | None) -> bool:
-    """Whether the first subnet of the pools is reserved for the ingress network, as in Docker. It is not if it is
-    the only one of its pool."""
+    """Returns whether the first subnet of the address pools is reserved for the ingress network, as in Docker. It
+    is not reserved if it is the only subnet of its pool.
+    """
     pools, prefix = _pools(cluster)
     return IPv4Network(pools[0]).prefixlen < prefix
 
 
 def _pools(cluster: Cluster | None) -> tuple[tuple[str, ...], int]:
-    """The address pools, and the prefix length of the subnets taken from them."""
+    """Returns the cluster's address pools, and the prefix length of the subnets taken from them. Without a
+    cluster, these are Docker's defaults.
+    """
     return (("10.0.0.0/8",), 24) if cluster is None else (cluster.default_addr_pool, cluster.subnet_size)
 
 
 def _prefix_for(nodes: int) -> int:
-    """The prefix length of a subnet with room for the tasks of so many hosts. The first address, the gateway's and
-    the last one are not for tasks."""
+    """Returns the prefix length of the smallest subnet with room for the tasks of this many nodes. The subnet's
+    first address, its gateway and its last address are not for tasks.
+    """
     return 32 - (ADDRESSES_PER_NODE * nodes + 3 - 1).bit_length()
 
 
 def _provider_networks(nodes: Iterable[Node]) -> set[IPv4Network]:
-    """The /16 around each private address and route of the hosts.
+    """Returns the /16 around each private address and route of the hosts, as a guess at their provider's private
+    networks.
 
-    The other subnets of a provider's private network are behind the default route, so no host reports them.
+    The other subnets of such a network are behind the default route, so no host reports them.
     """
     found: set[IPv4Network] = set()
     for node in nodes:
@@ -245,7 +273,9 @@ def _spans(networks: Iterable[IPv4Network]) -> list[tuple[int, int]]:
 
 
 def _free_subnet(view: View, *, ingress: bool) -> IPv4Network:
-    """The first free subnet of the address pools; in a provider's network only if the pools have no other."""
+    """Returns the first free subnet of the address pools. A subnet in the private network of the hosts' provider
+    is taken only if the pools have no other. Raises FailedPrecondition if none is free.
+    """
     pools, prefix = _pools(view.cluster)
     taken = [network_of(n.subnet) for n in view.networks.values() if n.subnet]
     for node in view.nodes.values():
@@ -278,6 +308,10 @@ def _free_subnet(view: View, *, ingress: bool) -> IPv4Network:
 def _free_in(
     pools: Iterable[str], prefix: int, spans: Iterable[tuple[int, int]], *, skip_first: bool
 ) -> IPv4Network | None:
+    """Returns the first subnet with this prefix length in the pools that overlaps none of the sorted address
+    ``spans``, or None. A smaller pool is taken as a whole. ``skip_first`` passes over the first subnet of the
+    first pool.
+    """
     for text in pools:
         pool = IPv4Network(text)
         length = max(prefix, pool.prefixlen)
@@ -291,7 +325,9 @@ def _free_in(
 
 
 def _first_gap(start: int, last: int, size: int, spans: Iterable[tuple[int, int]]) -> int | None:
-    """The first aligned run of ``size`` numbers in ``start``..``last`` that meets none of the sorted ``spans``."""
+    """Returns the start of the first aligned run of ``size`` numbers in ``start``..``last`` that overlaps none of
+    the sorted ``spans``, or None.
+    """
     candidate = start
     for low, high in spans:
         if high < candidate:
@@ -303,6 +339,9 @@ def _first_gap(start: int, last: int, size: int, spans: Iterable[tuple[int, int]
 
 
 def _addresses_of(*texts: str) -> list[IPv4Address]:
+    """Returns the IPv4 addresses among these texts, each of which may have a port. Other texts and 0.0.0.0 are
+    skipped.
+    """
     found: list[IPv4Address] = []
     for text in texts:
         host = text.rpartition(":")[0] if text.count(":") == 1 else text

@@ -1,4 +1,6 @@
-"""Chooses a network's transport by its options and the swarm's settings, and says which nodes can run it. Pure."""
+"""Chooses a network's transport (VXLAN, routed or encrypted by WireGuard) from its options and the swarm's
+settings, and checks which nodes can run it. Pure.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Final
@@ -16,8 +18,9 @@ TRANSPORT_OPTION: Final = "transport"
 
 
 def choose_transport(spec: NetworkSpec, *, swarm_encrypted: bool = False) -> NetworkTransport:
-    """The transport of a new network. Raises InvalidArgument for unknown values and options that exclude each
-    other."""
+    """Returns the transport of a new network: VXLAN, routed or encrypted. Raises InvalidArgument for unknown
+    values, and for options that exclude each other.
+    """
     encrypted, routed = asks_encryption(spec.options), _asks_routing(spec.options)
     if routed and encrypted:
         raise InvalidArgument("the network options encrypted and transport=routed cannot be combined: remove one")
@@ -45,24 +48,28 @@ def _asks_routing(options: Mapping[str, str]) -> bool:
 
 
 def is_encrypted(view: View) -> bool:
-    """Whether the swarm encrypts new networks and the routing mesh."""
+    """Returns whether the swarm encrypts new networks and the routing mesh."""
     return view.cluster is not None and view.cluster.spec.encrypted
 
 
 def uses_wireguard(view: View) -> bool:
-    """Whether the swarm or any of its networks is encrypted, or a volume has a synchronous standby."""
+    """Returns whether the swarm uses WireGuard: because the swarm or any of its networks is encrypted, or a volume
+    has a synchronous standby.
+    """
     has_network = any(n.transport is NetworkTransport.ENCRYPTED for n in view.networks.values())
     return is_encrypted(view) or has_network or any(replicated(view.volumes.values()))
 
 
 def wireguard_port(view: View) -> int:
-    """The UDP port after the data-path port."""
+    """Returns WireGuard's UDP port, which is the one after the swarm's data-path port."""
     return (view.cluster.data_path_port if view.cluster is not None else 4789) + 1
 
 
 def require_support(view: View, transport: NetworkTransport, option: str = "") -> None:
-    """Raises FailedPrecondition if a node is too old for ``transport``, or a service publishes the port that it
-    needs. ``option`` is what asked for it, if that is not a network's."""
+    """Raises FailedPrecondition if a node is too old for ``transport``, or if a service publishes the port that
+    WireGuard needs for it. ``option`` names, for the message, what has asked for the transport, if that is not a
+    network.
+    """
     if transport is NetworkTransport.VXLAN:
         return
     if not option:
@@ -80,8 +87,9 @@ def require_support(view: View, transport: NetworkTransport, option: str = "") -
 
 
 def refuse_older_host(view: View, reads: int) -> None:
-    """Raises FailedPrecondition if a joining host, which reads formats up to ``reads``, does not know a transport
-    that the swarm uses."""
+    """Raises FailedPrecondition if the swarm uses encrypted or routed networks, and a joining host is too old for
+    them. ``reads`` is the newest format version that the host understands.
+    """
     special = any(network.transport is not NetworkTransport.VXLAN for network in view.networks.values())
     if reads < features.TRANSPORTS and (special or is_encrypted(view)):
         raise FailedPrecondition(
@@ -91,12 +99,16 @@ def refuse_older_host(view: View, reads: int) -> None:
 
 
 def transports_of(networks: Iterable[Network]) -> dict[str, NetworkTransport]:
-    """The networks that not every node can run, by id."""
+    """Returns the transport of each encrypted or routed network, by the network's ID. These are the networks that
+    not every node can run.
+    """
     return {n.id: n.transport for n in networks if n.transport is not NetworkTransport.VXLAN}
 
 
 def why_no_wireguard(node: Node) -> str:
-    """Why a node of this release cannot run encrypted networks; empty if it can."""
+    """Returns why a node has no WireGuard for encrypted networks, or an empty string if it has. Whether the node's
+    release is new enough is not checked.
+    """
     if node.description.wireguard_key:
         return ""
     return node.description.wireguard_error or "it has not reported its WireGuard key yet"

@@ -15,20 +15,21 @@ from pyswarm.common.types import Network, Service, VirtualIP
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.pool import reserved_numbers
 
-#: The last addresses of a subnet, which the engines keep for what they would allocate themselves, come last.
+#: How many addresses at the end of a subnet are tried last. The engines keep them for what they allocate
+#: themselves.
 _ENGINE_SLICE = 4
-#: Over how many addresses the places are spread where services begin their search, in a large network. With many
-#: more services than this on one network, each new one would search for long.
+#: Over how many addresses of a large network the services' starting points are spread. With many more services
+#: than this on one network, each new service would search for long.
 _SPREAD = 16_384
 
 
 def virtual_ips(view: View, service: Service, mesh_network_id: str = "") -> tuple[VirtualIP, ...]:
-    """One virtual IP for each network of the service, and for the network on which its published ports reach it;
-    none with ``dnsrr``. Those that the service has already are kept. Raises FailedPrecondition when a network has
-    no address left.
+    """Returns the service's virtual IPs: one on each of its networks, and one on the network on which the routing
+    mesh reaches it. A service with ``dnsrr`` has none. Virtual IPs that the service has already are kept if they
+    are still valid. Raises FailedPrecondition if a network has no address left.
 
-    The one on ``ingress`` only identifies the service for discovery, as no names are resolved there. The service
-    does without it if that network has no address left.
+    The virtual IP on ``ingress`` only identifies the service for discovery, as no names are resolved there. The
+    service does without it if that network has no address left.
     """
     if not service.has_vips:
         return ()
@@ -79,8 +80,12 @@ def _free_address(view: View, network: Network, service_id: str) -> str:
 
 
 def _candidates(network: Network, subnet: IPv4Network, service_id: str) -> Iterator[int]:
-    """Every address once: downwards from the service's own place near the end of the range, then the rest of that
-    part, then the addresses before it, and last those that the engines use."""
+    """Yields each address of the network's range once, as an integer, in the order in which they are tried for a
+    virtual IP.
+
+    The search goes downwards from a point near the end of the range, which depends on the service's ID. The rest
+    of that last part follows, then the addresses before it, and last the addresses that the engines use.
+    """
     config = network.spec.ipam[0] if network.spec.ipam else None
     span = IPv4Network(config.ip_range) if config is not None and config.ip_range else subnet
     first = max(int(span.network_address), int(subnet.network_address) + 1)

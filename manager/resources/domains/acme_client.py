@@ -40,7 +40,7 @@ from pyswarm.manager.resources.domains.pem import certified_key, load_key
 _UNRESOLVED = "could not resolve"
 _DIALED_ADDRESS = re.compile(r"dial tcp \[?([0-9a-f.:]+?)\]?:\d+: ")
 
-#: For connecting, for the TLS handshake, and for the whole response.
+#: The timeout that connecting, the TLS handshake and the whole response each have.
 REQUEST_TIMEOUT_S = 30
 MAX_RESPONSE_BYTES = 1024**2
 _MAX_URL_CHARS = 2048
@@ -49,14 +49,18 @@ _PASSING_PROBLEMS = ("badNonce", "orderNotReady")
 
 
 class _NewOrder(messages.NewOrder):
-    """The library's lacks the field of RFC 9773."""
+    """An ACME request for a new order, with the field ``replaces`` of RFC 9773, which the library's class
+    lacks.
+    """
 
     replaces: str | None = field("replaces", omitempty=True)
 
 
 class _LimitedAdapter(HTTPAdapter):
-    """requests reads a response of any size. Its timeout is for each read, so a server that trickles its response
-    would never reach it."""
+    """An adapter for ``requests`` that limits the size and the total time of each response. By itself,
+    ``requests`` reads a response of any size, and its timeout is for each read, so a server that trickles its
+    response would never reach it.
+    """
 
     def get_connection_with_tls_context(self, *args: Any, **kwargs: Any) -> Any:
         pool: Any = super().get_connection_with_tls_context(*args, **kwargs)
@@ -69,7 +73,9 @@ class _LimitedAdapter(HTTPAdapter):
 
 
 class AcmeClient:
-    """One session with a CA, for one name. Call ``connect`` first. Methods raise AcmeError."""
+    """A session with an ACME CA, in which the certificate of one domain name is ordered. Call ``connect`` first.
+    The methods block, and raise AcmeError.
+    """
 
     _client: client.ClientV2
 
@@ -106,7 +112,9 @@ class AcmeClient:
 
     @property
     def retry_after_s(self) -> float:
-        """How long the CA's last response asks to wait."""
+        """The seconds that the ``Retry-After`` header of the CA's last response asks to wait, or 0 without a valid
+        header.
+        """
         # The library takes a date in this header for local time.
         text = self._response.headers.get("Retry-After", "").strip() if self._response is not None else ""
         if text.isdecimal():
@@ -117,7 +125,7 @@ class AcmeClient:
             return 0
 
     def connect(self) -> None:
-        """Reads the CA's directory."""
+        """Fetches the CA's ACME directory, which has the URLs for all further requests."""
         with self._step(AcmeStep.DIRECTORY):
             directory = client.ClientV2.get_directory(self._server.directory, self._net)
             for resource in ("newNonce", "newAccount", "newOrder"):
@@ -125,7 +133,7 @@ class AcmeClient:
             self._client = client.ClientV2(directory, self._net)
 
     def log_in(self) -> None:
-        """Creates the account or finds it by its key, and keeps its contact up to date."""
+        """Creates the ACME account or finds it by its key, and updates its contact address if that has changed."""
         contact = (f"mailto:{self._server.email}",)
         with self._step(AcmeStep.ACCOUNT):
             try:
@@ -138,15 +146,17 @@ class AcmeClient:
                     self._client.update_registration(account, messages.Registration(contact=contact))
 
     def new_order(self, current: CertifiedKey | None) -> str:
-        """Creates an order, and returns its URL. It names the ``current`` certificate as the one that it replaces,
-        which exempts a renewal from the CA's rate limits (RFC 9773)."""
+        """Creates an order for the name's certificate, and returns the order's URL. If the CA allows it, the order
+        names the ``current`` certificate as the one that it replaces, which exempts a renewal from the CA's rate
+        limits (RFC 9773).
+        """
         is_supported = "renewalInfo" in self._client.directory.to_partial_json()
         if is_supported and current is not None and current.directory == self._server.directory:
             try:
                 return self._new_order(_certificate_id(current.chain))
             except AcmeError as error:
-                # It is replaced already, is of another account, or is unknown there. The RFC names the error
-                # only for the first, and no renewal should fail for an optional field.
+                # The certificate may be replaced already, belong to another account, or be unknown to the CA. The
+                # RFC names an error only for the first case, and no renewal should fail for an optional field.
                 if not (error.is_refusal or error.problem == "serverInternal") or error.problem == "rateLimited":
                     raise
         return self._new_order(None)
@@ -162,7 +172,9 @@ class AcmeClient:
             return url
 
     def txt_value(self, order: AcmeOrder) -> str:
-        """The answer to the order's DNS-01 challenge; empty if the CA needs none, or is validating already."""
+        """Returns the value of the TXT record that answers the order's DNS-01 challenge. Returns an empty string
+        if the CA needs or offers no such challenge, or is validating already.
+        """
         with self._step(AcmeStep.ORDER, refusal_ends_order=True):
             (url,) = messages.Order.from_json(self._post(order.url).json()).authorizations
         with self._step(AcmeStep.VALIDATION):
@@ -173,7 +185,9 @@ class AcmeClient:
             return next((challenge.validation(self._key) for challenge in offered), "")
 
     def advance(self, order: AcmeOrder) -> CertifiedKey | AcmeStep:
-        """Does what the order's state at the CA calls for. Returns the certificate, or the step to wait for."""
+        """Fetches the order's state and takes the next step: answers its challenge, finalizes it, or downloads the
+        certificate. Returns the certificate, or else the step that the CA has yet to complete.
+        """
         with self._step(AcmeStep.ORDER, refusal_ends_order=True):
             body = messages.Order.from_json(self._post(order.url).json())
         if body.status == messages.STATUS_VALID:
@@ -191,11 +205,14 @@ class AcmeClient:
         return AcmeStep.FINALIZATION
 
     def renewal_time(self, chain: bytes) -> datetime | None:
-        """When the CA suggests to renew a certificate (RFC 9773); None if it makes no suggestions."""
+        """Returns when the CA suggests renewing a certificate (RFC 9773), or None if it makes no suggestion."""
         with self._step(AcmeStep.DIRECTORY):
             return self._client.renewal_time(chain)[0]
 
     def _authorize(self, url: str, *, by_dns: bool) -> None:
+        """Tells the CA to validate the DNS-01 or HTTP-01 challenge of an authorization, unless that was done.
+        Raises AcmeError if the validation has failed.
+        """
         document = self._post(url).json()
         authorization = messages.Authorization.from_json(document)
         if authorization.status == messages.STATUS_VALID:
@@ -239,7 +256,9 @@ class AcmeClient:
 
     @contextmanager
     def _step(self, step: AcmeStep, *, refusal_ends_order: bool = False) -> Iterator[None]:
-        """Translates what the library raises."""
+        """Turns any exception of the block into an AcmeError for this step of the order. With
+        ``refusal_ends_order``, a refusal by the CA, other than status 429, means that a new order is needed.
+        """
         try:
             yield
         except AcmeError:
@@ -251,7 +270,7 @@ class AcmeClient:
             problem = _request_problem(step, exc, status)
             is_refusal = 400 <= status < 500 and problem not in _PASSING_PROBLEMS
             raise AcmeError(
-                # For a challenge it means a wrong answer. For a request it is about the account.
+                # For a challenge, "unauthorized" means a wrong answer. For a request, it is about the account.
                 AcmeStep.ACCOUNT if (step, problem) == (AcmeStep.VALIDATION, "unauthorized") else step,
                 _detail(exc, status),
                 problem=problem,
@@ -262,18 +281,22 @@ class AcmeClient:
 
 
 def _certificate_id(chain: bytes) -> str | None:
-    """The leaf's identifier (RFC 9773, 4.1); None if it does not name its issuer's key."""
+    """Returns the identifier of a chain's leaf certificate as in RFC 9773, 4.1, or None if the leaf does not name
+    its issuer's key.
+    """
     leaf = x509.load_pem_x509_certificate(chain)
     authority = extension_of(leaf, x509.AuthorityKeyIdentifier)
     if authority is None or not authority.key_identifier:
         return None
-    # As in DER, with room for the sign.
+    # The serial number is encoded as in DER, with room for the sign.
     serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1, signed=True)
     return f"{b64encode(authority.key_identifier).decode()}.{b64encode(serial).decode()}"
 
 
 def _refusal(step: AcmeStep, error: messages.Error | None, fallback: str, address: str = "") -> AcmeError:
-    """The error for an order that can never complete."""
+    """Returns the AcmeError for an order that can never complete. ``fallback`` is its text if the CA's ``error``
+    has none.
+    """
     problem, detail = (_problem(error), str(error.detail or fallback)) if error is not None else ("", fallback)
     if problem == "connection" and not address:
         if _UNRESOLVED in detail.lower():
@@ -284,7 +307,9 @@ def _refusal(step: AcmeStep, error: messages.Error | None, fallback: str, addres
 
 
 def _problem(error: messages.Error) -> str:
-    """The type of an ACME error. The library reads any JSON object as an error, of the type ``about:blank``."""
+    """Returns the short type of an ACME error, such as ``rateLimited``. It is empty for any other JSON object,
+    which the library reads as an error of the type ``about:blank``.
+    """
     return str(error.typ).partition(":acme:error:")[2]
 
 
@@ -304,7 +329,9 @@ def _detail(error: Exception, status: int) -> str:
 
 
 def _connection_error(step: AcmeStep, directory: str, error: BaseException) -> AcmeError:
-    """It has the cause, such as ``Connection refused``, without the layers of requests and urllib3."""
+    """Returns the AcmeError for a failed connection to the CA. Its text has the root cause, such as ``Connection
+    refused``, without the layers of requests and urllib3.
+    """
     while (cause := error.__cause__ or error.__context__) is not None:
         error = cause
     if isinstance(error, ssl.SSLCertVerificationError):
@@ -314,6 +341,8 @@ def _connection_error(step: AcmeStep, directory: str, error: BaseException) -> A
 
 
 def _address_used(authorization: dict[str, Any]) -> str:
-    """The last address at which the CA tried a challenge. The library drops these records."""
+    """Returns the last IP address at which the CA has tried a challenge, or an empty string. It reads the
+    authorization's raw JSON, because the library drops these records.
+    """
     records = [record for c in authorization["challenges"] for record in c.get("validationRecord") or ()]
     return str(records[-1].get("addressUsed", "")) if records else ""

@@ -47,7 +47,9 @@ _STEP = timedelta(seconds=STEP_S)
 
 @dataclass(frozen=True)
 class TaskPorts:
-    """What a task's node said when it was last asked. ``listeners`` is None if the node did not answer."""
+    """The ports on which a task listened when its node was last asked. ``listeners`` is None if the node did not
+    answer.
+    """
 
     asked_at: datetime
     listeners: Sequence[ListeningPort] | None
@@ -61,7 +63,7 @@ class TaskPorts:
 
 
 class Fault(Enum):
-    """What visitors suffer from."""
+    """The kinds of fault that make requests to a domain fail."""
 
     #: The task has listened on the port before, or listens on no port at all.
     NOT_LISTENING = auto()
@@ -73,7 +75,9 @@ class Fault(Enum):
 
 @dataclass(frozen=True)
 class ObservedFault:
-    """A fault that was first seen at ``since``, and last at ``seen_at``. It is reported once it is confirmed."""
+    """A fault of a domain that was first seen at ``since``, and last at ``seen_at``. It is reported once it is
+    confirmed.
+    """
 
     fault: Fault
     problem: DomainProblem
@@ -84,17 +88,22 @@ class ObservedFault:
 
 @dataclass(frozen=True)
 class Availability:
-    """The judgement of one service, from which the next judgement continues."""
+    """The faults that the last check has found in the domains of one service. The next check continues from this
+    result.
+    """
 
     #: The domains on whose port no task listens.
     closed_ports: Mapping[Domain, ObservedFault] = field(default_factory=dict)
-    #: What the proxies have seen. They count by service, so this concerns all of its domains.
+    #: The fault that the proxies' requests show. Proxies count by service, so it concerns all of the service's
+    #: domains.
     of_requests: ObservedFault | None = None
     #: When the service was last known to take no connections. That explains the failures until then.
     last_down_at: datetime = EPOCH
 
     def finding_for(self, domain: Domain) -> ObservedFault | None:
-        """Returns what is to be reported about one of the `routed_domains`."""
+        """Returns the fault to report for one of the service's domains, or None: a confirmed closed port, or else
+        a fault of the service's requests. The domain must not be a redirect.
+        """
         closed = self.closed_ports.get(domain)
         if closed is not None and closed.is_confirmed:
             return closed
@@ -110,8 +119,12 @@ def judge(
     requests: Mapping[int, RequestCounts],
     now: datetime,
 ) -> Availability:
-    """Returns the judgement that follows the ``earlier`` one. ``ports`` are by the id of the task, and
-    ``requests`` are the service's of the last ``WINDOW_STEPS``, by step."""
+    """Checks whether visitors can reach the service's domains, and returns the result, which continues from the
+    ``earlier`` result.
+
+    ``ports`` has the listening ports by the task's ID. ``requests`` has the service's request counts of the last
+    ``WINDOW_STEPS``, by the number of the sampling interval (step).
+    """
     if is_stopped(view, service):
         return Availability(last_down_at=now)
     tasks = serving_tasks(view, service)
@@ -135,8 +148,12 @@ def judge(
 
 
 def still_valid(availability: Availability, newest_task: Task) -> Availability:
-    """Returns what a judgement adds to a fresh look at the ports of the service's newest task. Right after a
-    deployment, failed connections may have been those of the tasks before it."""
+    """Returns the part of an earlier result that still holds for the service's newest task: only a fault of the
+    requests that was seen after this task began to run. Closed ports are dropped, because the caller checks the
+    ports again.
+
+    Right after a deployment, failed connections may have been those of the former tasks.
+    """
     finding = availability.of_requests
     if finding is None or finding.seen_at - _STEP < (newest_task.status.running_since or EPOCH):
         return Availability()
@@ -150,7 +167,12 @@ def _closed_port(
     earlier: ObservedFault | None,
     now: datetime,
 ) -> ObservedFault | None:
-    """Returns a finding unless a task listens on the domain's port, or nothing is known against that."""
+    """Returns the fault that no task listens on the domain's port, or None if a task does. The fault is confirmed
+    after a minute, unless a task may still be starting.
+
+    While some node has not answered, the ``earlier`` result stays. Without any task, it stays only if it was
+    confirmed.
+    """
     if not tasks:
         return earlier if earlier is not None and earlier.is_confirmed else None
     answered = [task for task in tasks if task.id in ports and ports[task.id].listeners is not None]
@@ -170,7 +192,9 @@ def _closed_port(
 
 
 def _may_be_starting(task: Task, port: int, ports: TaskPorts, now: datetime) -> bool:
-    """Whether the task may count as running only because its node has given up waiting for the port."""
+    """Returns whether a task that has not opened its port may still be starting: it has been running only briefly,
+    and may count as running only because its node gave up waiting for the port.
+    """
     running_since = task.status.running_since or now
     if now - running_since >= START_GRACE or port in ports.ever_open or _listens_elsewhere(port, ports):
         return False
@@ -178,7 +202,9 @@ def _may_be_starting(task: Task, port: int, ports: TaskPorts, now: datetime) -> 
 
 
 def _listens_elsewhere(port: int, ports: TaskPorts) -> bool:
-    """Whether a task that the proxies cannot reach on ``port`` listens on another port, or on its loopback."""
+    """Returns whether a task that the proxies cannot reach on ``port`` listens on another reachable port, or on
+    ``port`` of its loopback address.
+    """
     return any(listener.port == port or not listener.is_loopback for listener in ports.listeners or ())
 
 
@@ -199,7 +225,9 @@ def _no_connection(
     earlier: ObservedFault | None,
     now: datetime,
 ) -> ObservedFault | None:
-    """Returns a finding if the proxies have tried for a minute to connect, and have not succeeded since."""
+    """Returns a fault if the proxies have failed for a minute to connect to the service's tasks, and have not
+    succeeded since. Otherwise returns None.
+    """
     connected_at = _last_connected_at(requests)
     failed_at = [_end_of(step) for step, counts in requests.items() if counts.unconnected]
     if earlier is not None and connected_at < earlier.seen_at:
@@ -220,7 +248,9 @@ def _no_connection(
 def _server_errors(
     service: Service, requests: Mapping[int, RequestCounts], up_since: datetime
 ) -> ObservedFault | None:
-    """Returns a finding if most requests end with a 5xx status, apart from those that an outage explains."""
+    """Returns a warning if most of at least ``MIN_REQUESTS`` requests have ended with a 5xx status, and otherwise
+    None. The failed connections of an outage or a start do not count.
+    """
     connected_at = _last_connected_at(requests)
     total, errors, error_times = 0, 0, []
     for step, counts in requests.items():
@@ -246,5 +276,7 @@ def _last_connected_at(requests: Mapping[int, RequestCounts]) -> datetime:
 
 
 def _end_of(step: int) -> datetime:
-    """Returns the time at which a step's sample was taken. Its requests have ended in the step before that."""
+    """Returns the time at which the sampling interval with the number ``step`` has ended. Its counts are those of
+    the requests that ended within it.
+    """
     return timestamp(step * STEP_S)

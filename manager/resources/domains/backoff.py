@@ -1,6 +1,11 @@
-"""When a failed attempt to get a certificate is repeated. Pure.
+"""Decides when a failed attempt to get a certificate is retried. Pure.
 
-Let's Encrypt allows five failed validations of a name in an hour, and pauses a name that fails for months on end.
+1. After a refusal by the CA, the delay begins at a minute and triples, up to 6 hours. Let's Encrypt allows five
+   failed validations of a name in an hour, and pauses a name that fails for months on end.
+2. If no proxy has answered, so that the CA was not asked, the delay begins at 5 s and doubles, up to a minute.
+3. After any other failure, the delay begins at 5 s and doubles, up to 30 minutes.
+4. A longer ``Retry-After`` of the CA is obeyed, up to a week.
+5. Jitter adds up to a fifth of the delay, so that names that have failed together spread out.
 """
 
 import zlib
@@ -17,7 +22,8 @@ from pyswarm.manager.resources.domains.issuers import AcmeServer
 
 #: Types of error that the leader finds itself, beside those that a CA reports.
 UNTRUSTED_SERVER, NO_DIRECTORY, UNFINISHED_ORDER = "untrusted server", "no directory", "unfinished order"
-#: Those of DNS-01. The last stands for the CA's own types, which are the same as for HTTP-01.
+#: The leader's types of error for DNS-01. The last stands for the CA's own types, which are the same as for
+#: HTTP-01.
 NO_ZONE, TXT_UNPUBLISHED, TXT_REFUSED = "no zone", "unpublished TXT record", "refused TXT record"
 
 _MAX_DETAIL_CHARS = 500
@@ -39,13 +45,16 @@ class _Backoff(NamedTuple):
 
 _AFTER_REFUSAL = _Backoff(60, 3, 6 * 3600)
 _AFTER_OUTAGE = _Backoff(5, 2, 30 * 60)
-#: The CA was not contacted.
+#: The backoff when no proxy has answered. It is short, because the CA was not contacted.
 _WITHOUT_PROXY = _Backoff(5, 2, 60)
 
 
 class AcmeError(PyswarmError):
-    """An attempt failed. ``is_refusal``: the CA said no, which may count against its rate limits, and is unlikely
-    to change soon. ``ends_order``: the next attempt needs a new order."""
+    """The failure of an attempt to get a certificate.
+
+    ``is_refusal`` means that the CA has said no, which may count against its rate limits and is unlikely to change
+    soon. ``ends_order`` means that the next attempt needs a new order.
+    """
 
     def __init__(
         self,
@@ -71,7 +80,9 @@ class AcmeError(PyswarmError):
 def with_failure(
     record: DomainCertificate, error: AcmeError, server: AcmeServer, now: datetime
 ) -> DomainCertificate:
-    """The record after a failed attempt."""
+    """Returns the certificate's record with this failed attempt and the time of the retry. The pending order is
+    dropped if the error has ended it.
+    """
     last = record.failure or AcmeFailure()
     got_past_proxy = last.step is AcmeStep.PROXY and error.step is not AcmeStep.PROXY
     attempts = 1 if got_past_proxy else last.attempts + 1

@@ -1,4 +1,8 @@
-"""Remembers the protected paths that have lost their service. Pure."""
+"""Keeps the list of closed paths. Pure.
+
+A closed path is a protected path of a domain that has lost its service. It answers 403, so that its requests do
+not go to the service of a shorter path.
+"""
 
 from msgspec.structs import replace
 
@@ -10,24 +14,35 @@ from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.types import ClosedPath, Domain, Service, User
 from pyswarm.manager.consensus.state import Transaction, View
 
-#: All are in the cluster's object, which a limited operator must not fill.
+#: The most closed paths that one stack may have. All are in the cluster's object, which a limited operator must
+#: not fill.
 MAX_PER_STACK = 200
 
 
 def closed_paths(view: View, user: User | None = None) -> list[ClosedPath]:
-    """Those that the user sees, or all."""
+    """Returns the closed paths in the stacks that the user may see, or all of them without a user. A closed path
+    is a protected path of a domain that has lost its service.
+    """
     closed = view.cluster.closed_paths if view.cluster is not None else ()
     return [each for each in closed if user is None or not user.stacks or each.stack in user.stacks]
 
 
 def site_of(service: Service, name: str = "") -> Site:
-    """The service's domains, under ``name`` or its own."""
+    """Returns the service's domains and their options as a ``Site``. Messages call it ``name``, or by default
+    "service NAME".
+    """
     return Site(name or f"service {service.spec.name}", service.endpoint.domains, service.endpoint.domain_options)
 
 
 def update_closed_paths(tx: Transaction, before: Service | None, after: Service | None) -> None:
-    """Follows the creation, update or removal of a service. A path is forgotten when a service has it again, or
-    neither its name nor a wildcard for that has a service left."""
+    """Updates the cluster's closed paths for the creation, update or removal of a service. ``before`` is None for
+    a new service, and ``after`` for a removed one.
+
+    A protected path that the service gives up is closed if its host name is still served, unless its requests keep
+    the same protection. A closed path is forgotten when a service has it again, or when neither its host name nor
+    a wildcard for that name has a service left. Raises FailedPrecondition if the stack would have too many closed
+    paths.
+    """
     cluster, service = tx.view.cluster, before or after
     had, has = (each.endpoint.domains if each is not None else () for each in (before, after))
     if had == has or service is None or cluster is None or not tx.can_store(features.CLOSED_PATHS):
@@ -54,7 +69,9 @@ def update_closed_paths(tx: Transaction, before: Service | None, after: Service 
 
 
 def release_path(tx: Transaction, domain: Domain, user: User | None) -> None:
-    """Leaves a closed path to the service of a shorter one. Raises NotFound unless the user sees it."""
+    """Removes a path from the closed paths, so that its requests go to the service of a shorter path instead of
+    getting 403. Raises NotFound unless it is a closed path that the user may see.
+    """
     cluster = tx.view.cluster
     if cluster is None or all(each.domain != domain for each in closed_paths(tx.view, user)):
         raise NotFound(f"{domain} is not a closed path: 'pyswarm domain ls' shows those")

@@ -1,7 +1,7 @@
-"""DNS-01: which names use it, and the wait for its TXT record, which the zone's loop publishes.
+"""Decides which names use ACME's DNS-01 challenge, and waits for its TXT record, which the zone's loop publishes.
 
-A name in a zone tries it first, as it needs neither an open port nor A records that have spread. After a failure
-the name tries HTTP-01 once, since the CA may not see this zone.
+A name in a zone that the swarm manages tries DNS-01 first, as that needs neither an open port nor A records that
+have propagated. After a failure, the name tries HTTP-01 once, since the CA may not see this zone.
 """
 
 import asyncio
@@ -25,7 +25,9 @@ _QUERY_TIMEOUT_S = 2.0
 
 
 def uses_dns(view: View, record: DomainCertificate) -> bool:
-    """Whether the next attempt is made with DNS-01. Raises AcmeError for a wildcard outside all zones."""
+    """Returns whether the next attempt to get the name's certificate uses the DNS-01 challenge instead of HTTP-01.
+    Raises AcmeError for a wildcard outside all zones.
+    """
     zone = zone_of(view, record.name)
     if zone is None:
         if is_wildcard(record.name):
@@ -38,7 +40,10 @@ def uses_dns(view: View, record: DomainCertificate) -> bool:
 
 
 async def wait_for_txt(view: View, name: str, value: str, clock: Clock) -> None:
-    """Returns once the zone's authoritative servers have the value. Raises AcmeError."""
+    """Waits until the zone's authoritative servers answer with ``value`` in the TXT record of the name's DNS-01
+    challenge. Servers that give no answer are passed over after a while. Raises AcmeError if the record cannot be
+    published, or after a timeout.
+    """
     began, began_s, txt_name = timestamp(clock.now()), clock.monotonic(), challenge_name(name)
     reason = "the zone was removed"
     while (zone := zone_of(view, name)) is not None:
@@ -66,7 +71,9 @@ async def wait_for_txt(view: View, name: str, value: str, clock: Clock) -> None:
 
 
 def _has_value(host: str, port: int, name: str, value: str) -> bool | None:
-    """None if the server gives no authoritative answer. Blocks."""
+    """Asks a DNS server whether ``name`` has a TXT record with this value. Returns None if the server gives no
+    authoritative answer. It blocks.
+    """
     from dnslib import QTYPE, DNSError, DNSRecord  # few swarms need it in a manager
 
     question = DNSRecord.question(name, "TXT")

@@ -1,4 +1,4 @@
-"""Which CA signs a name. Pure."""
+"""Decides which CA signs the certificate of a domain name. Pure."""
 
 import hashlib
 from typing import NamedTuple
@@ -10,7 +10,9 @@ LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 
 
 class AcmeServer(NamedTuple):
-    """An ACME CA and the account's contact. ``roots`` verify its server; empty means the system's."""
+    """The settings of an ACME CA: the URL of its directory, and the account's email address. ``roots`` are the
+    root certificates that verify its server, or empty for the system's.
+    """
 
     directory: str
     email: str
@@ -18,12 +20,14 @@ class AcmeServer(NamedTuple):
 
     @property
     def digest(self) -> str:
-        """Changes when any of the settings does."""
+        """A short hash of the settings, which changes when any of them does."""
         return hashlib.sha256(repr(tuple(self)).encode()).hexdigest()[:16]
 
 
 def acme_server(settings: HttpsSettings, name: str) -> AcmeServer | None:
-    """Where the name's certificate is ordered; None if the swarm's own CA signs it."""
+    """Returns the ACME CA from which the name's certificate is ordered. Returns None if the swarm's own CA signs
+    it, because the name is private or no ACME email is set.
+    """
     if not settings.acme_email or is_private_name(name):
         return None
     if not settings.acme_directory:

@@ -10,8 +10,11 @@ from pyswarm.manager.resources.domains.pem import key_pem, new_key
 
 
 def ensure_keys(tx: Transaction) -> HttpsKeys:
-    """The swarm's keys, which ``tx`` stores if there are none yet. The account key is made even without consent to
-    ACME, so that the proxies' answer to challenges never changes."""
+    """Returns the swarm's CA for domains and its ACME account key. If there are none yet, it creates them and
+    stores them in ``tx``.
+
+    The account key is made even without consent to ACME, so that the proxies' answer to challenges never changes.
+    """
     cluster = tx.view.cluster
     if cluster is None:
         raise Unavailable("this manager is still starting; try again in a moment")

@@ -13,16 +13,18 @@ from pyswarm.manager.ca.authority import SIGNS_CERTIFICATES
 from pyswarm.manager.resources.domains.pem import certified_key, key_pem, load_key, new_key
 
 _ROOT_LIFETIME = timedelta(days=20 * 365)
-#: Below what Apple's systems and Chrome accept.
+#: The lifetime of a name's certificate. It is below the longest that Apple's systems and Chrome accept.
 _LEAF_LIFETIME = timedelta(days=90)
-#: For clients whose clocks are behind.
+#: How long before its signing a certificate is valid, for clients whose clocks are behind.
 _BACKDATE = timedelta(hours=1)
 _MAX_COMMON_NAME_CHARS = 64
 _ORGANIZATION = x509.NameAttribute(NameOID.ORGANIZATION_NAME, "pyswarm")
 
 
 def create_root(cluster_id: str, now: datetime) -> tuple[bytes, bytes]:
-    """A new root certificate and its key, in PEM. Its name tells the roots of several swarms apart."""
+    """Creates a root certificate for the swarm's CA, and returns it and its key in PEM. Its name has the start of
+    the cluster's ID, which tells the roots of several swarms apart.
+    """
     key = new_key()
     name = x509.Name([_ORGANIZATION, x509.NameAttribute(NameOID.COMMON_NAME, f"pyswarm CA {cluster_id[:12]}")])
     root = (
@@ -38,7 +40,7 @@ def create_root(cluster_id: str, now: datetime) -> tuple[bytes, bytes]:
 
 
 def sign(keys: HttpsKeys, name: str, now: datetime) -> CertifiedKey:
-    """A new key and a server certificate for one name."""
+    """Returns a new key and a server certificate for one domain name, signed by the swarm's own CA."""
     root, root_key, key = x509.load_pem_x509_certificate(keys.ca_cert), load_key(keys.ca_key), new_key()
     common_name = [x509.NameAttribute(NameOID.COMMON_NAME, name)] if len(name) <= _MAX_COMMON_NAME_CHARS else []
     subject = x509.Name([_ORGANIZATION, *common_name])

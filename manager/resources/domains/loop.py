@@ -25,11 +25,13 @@ from pyswarm.manager.resources.domains.plan import CertificateAction, WantedCert
 
 log = get_logger("domains")
 
-#: Keeps the requests for a thousand new names below Let's Encrypt's limits for each second.
+#: How many ACME jobs run at once. This keeps the requests for a thousand new names below Let's Encrypt's limits
+#: per second.
 MAX_ACME_JOBS = 4
-#: Signing holds up the event loop for about a millisecond for each name.
+#: How many names one transaction changes. Signing holds up the event loop for about a millisecond for each name.
 _NAMES_PER_TRANSACTION = 20
-#: Timers do not follow changes of the wall clock, by which certificates expire.
+#: The longest time between two checks. Timers do not follow changes of the wall clock, by which certificates
+#: expire.
 _LONGEST_SLEEP_S = 3600.0
 _PAUSE_AFTER_BUG_S = 600.0
 _ACME_ACTIONS = (CertificateAction.ORDER, CertificateAction.ASK_RENEWAL_INFO)
@@ -41,7 +43,11 @@ class _Job(NamedTuple):
 
 
 class CertificateLoop(StoreLoop):
-    """It does at once what needs no other server, so that a CA that hangs delays no other name's certificate."""
+    """The leader's loop that issues, renews and deletes the certificates of services' domains.
+
+    Requests to an ACME CA run as background jobs. All other work is done at once, so that a CA that hangs holds up
+    no certificate from a secret or from the swarm's own CA.
+    """
 
     name = "certificates"
 
@@ -50,7 +56,7 @@ class CertificateLoop(StoreLoop):
         self._orders = CertificateOrders(store, clock, http_port)
         self._owner = TaskGroupOwner(self.name)
         self._jobs: dict[str, _Job] = {}
-        #: None after a change that may concern it.
+        #: The wanted certificates by name. None after a change of the store, until they are computed again.
         self._wanted: dict[str, WantedCertificate] | None = None
         self._check_at_s = 0.0
 
@@ -81,6 +87,9 @@ class CertificateLoop(StoreLoop):
             self.wake_in(self._check_at_s - self.clock.monotonic())
 
     async def _check(self, wanted: dict[str, WantedCertificate]) -> None:
+        """Starts the ACME jobs that are due, carries out the other due actions for a batch of names, and schedules
+        the next check.
+        """
         self._cancel_outdated_jobs(wanted)
         records, now = self.store.view.domain_certificates, timestamp(self.clock.now())
         to_change = [name for name in wanted if name not in records]
@@ -133,7 +142,9 @@ class CertificateLoop(StoreLoop):
 
 
 def _change(all_wanted: dict[str, WantedCertificate], tx: Transaction, name: str) -> bool:
-    """Does for a name what is due and needs no ACME."""
+    """Carries out in ``tx`` those due actions for a name that need no ACME CA: creating, pruning or deleting its
+    record, reading its secret, and signing with the swarm's CA. Always returns True.
+    """
     wanted, stored = all_wanted.get(name), tx.view.domain_certificates.get(name)
     record = plan.pruned(stored or DomainCertificate(id=name, name=name), wanted, tx.now)
 
@@ -158,7 +169,9 @@ def _change(all_wanted: dict[str, WantedCertificate], tx: Transaction, name: str
 
 
 def with_secret(record: DomainCertificate, secret: Secret) -> DomainCertificate:
-    """The record with the secret's certificate. If that cannot be served, the one before stays."""
+    """Returns the record with the certificate in a user's secret. If the secret has no usable certificate for the
+    name, the record keeps its former certificate and gets the error.
+    """
     try:
         own = certified_key(*read_own_certificate(secret.spec.data, [record.name]))
     except InvalidArgument as exc:

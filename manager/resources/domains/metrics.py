@@ -19,7 +19,9 @@ _STOPPED = "stopped"
 
 
 class DomainMetrics(Collector):
-    """Every manager reports them, but only the leader knows the ``availability``, by the id of the service."""
+    """The Prometheus collector for the states of domains and the expiry of their certificates. Every manager has
+    one. ``availability`` returns the faults that visitors meet, by the service's ID, which only the leader knows.
+    """
 
     def __init__(
         self,
@@ -34,14 +36,16 @@ class DomainMetrics(Collector):
         collectors.register(self)
 
     def collect(self) -> Iterable[GaugeMetricFamily]:
-        """Called by Prometheus."""
+        """Returns the current metrics of the domains. Prometheus calls it for each scrape."""
         return domain_metrics(self._store.view, self._clock.now(), self._availability())
 
 
 def domain_metrics(
     view: View, now_s: float, availability: Mapping[str, Availability]
 ) -> Iterable[GaugeMetricFamily]:
-    """The metrics of the domains of the services in ``view``."""
+    """Returns two Prometheus gauges: the number of domains in each state, and the time at which each served
+    certificate expires.
+    """
     statuses = DomainStatuses(view, timestamp(now_s), availability)
     found = [
         each for service in view.services.values() if service.endpoint.domains for each in statuses.of(service)

@@ -37,7 +37,9 @@ _STORE_RETRY_S = 1.0
 
 
 class CertificateOrders:
-    """``http_port`` is where the proxies answer challenges."""
+    """Orders certificates from an ACME CA, and stores each step and its result. ``http_port`` is the port on which
+    the proxies answer HTTP-01 challenges.
+    """
 
     def __init__(self, store: Store, clock: Clock, http_port: int) -> None:
         self._store = store
@@ -68,7 +70,9 @@ class CertificateOrders:
         log.info("got a certificate", domain=name, issuer=issued.issuer, expires=issued.not_after.isoformat())
 
     async def ask_renewal_info(self, record: DomainCertificate, server: AcmeServer) -> None:
-        """Stores when the CA suggests to renew. If it cannot be asked, the planned time stays."""
+        """Asks the CA when the name's certificate should be renewed, and stores that time. If the CA cannot be
+        asked, the planned time stays.
+        """
         suggested = None
         try:
             with closing(await self._client(server, record.name)) as client:
@@ -97,7 +101,9 @@ class CertificateOrders:
         return order
 
     async def _publish(self, client: "AcmeClient", name: str, order: AcmeOrder) -> AcmeOrder:
-        """Returns the order once the answer to its DNS-01 challenge is in the zone."""
+        """Stores the answer to the order's DNS-01 challenge, for the zone's loop to publish, and waits until it is
+        in DNS. Returns the order with that answer, or unchanged if the CA needs none.
+        """
         if value := await _call(partial(client.txt_value, order)):
             order = replace(order, txt_value=value)
             await self._change(name, lambda stored: replace(stored, order=order))
@@ -105,6 +111,9 @@ class CertificateOrders:
         return order
 
     async def _complete(self, client: "AcmeClient", order: AcmeOrder) -> CertifiedKey:
+        """Polls and advances an order until the CA has issued the certificate, and returns the certificate. Raises
+        AcmeError if the order fails or takes too long.
+        """
         deadline_s, pause_s = self._clock.monotonic() + POLL_TIMEOUT_S, _FIRST_POLL_S
         while isinstance(result := await _call(partial(client.advance, order)), AcmeStep):
             wait_s = max(pause_s, client.retry_after_s)
@@ -126,7 +135,9 @@ class CertificateOrders:
         await self._update(build)
 
     async def _update(self, build: Callable[[Transaction], T]) -> T:
-        """Tries until it succeeds or the leadership ends: to start over would ask the CA again."""
+        """Commits a transaction and returns the result of ``build``. It retries while the store is unavailable,
+        until the end of the leadership cancels it, because starting the attempt over would ask the CA again.
+        """
         while True:
             try:
                 return await self._store.update(build, reason="certificate order")

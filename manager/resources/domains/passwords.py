@@ -1,4 +1,6 @@
-"""The users who may log in to domains, from the newest version of each secret. Pure."""
+"""Reads the users who may log in to password-protected domains, from the newest version of each htpasswd secret.
+Pure.
+"""
 
 from contextlib import suppress
 
@@ -9,7 +11,9 @@ from pyswarm.manager.consensus.state import View
 
 
 def served_passwords(view: View) -> dict[str, dict[str, str]]:
-    """``ProxySettings.passwords``. A secret that cannot be read is left out, so its domains admit nobody."""
+    """Returns the users and password hashes of each secret that protects a domain, by the secret's ID, for
+    ``ProxySettings.passwords``. A secret that cannot be read is left out, so its domains admit nobody.
+    """
     passwords = {}
     for secret_id in {service.endpoint.domain_options.auth for service in view.services.values()} - {""}:
         with suppress(InvalidArgument):
@@ -18,7 +22,9 @@ def served_passwords(view: View) -> dict[str, dict[str, str]]:
 
 
 def why_passwords(view: View, secret_id: str) -> DomainProblem | None:
-    """Why nobody can log in with this secret, as after an automatic rollback to one that has changed since."""
+    """Returns the domain's problem if its password secret is gone or cannot be read, so that nobody can log in.
+    Otherwise returns None. That can happen after an automatic rollback to a secret that has changed since.
+    """
     try:
         _users(view, secret_id)
     except InvalidArgument as exc:

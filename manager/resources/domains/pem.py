@@ -17,23 +17,24 @@ from pyswarm.common.types.domain_certificate import CertifiedKey
 
 
 def new_key() -> ec.EllipticCurvePrivateKey:
-    """A new P-256 key."""
+    """Returns a new P-256 private key."""
     return ec.generate_private_key(ec.SECP256R1())
 
 
 def key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
-    """Encodes a key."""
+    """Returns a private key as unencrypted PKCS #8 in PEM."""
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
 def load_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
-    """Decodes a key that ``new_key`` made."""
+    """Loads a private key from PEM. It must be an elliptic curve key, as ``new_key`` makes them."""
     return cast(ec.EllipticCurvePrivateKey, load_pem_private_key(pem, password=None))
 
 
 def certified_key(chain: Sequence[x509.Certificate], key: bytes) -> CertifiedKey:
-    """A chain and its key as they are stored. The chain is encoded here, so that no text of a CA or of a user
-    reaches the proxies."""
+    """Returns a certificate chain and its PEM key in the form in which they are stored, with the leaf's issuer and
+    validity. The chain is encoded again, so that no text of a CA or of a user reaches the proxies.
+    """
     return CertifiedKey(
         chain=b"".join(certificate.public_bytes(Encoding.PEM) for certificate in chain),
         key=key,
@@ -44,7 +45,9 @@ def certified_key(chain: Sequence[x509.Certificate], key: bytes) -> CertifiedKey
 
 
 def _issuer_name(issuer: x509.Name) -> str:
-    """``Let's Encrypt R11``: the organization, unless the common name has it, and the common name."""
+    """Returns an issuer's name for display, such as ``Let's Encrypt R11``: the organization and the common name,
+    or only the common name if that contains the organization.
+    """
     organization, common_name = (
         " ".join(str(attribute.value) for attribute in issuer.get_attributes_for_oid(oid))
         for oid in (NameOID.ORGANIZATION_NAME, NameOID.COMMON_NAME)

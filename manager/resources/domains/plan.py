@@ -1,4 +1,18 @@
-"""What to do for the certificate of each name, and when. Pure."""
+"""Decides what to do for the certificate of each domain name, and when. Pure.
+
+1. A name gets the certificate in a user's secret if a service names one. Otherwise an ACME CA signs it, if one is
+   configured and the name is not private. Otherwise the swarm's own CA signs it.
+2. No name waits: until it has another certificate, it gets one from the swarm's CA.
+3. If a new version of a secret is unusable, the last usable certificate stays.
+4. A certificate is renewed after two thirds of its time. An ACME CA may suggest another time, up to 90 % of the
+   lifetime.
+5. The swarm's CA replaces a certificate from ACME only when that has expired, because browsers trust it.
+6. A failed order is retried after its backoff (``backoff.py``). A user's request to renew skips the backoff, but
+   not the CA's ``Retry-After``. Changed ACME settings end the backoff.
+7. An order is given up after a day, or when the CA changes.
+8. The record of an unused name stays until its ACME certificate, its order and its backoff have ended. So removing
+   a service and creating it again orders no new certificate.
+"""
 
 import enum
 from datetime import datetime, timedelta
@@ -21,32 +35,34 @@ RENEWAL_INFO_INTERVAL = timedelta(hours=6)
 ORDER_LIFETIME = timedelta(days=1)
 #: The window in which Let's Encrypt counts a name's failed validations.
 _FAILURE_WINDOW = timedelta(hours=1)
-#: A failure that lies further ahead was stored by a leader whose clock was wrong.
+#: How far in the future a stored time may lie. A later time was stored by a leader whose clock was wrong.
 _MAX_SKEW = timedelta(hours=1)
 
 
 class WantedCertificate(NamedTuple):
-    """Where a name's certificate is to come from: the version ``secret_id`` of a secret, an ACME ``server``, or
-    with neither the swarm's CA."""
+    """The source of a name's certificate: the version ``secret_id`` of a secret, or an ACME ``server``. If neither
+    is set, the swarm's own CA signs it.
+    """
 
     secret_id: str = ""
     server: AcmeServer | None = None
 
 
 class CertificateAction(enum.Enum):
-    """What can be due for a name."""
+    """An action that can be due for the certificate of a name."""
 
     DELETE = enum.auto()
     READ_SECRET = enum.auto()
-    #: By the swarm's CA, also for the time in which a name has no other certificate.
+    #: Sign with the swarm's CA. This also covers the time in which a name has no other certificate.
     SIGN = enum.auto()
     ORDER = enum.auto()
     ASK_RENEWAL_INFO = enum.auto()
 
 
 def wanted_certificates(view: View) -> dict[str, WantedCertificate]:
-    """The names that services have. Of the secrets that the services of one name have, the one that was last
-    created or updated serves it."""
+    """Returns the source of the certificate for each domain name that a service has. If the services of one name
+    have different secrets, the secret that was last created or updated serves the name.
+    """
     if view.cluster is None:
         return {}
     settings = view.cluster.spec.pyswarm.https
@@ -64,7 +80,10 @@ def wanted_certificates(view: View) -> dict[str, WantedCertificate]:
 
 
 def pruned(record: DomainCertificate, wanted: WantedCertificate | None, now: datetime) -> DomainCertificate:
-    """The record without what belongs to earlier services or settings. ``wanted`` is None for an unused name."""
+    """Returns a name's certificate record without the parts that no longer apply: an outdated order, a failure
+    under other ACME settings, or the certificate of a secret that is no longer used. ``wanted`` is None for a name
+    that no service has, whose record is marked as unused.
+    """
     if wanted is None:
         return replace(record, is_used=False, own=None, own_error=None, is_renewal_requested=False)
     server, order, failure = wanted.server, record.order, record.failure
@@ -82,7 +101,9 @@ def pruned(record: DomainCertificate, wanted: WantedCertificate | None, now: dat
 def schedule(
     record: DomainCertificate, wanted: WantedCertificate | None, now: datetime
 ) -> dict[CertificateAction, datetime]:
-    """When each action is due for a pruned record. ``EPOCH`` means at once."""
+    """Returns the actions that a name's certificate needs, each with the time at which it is due. ``EPOCH`` means
+    at once. The record must have been through ``pruned``.
+    """
     if wanted is None:
         return {CertificateAction.DELETE: _kept_until(record)}
     if wanted.secret_id:
@@ -111,18 +132,23 @@ def schedule(
 
 
 def _signing_time(record: DomainCertificate, now: datetime) -> datetime:
+    """Returns when the swarm's own CA has to sign a new certificate for the name. ``EPOCH`` means at once."""
     issued = record.issued
     if issued is None:
         return EPOCH
     if issued.directory:
-        # Browsers trust it, so it stays to its end, also if the consent to ACME was taken back.
+        # Browsers trust an ACME certificate, so it stays until it expires, even if the consent to ACME was
+        # withdrawn.
         return issued.not_after
-    # One that is not valid yet was signed by a leader whose clock was wrong.
+    # A certificate that is not valid yet was signed by a leader whose clock was wrong.
     return EPOCH if now < issued.not_before else record.renew_at
 
 
 def _kept_until(record: DomainCertificate) -> datetime:
-    """Removing a service and creating it again must neither order a certificate nor end a backoff."""
+    """Returns until when the record of an unused name is kept: until its ACME certificate, its order and the
+    backoff after a refusal have ended. Removing a service and creating it again must neither order a certificate
+    nor end a backoff.
+    """
     times = [EPOCH]
     if record.issued is not None and record.issued.directory:
         times.append(record.issued.not_after)
@@ -134,8 +160,11 @@ def _kept_until(record: DomainCertificate) -> datetime:
 
 
 def with_issued(record: DomainCertificate, issued: CertifiedKey, now: datetime) -> DomainCertificate:
-    """The record with a new certificate. One of the swarm's CA leaves the state of ACME as it is."""
-    # Counted from now: by ``not_before``, a back-dated certificate could be due as soon as it arrives.
+    """Returns the record with a newly issued certificate and the time of its renewal. A certificate from ACME also
+    clears the order and the failure, while one from the swarm's own CA leaves them as they are.
+    """
+    # The time is counted from now. Counted from ``not_before``, a back-dated certificate could be due as soon as
+    # it arrives.
     renew_at = now + (issued.not_after - now) * _RENEWAL_SHARE
     record = replace(record, issued=issued, renew_at=renew_at)
     if not issued.directory:
@@ -145,7 +174,9 @@ def with_issued(record: DomainCertificate, issued: CertifiedKey, now: datetime) 
 
 
 def with_renewal_info(record: DomainCertificate, suggested: datetime | None, now: datetime) -> DomainCertificate:
-    """The record after the CA was asked when to renew. ``suggested`` is None if it did not say."""
+    """Returns the record with the renewal time that the CA has suggested, but no later than 90 % of the lifetime,
+    and with the time at which to ask again. If ``suggested`` is None, the planned renewal time stays.
+    """
     record = replace(record, renewal_info_at=now + RENEWAL_INFO_INTERVAL)
     if suggested is None or record.issued is None:
         return record

@@ -1,4 +1,6 @@
-"""Where the protection of domains depends on other services or on hosts. Pure."""
+"""Finds where the protection of a domain by passwords or allowed addresses is weakened by other services or by
+unreachable hosts, and words the warnings. Pure.
+"""
 
 from collections.abc import Iterator, Set
 
@@ -12,7 +14,7 @@ from pyswarm.manager.resources.domains.closed_paths import closed_paths, site_of
 
 
 def names_with_protected_path(view: View) -> frozenset[str]:
-    """The names below which some path has ``auth`` or ``allow``, or is closed."""
+    """Returns the host names that have a path which is protected by ``auth`` or ``allow``, or which is closed."""
     return frozenset(each.domain.name for each in closed_paths(view)).union(
         domain.name
         for service in view.services.values()
@@ -23,13 +25,15 @@ def names_with_protected_path(view: View) -> frozenset[str]:
 
 
 def has_name_among(service: Service, names: Set[str]) -> bool:
-    """Whether one of the service's domains has one of the names."""
+    """Returns whether any of the service's domains has one of these host names."""
     return any(domain.name in names for domain in service.endpoint.domains)
 
 
 def loss_warnings(view: View, visible: View, before: Service) -> Iterator[str]:
-    """What the update or removal of ``before`` has closed, or left with less protection. ``view`` is the whole
-    store after it, and ``visible`` what the caller sees of that."""
+    """Yields warnings about the protected paths that the update or removal of a service has closed, or left with
+    less protection. ``before`` is the service as it was. ``view`` is the whole store after the change, and
+    ``visible`` is what the caller may see of it.
+    """
     if not before.endpoint.domain_options.is_protected:
         return
     if after := view.services.get(before.id):
@@ -47,8 +51,9 @@ def loss_warnings(view: View, visible: View, before: Service) -> Iterator[str]:
 
 
 def wildcard_warnings(view: View, service: Service) -> Iterator[str]:
-    """Where an exact name takes the requests for a wildcard's protected path, and one of the two is the
-    service's."""
+    """Yields a warning wherever a domain with an exact name takes the requests for a protected path of a wildcard
+    domain. Only the wildcards that the service has, or that cover one of its names, are checked.
+    """
     own = {wildcard_of(name) or name for name in names_of(service.endpoint.domains)}
     others = [each for each in view.services.values() if each.id != service.id] if own else []
     for protected in (each for each in (service, *others) if each.endpoint.domain_options.is_protected):
@@ -58,13 +63,17 @@ def wildcard_warnings(view: View, service: Service) -> Iterator[str]:
 
 
 def password_warnings(view: View, secret: Secret | Config) -> Iterator[str]:
-    """Where the content that was just given to a secret may not replace the passwords of domains."""
+    """Yields a warning if a secret that was just updated has the passwords of a domain, and unreachable hosts may
+    still accept the old passwords.
+    """
     if protected_by(view, secret):
         yield from unreachable_proxies(view, "accepts the old passwords until the host is back")
 
 
 def unreachable_proxies(view: View, consequence: str) -> Iterator[str]:
-    """The warning for hosts that do not learn of a change."""
+    """Yields one warning that names the unreachable hosts which may run the proxy, if there are any. They do not
+    learn of a change, and ``consequence`` says what their proxy does instead.
+    """
     nodes = [node for node in view.nodes.values() if may_run_proxy(node) and node.status.is_away]
     if away := sorted(node.display_name for node in nodes):
         yield f"{abridged(away)} cannot be reached: if the proxy still runs there, it {consequence}"

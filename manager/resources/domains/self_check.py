@@ -23,8 +23,9 @@ _TOKEN = "pyswarm-self-check"  # noqa: S105 - any token gets an answer
 
 
 async def wait_for_proxies(view: View, name: str, port: int, clock: Clock) -> None:
-    """Returns once every proxy answers the challenge, or after ``WAIT_S`` if some do: DNS may not point to the
-    others. Hosts that the leader cannot reach, as behind a firewall or NAT, are left to the CA.
+    """Waits until every proxy answers a test of the name's HTTP-01 challenge. After ``WAIT_S``, it is enough that
+    some do, as DNS may not point to the other hosts. A host that the leader cannot reach, as behind a firewall or
+    NAT, counts as answering and is left to the CA.
 
     Raises AcmeError if no proxy answers.
     """
@@ -48,7 +49,9 @@ async def wait_for_proxies(view: View, name: str, port: int, clock: Clock) -> No
 
 
 async def _fails(session: aiohttp.ClientSession, node: Node, port: int, name: str, expected: bytes) -> bool:
-    """Whether the host can be reached, and does not give the right answer."""
+    """Requests a test challenge from a host's proxy, and returns True if the host refuses the connection or does
+    not give the expected answer. A host that cannot be reached at all gives False.
+    """
     url = f"http://{node.underlay_addr}:{port}/.well-known/acme-challenge/{_TOKEN}"
     try:
         async with session.get(url, headers={"Host": name}, allow_redirects=False) as response:

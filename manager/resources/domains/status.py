@@ -30,8 +30,10 @@ _UNJUDGED: Mapping[str, Availability] = MappingProxyType({})
 
 
 class DomainStatuses:
-    """Judges domains at one moment. What all of them share is worked out once. ``availability`` is the
-    leader's judgement of the requests, by the id of the service."""
+    """Computes the status of domains at one moment, from their certificates, the proxies and the tasks. The facts
+    that all domains share are computed once. ``availability`` has the faults that the leader has observed, by the
+    service's ID.
+    """
 
     def __init__(self, view: View, now: datetime, availability: Mapping[str, Availability] = _UNJUDGED) -> None:
         self._availability = availability
@@ -43,8 +45,9 @@ class DomainStatuses:
         self._protected_names = names_with_protected_path(view)
 
     def of(self, service: Service, found: Mapping[str, DomainProblem] = _NONE) -> Iterator[DomainStatus]:
-        """The status of each domain of a service. ``found`` has, by domain, problems that the store does not
-        show."""
+        """Yields the status of each domain of a service. ``found`` has further problems by domain, which the
+        caller has found and the store does not show.
+        """
         endpoint, serving = service.endpoint, serving_tasks(self._view, service)
         of_proxies = [*self._proxy_problems, *_why_releases(service, self._nodes, self._protected_names)]
         of_requests = list(self._why_requests(service, serving))
@@ -64,7 +67,7 @@ class DomainStatuses:
             )
 
     def of_closed(self, closed: ClosedPath) -> DomainStatus:
-        """The status of a path that has lost its service."""
+        """Returns the status of a closed path: a protected path that has lost its service, and answers 403."""
         release = quoted_command("pyswarm domain release", str(closed.domain))
         problem = DomainProblem(
             DomainState.CLOSED,
@@ -78,7 +81,9 @@ class DomainStatuses:
         return replace(status, name=closed.domain.name)
 
     def _status(self, domain: Domain, service_name: str, found: list[DomainProblem]) -> DomainStatus:
-        """With the name's certificate, and its problem among those ``found``."""
+        """Returns a domain's status with the certificate of its name. Its problems are those in ``found`` and any
+        problem of the certificate, the most severe first.
+        """
         record = self._view.domain_certificates.get(domain.name)
         own = why_certificate(record, acme_server(self._settings, domain.name), self._nodes, self._now)
         problems = sorted([own, *found] if own else found, key=lambda each: -_SEVERITY[each.state])
@@ -97,6 +102,9 @@ class DomainStatuses:
         )
 
     def _why_requests(self, service: Service, tasks: Sequence[Task]) -> Iterator[DomainProblem]:
+        """Yields the problems that concern all requests to the service: no serving task, unusable passwords, or
+        protection that is not in effect.
+        """
         if not tasks and is_stopped(self._view, service):
             yield DomainProblem(DomainState.UNAVAILABLE, "the service is stopped: clients get 503")
         elif not tasks:
@@ -119,7 +127,9 @@ def _proxy_hosts(nodes: Sequence[Node]) -> list[Node]:
 
 
 def why_proxies(nodes: Sequence[Node]) -> Iterator[DomainProblem]:
-    """Yields why hosts do not run the proxy. The state is ``UNAVAILABLE`` if no host runs it."""
+    """Yields the problems of the hosts' proxies: that no host is to run one, or why proxies fail. Their state is
+    ``UNAVAILABLE`` if no host has a working proxy, and otherwise ``WARNING``.
+    """
     hosts = _proxy_hosts(nodes)
     if not hosts:
         hint = f"remove the label {PROXY_LABEL} from a node that is up"
@@ -133,6 +143,7 @@ def why_proxies(nodes: Sequence[Node]) -> Iterator[DomainProblem]:
 
 
 def _why_releases(service: Service, nodes: Sequence[Node], protected_names: Set[str]) -> Iterator[DomainProblem]:
+    """Yields a problem if hosts with the proxy are too old to serve the service's domains."""
     if service.endpoint.has_domain_options:
         lack = "does not know its options"
     elif has_name_among(service, protected_names):

@@ -11,13 +11,17 @@ from pyswarm.manager.consensus.state import View
 
 
 def routed_domains(service: Service) -> list[Domain]:
-    """Returns the domains whose requests go to tasks. The proxy answers those of a redirect by itself."""
+    """Returns the service's domains whose requests go to its tasks. Redirects are left out, as the proxy answers
+    them by itself.
+    """
     redirects = service.endpoint.domain_options.redirects
     return [domain for domain in service.endpoint.domains if domain.name not in redirects]
 
 
 def is_stopped(view: View, service: Service) -> bool:
-    """Whether a user has stopped the service or scaled it to 0. A sidecar stops with the service that it joins."""
+    """Returns whether a user has stopped the service or scaled it to 0. A sidecar also counts as stopped if the
+    service whose network namespace it joins is.
+    """
     owner_name = service.spec.task_template.pyswarm.network_service
     owner = view.services.by_name(owner_name) if owner_name else None
     if owner is not None and (owner.stopped is not None or owner.spec.replicas == 0):
@@ -26,7 +30,7 @@ def is_stopped(view: View, service: Service) -> bool:
 
 
 def serving_tasks(view: View, service: Service) -> list[Task]:
-    """The tasks to which proxies send requests."""
+    """Returns the service's tasks to which the proxies send requests."""
     return [task for task in view.tasks.by_service(service.id) if task.is_serving and task.http_port]
 
 
@@ -36,7 +40,9 @@ def reachable_ports(listeners: Sequence[ListeningPort]) -> frozenset[int]:
 
 
 def why_port(task: Task, domain: Domain, listeners: Sequence[ListeningPort]) -> DomainProblem:
-    """Explains why a task takes no requests for a domain whose port is not among its `reachable_ports`."""
+    """Returns the problem, with a hint, of a task that the proxies cannot reach on a domain's port: it listens on
+    its loopback address only, on other ports, or on none.
+    """
     port = task.port_of(domain)
     reachable = sorted(reachable_ports(listeners))
     text = f"requests go to port {port}, on which task {task.name} does not listen"

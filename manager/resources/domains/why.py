@@ -20,7 +20,7 @@ from pyswarm.manager.resources.domains.backoff import (
 )
 from pyswarm.manager.resources.domains.issuers import LETS_ENCRYPT, AcmeServer
 
-#: A user's own certificate is not renewed by the swarm, so its end is announced.
+#: How long before its expiry a user's own certificate causes a warning, as the swarm does not renew it.
 _EXPIRY_NOTICE = timedelta(days=14)
 _REPLACE_OWN = "give the secret a new chain and key with 'pyswarm secret update'"
 #: The CA's types of error that mean that it did not get the challenge's answer from the name's address.
@@ -39,7 +39,9 @@ _REFUSAL_HINTS = {
 def why_certificate(
     record: DomainCertificate | None, server: AcmeServer | None, nodes: Sequence[Node], now: datetime
 ) -> DomainProblem | None:
-    """What is wrong with a name's certificate; None if nothing is. ``server`` is the CA that should sign it."""
+    """Returns what is wrong with a name's certificate, or None if nothing is. ``server`` is the ACME CA that
+    should sign it, or None if none should.
+    """
     served = record.served if record is not None else None
     if record is not None and record.own_error is not None:
         state = DomainState.WARNING if _is_valid(record.own, now) else DomainState.FAILED
@@ -59,6 +61,7 @@ def _is_valid(certificate: CertifiedKey | None, now: datetime) -> bool:
 
 
 def _why_own(own: CertifiedKey, now: datetime) -> DomainProblem | None:
+    """Returns a problem if a user's own certificate has expired or expires soon, and otherwise None."""
     day = own.not_after.date().isoformat()
     if now >= own.not_after:
         return DomainProblem(DomainState.FAILED, f"the certificate expired on {day}", hint=_REPLACE_OWN)
@@ -70,6 +73,9 @@ def _why_own(own: CertifiedKey, now: datetime) -> DomainProblem | None:
 def _why_acme(
     record: DomainCertificate, server: AcmeServer, nodes: Sequence[Node], now: datetime
 ) -> DomainProblem | None:
+    """Returns the problem of a name that should have a certificate from ``server``: its order has failed or is
+    pending. Returns None if it has a valid certificate and no renewal has failed or is requested.
+    """
     issued, failure = record.issued, record.failure
     has_one = issued is not None and issued.directory == server.directory and _is_valid(issued, now)
     is_waiting = failure is not None and (not record.is_renewal_requested or now < failure.blocked_until)
@@ -85,7 +91,7 @@ def _why_acme(
 
 
 def _cause(failure: AcmeFailure, name: str, server: AcmeServer, nodes: Sequence[Node]) -> tuple[str, str]:
-    """What went wrong, and what would help."""
+    """Returns two texts for users about a failed order of a certificate: what went wrong, and what would help."""
     if failure.step is AcmeStep.PROXY:
         return "no proxy answers the challenge, so the CA was not asked", "run 'pyswarm doctor' on the hosts"
     if failure.problem == UNTRUSTED_SERVER:
@@ -126,7 +132,9 @@ def _trust(server: AcmeServer) -> str:
 
 
 def _unanswered(failure: AcmeFailure, name: str, nodes: Sequence[Node]) -> tuple[str, str]:
-    """The CA resolved the name. Its address may be ours without being a node's: behind NAT or a load balancer."""
+    """Returns the cause and the remedy for an HTTP-01 challenge to which the CA got no answer, or a wrong one, at
+    the name's address. That address may lead to the swarm without being a node's, behind NAT or a load balancer.
+    """
     address, is_closed = failure.address, failure.problem in _NOT_ANSWERED
     host = next((node for node in nodes if address and address in known_addrs(node)), None)
     if host is not None and not may_run_proxy(host):
@@ -145,6 +153,7 @@ def _unanswered(failure: AcmeFailure, name: str, nodes: Sequence[Node]) -> tuple
 
 
 def _point_at(name: str, nodes: Sequence[Node]) -> str:
+    """Returns the advice to point the name's DNS records at the hosts, with their public addresses."""
     known = {address for node in nodes if may_run_proxy(node) for address in known_addrs(node)}
     public = sorted(address for address in known if is_public(address))
     return f"point the A and AAAA records of {name} at the hosts" + (f" ({abridged(public)})" if public else "")

@@ -1,6 +1,12 @@
 """Versions of secrets and configs: what users see of them, and how services get new ones.
 
-``common.docker.secret_versions`` says how they are named. Here, ``following`` is about specs alone, ``present``
-about the store, ``leaving`` about versions that a rollback left, ``deployed`` about the files of stacks. The
-orchestrator gives services new versions (``follower``) and removes old ones (``version_retention``).
+``common.docker.secret_versions`` says how versions are named. A service *follows* a secret or config if it gets
+each new version.
+
+- ``following`` reads and changes the versions in a service's spec.
+- ``present`` shows the stored versions as users see them.
+- ``leaving`` records the versions that a service has rolled back from.
+- ``deployed`` tells whether a stack's file has changed since its last deployment.
+
+The orchestrator gives services new versions (``follower``) and removes old versions (``version_retention``).
 """

@@ -16,7 +16,9 @@ from pyswarm.manager.resources.fileversions.following import followed
 
 
 def last_deployed(view: View, kind: FileKind, file_id: str) -> bytes:
-    """The digest of the content that was last deployed; empty if it is not known."""
+    """Returns the digest of the content that a stack's deployment has last given this secret or config, or empty
+    bytes if that is not known.
+    """
     for version in reversed(file_versions(view, kind, file_id)):
         # Clients create a stack's secrets with its label.
         stack = version.spec.labels.get(STACK_LABEL, "") if version.number == 1 else version.deployed_with
@@ -28,20 +30,28 @@ def last_deployed(view: View, kind: FileKind, file_id: str) -> bytes:
 
 
 def has_same_content(present: SecretSpec | ConfigSpec, given: SecretSpec | ConfigSpec) -> bool:
-    """Whether an update with ``given`` has the present content, or none."""
+    """Returns whether an update with the spec ``given`` leaves the content as it is: it has no data, or the
+    present data and templating.
+    """
     return not given.data or (given.data, given.templating) == (present.data, present.templating)
 
 
 def makes_version(view: View, kind: FileKind, file_id: str, stack: str, spec: SecretSpec | ConfigSpec) -> bool:
-    """Whether an update with ``spec`` makes a new version. ``stack`` is empty outside a deployment."""
+    """Returns whether updating a secret or config with ``spec`` creates a new version. It does not if the content
+    is the same, or if a deployment only sends its unchanged file again. ``stack`` is empty outside a deployment.
+    """
     if has_same_content(file_versions(view, kind, file_id)[-1].spec, spec):
         return False
     return not (stack and would_undo_update(view, kind, file_id, stack, spec))
 
 
 def would_undo_update(view: View, kind: FileKind, file_id: str, stack: str, spec: SecretSpec | ConfigSpec) -> bool:
-    """Whether a deployment of ``stack`` sends the same file as the last one, and so must not replace the newest
-    version. There is nothing to undo if that version failed and all services have the file's content again."""
+    """Returns whether a deployment of ``stack`` sends the same content as its last deployment, and so must not
+    replace the newest version, which ``secret update`` may have made.
+
+    Returns False if the newest version was rolled back and all services have the deployed content again, as there
+    is nothing to undo then.
+    """
     sent = _digest(file_id, stack, spec)
     if not hmac.compare_digest(sent, last_deployed(view, kind, file_id)):
         return False
@@ -52,7 +62,7 @@ def would_undo_update(view: View, kind: FileKind, file_id: str, stack: str, spec
 
 
 def _in_use(view: View, kind: FileKind, file_id: str) -> list[Secret | Config]:
-    """The versions that the services have which follow the secret or config."""
+    """Returns the versions of a secret or config that are in use by the services which follow it."""
     users = users_of(view, file_versions(view, kind, file_id)[-1])
     ids = {followed(service.spec.task_template).get((kind, file_id), "") for service in users}
     return [found for version in ids if (found := file_content(view, kind, version)) is not None]

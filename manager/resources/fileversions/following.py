@@ -1,7 +1,7 @@
-"""Which versions of secrets and configs a service's spec has. Pure.
+"""Reads and changes which versions of secrets and configs a service's spec has. Pure.
 
-A reference in a stored spec has the id of a version. Its name tells whether it follows newer ones
-(``common.docker.secret_versions``).
+A reference in a stored spec has the ID of a version. If its name has no version number, the service *follows* the
+secret or config: it gets each new version (``common.docker.secret_versions``).
 """
 
 from collections.abc import Mapping
@@ -15,12 +15,14 @@ from pyswarm.common.types import ContainerSpec, Service, TaskSpec
 
 #: The id of a version for each secret or config.
 Versions = Mapping[FileKey, str]
-#: In the status of a rollback, this begins the versions to which the service went back.
+#: In the status of a rollback, this text precedes the versions to which the service went back.
 STAYS: Final = "; stays with "
 
 
 def followed(template: TaskSpec) -> dict[FileKey, str]:
-    """The versions that tasks of this spec have of the secrets and configs that they follow."""
+    """Returns the ID of the version that the spec has of each secret and config that it follows. A spec follows
+    those that it does not pin to a version number.
+    """
     return {(use.kind, file_of(use.id)): use.id for use in _following(template)}
 
 
@@ -29,7 +31,9 @@ def _following(template: TaskSpec) -> list[FileUse]:
 
 
 def with_versions(template: TaskSpec, versions: Versions) -> TaskSpec:
-    """The spec with these versions of secrets and configs that it follows; others stay as they are."""
+    """Returns the spec with its references to secrets and configs changed to these versions. References that are
+    pinned to a version number, or that ``versions`` lacks, stay as they are.
+    """
     if all(versions.get(key, present) == present for key, present in followed(template).items()):
         return template
     return replace(template, container_spec=_container(template.container_spec, versions))
@@ -51,7 +55,9 @@ def _container(spec: ContainerSpec, versions: Versions) -> ContainerSpec:
 
 
 def newer_versions(service: Service) -> dict[FileKey, str]:
-    """The versions in the service's present spec that are newer than those in its previous one."""
+    """Returns the IDs of the versions of secrets and configs that are newer in the service's present spec than in
+    its previous spec.
+    """
     if service.previous_spec is None:
         return {}
     before, present = followed(service.previous_spec.task_template), followed(service.spec.task_template)
@@ -59,7 +65,9 @@ def newer_versions(service: Service) -> dict[FileKey, str]:
 
 
 def only_brings_versions(service: Service) -> bool:
-    """Whether the service's present spec differs from the previous one in versions of secrets and configs."""
+    """Returns whether the service's last update has changed its task template, and only in the versions of secrets
+    and configs. An update with a new build does not count.
+    """
     if service.previous_spec is None or service.has_new_build:
         return False
     before, present = service.previous_spec.task_template, service.spec.task_template

@@ -1,6 +1,6 @@
-"""Versions of secrets and configs that services rolled back from.
+"""Records the versions of secrets and configs that services have rolled back from.
 
-Each version remembers these services, so that they do not follow to it again by themselves.
+Each version lists these services, so that they are not updated to it again automatically.
 """
 
 from collections.abc import Collection
@@ -21,9 +21,12 @@ MAX_REASONS = 100
 def leave(
     tx: Transaction, service: Service, template: TaskSpec, why: str = "", only: Collection[FileKey] | None = None
 ) -> str:
-    """Notes which versions the service gives up when it goes back to an earlier spec. Returns what its update
-    status says of the ones that it has then; empty if it gives up none. ``only`` names the secrets and configs
-    with which it is noted, if not with all."""
+    """Records on each newer version of a secret or config that the service gives it up, by rolling back to the
+    earlier ``template``. ``why`` is the reason, and ``only`` limits the record to these secrets and configs.
+
+    Returns the text for the service's update status that names the versions which it keeps, or an empty string if
+    it gives up none.
+    """
     before = followed(template)
     said = []
     for (kind, file_id), version in followed(service.spec.task_template).items():
@@ -42,5 +45,5 @@ def leave(
 
 
 def has_left(version: Secret | Config, service_id: str) -> bool:
-    """Whether the service went back from this version."""
+    """Returns whether the service has rolled back from this version of a secret or config."""
     return any(one.service == service_id for one in version.left)

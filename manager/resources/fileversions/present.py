@@ -14,13 +14,15 @@ from pyswarm.manager.resources.fileversions.leaving import has_left
 
 
 def newest_of(view: View, kind: FileKind, file_id: str) -> Secret | Config | None:
-    """The newest version of a secret or config."""
+    """Returns the newest version of a secret or config, or None if it does not exist."""
     versions = file_versions(view, kind, file_id)
     return versions[-1] if versions else None
 
 
 def find_file(view: View, kind: FileKind, ref: str) -> Secret | Config:
-    """A secret or config by id, name or id prefix, with its newest content; or the version ``NAME@2``."""
+    """Returns a secret or config by its ID, name or ID prefix, with its newest content. A reference such as
+    ``NAME@2`` gives that version. Raises NotFound.
+    """
     name, number = split_name(ref)
     table = view.secrets if kind == "secret" else view.configs
     if not number:
@@ -34,7 +36,10 @@ def find_file(view: View, kind: FileKind, ref: str) -> Secret | Config:
 
 
 def shown(view: View, file: Secret | Config) -> Secret | Config:
-    """The secret or config as users see it. It counts as changed whenever it gets a version."""
+    """Returns a secret or config as users see it: its newest version, with the ID, name and creation time of the
+    first. So it counts as changed whenever it gets a version. If ``file`` is itself a later version, it is
+    returned as it is.
+    """
     newest = newest_of(view, key_of(file)[0], file.id) if file.number < 2 else None
     if newest is None or newest.id == file.id:
         return file
@@ -42,8 +47,10 @@ def shown(view: View, file: Secret | Config) -> Secret | Config:
 
 
 def listed(view: View, kind: FileKind, names: Collection[str]) -> Iterator[Secret | Config]:
-    """All secrets or configs. Each version is listed too if one of the ``names`` asked for is that of a version:
-    clients look up what a service refers to in a list."""
+    """Yields all secrets or all configs, each with its newest content. If any of the requested ``names`` has an
+    ``@``, each version is also yielded as ``NAME@NUMBER``, because clients look up in a list what a service refers
+    to.
+    """
     by_version = any("@" in name for name in names)
     for file in [*(view.secrets if kind == "secret" else view.configs).values()]:
         if file.number < 2:
@@ -53,7 +60,9 @@ def listed(view: View, kind: FileKind, names: Collection[str]) -> Iterator[Secre
 
 
 def _by_version(file: Secret | Config) -> Secret | Config:
-    """The version under its own name. The first one is stored under that of the secret or config."""
+    """Returns a version of a secret or config with the name ``NAME@NUMBER``. The first version is stored under the
+    plain name.
+    """
     return _with_name(file, versioned(split_name(file.spec.name)[0], file.number))
 
 
@@ -64,7 +73,9 @@ def _with_name(file: Secret | Config, name: str) -> Secret | Config:
 
 
 def history_of(view: View, kind: FileKind, ref: str) -> FileHistory:
-    """The versions of a secret or config, and the services that have each."""
+    """Returns the versions of a secret or config, each with the services that use it and those that have rolled
+    back from it.
+    """
     return FileHistory(
         versions=tuple(
             FileVersion(
@@ -79,15 +90,19 @@ def history_of(view: View, kind: FileKind, ref: str) -> FileHistory:
 
 
 def _left(view: View, version: Secret | Config) -> tuple[LeftBy, ...]:
-    """The services that left a version, by name, without those that have it again."""
+    """Returns the services that have rolled back from this version, by name and with their reasons. Services that
+    were removed or have the version again are left out.
+    """
     present = {service.id for service in users_of_version(view, version)}
     found = ((view.services.get(one.service), one.why) for one in version.left if one.service not in present)
     return tuple(LeftBy(service=service.spec.name, why=why) for service, why in found if service is not None)
 
 
 def with_newest(view: View, spec: ServiceSpec, kept: Versions | None = None, follower: str = "") -> ServiceSpec:
-    """The spec with the newest versions of what it follows, but for those that are ``kept``, and for those from
-    which the service ``follower`` went back."""
+    """Returns the spec with the newest version of each secret and config that it does not pin to a version number.
+    The versions in ``kept`` are used instead of the newest. A newest version from which the service with the ID
+    ``follower`` has rolled back is not taken.
+    """
     versions = {}
     for kind, file_id in followed(spec.task_template):
         newest = newest_of(view, kind, file_id)

@@ -23,7 +23,9 @@ _MAX_REASON_CHARS = 300
 
 
 def handle(request: ZoneRequest) -> ZoneReply:
-    """Reads the zone, and makes the request's changes."""
+    """Reads a DNS zone at its provider, and makes the request's changes. Returns the zone as it was read and the
+    changes that have failed, or else an error for the whole zone. The credentials are masked in all errors.
+    """
 
     def presentable(reason: str) -> str:
         return one_line(reason.replace(request.credentials.secret, "***"), _MAX_REASON_CHARS)

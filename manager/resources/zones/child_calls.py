@@ -9,13 +9,16 @@ from pyswarm.manager.resources.zones.protocol import ZoneReply, ZoneRequest
 AskProvider = Callable[[ZoneRequest], Awaitable[ZoneReply]]
 
 READ_TIMEOUT_S = 25.0
-#: Cloudflare takes a request for each record, and Hetzner up to 20 s for a change.
+#: The timeout of a call with changes. Cloudflare takes a request for each record, and Hetzner up to 20 s for a
+#: change.
 _CHANGE_TIMEOUT_S = 120.0
 
 
 async def ask_provider(request: ZoneRequest) -> ZoneReply:
-    """Returns the zone's records and the changes that have failed. Raises Unavailable if the zone cannot be read,
-    or if the provider takes no changes at all."""
+    """Has a child process read a DNS zone at its provider and make the request's changes. Returns the zone's
+    records from before the changes, and the changes that have failed. Raises Unavailable if the zone cannot be
+    read, or if the provider takes no changes at all.
+    """
     timeout_s = _CHANGE_TIMEOUT_S if request.changes else READ_TIMEOUT_S
     reply = await call_child("pyswarm.manager.resources.zones.child", request, ZoneReply, timeout_s=timeout_s)
     if reply.error:

@@ -31,7 +31,9 @@ _STRING_OR_COMMENT = re.compile(r'(?P<string>"[^"\n]*")|(?:#|//)[^\n]*|/\*.*?(?:
 
 
 def read_credentials(provider: str, secret: str, data: bytes) -> ProviderCredentials:
-    """Returns the credentials in the content of the secret with this name. Raises InvalidArgument."""
+    """Returns the DNS provider's API token or TSIG key, parsed from ``data``, the content of a secret. ``secret``
+    is the secret's name, for messages. Raises InvalidArgument.
+    """
     try:
         text = text_of(data, errors="replace")[:_MAX_CHARS]
     except UnicodeDecodeError:

@@ -1,4 +1,11 @@
-"""Which hosts' addresses belong in DNS. Pure."""
+"""Decides which hosts' addresses are published in DNS. Pure.
+
+1. A host is published only if it may run the proxy, is neither drained nor rebooting, and lacks the label
+   ``pyswarm.dns=false``.
+2. A published host is dropped after it has been down, or its proxy has been failing, for 20 s.
+3. A host is added after it has been healthy for a minute, or at once if no published host works.
+4. A name gets at most 20 addresses. Published hosts come first, and then older nodes.
+"""
 
 from collections.abc import Collection, Iterable, Mapping
 
@@ -9,45 +16,55 @@ from pyswarm.common.nodes.reboots import is_rebooting
 from pyswarm.common.types import Node, NodeAvailability, NodeState
 from pyswarm.common.types.zone import Zone
 
-#: A daemon that restarts keeps its records, as its proxy goes on serving.
+#: For how long a host must be broken before its address is dropped. A daemon that restarts keeps its records, as
+#: its proxy goes on serving.
 DROP_AFTER_S = 20.0
-#: A host that comes and goes stays out.
+#: For how long a host must be healthy before its address is added, so that a flapping host stays out.
 ADD_AFTER_S = 60.0
-#: So many fit into an answer of 512 bytes.
+#: The most addresses that a name gets. So many fit into a DNS answer of 512 bytes.
 MAX_ADDRS = 20
 
 
 def address_of(node: Node, zone: str) -> str:
-    """The node's IPv4 address for the zone; empty if it has none. A further public one may be a floating one."""
+    """Returns the IPv4 address to publish for the node in this zone, or an empty string if it has none. That is
+    its first public address, as a further one may be a floating address. In a private zone, its address among the
+    hosts is the fallback.
+    """
     advertised = [node.underlay_addr] if is_private_name(zone) else []
     return next((addr for addr in (*public_addrs(node), *advertised) if addr and ":" not in addr), "")
 
 
 def is_wanted(node: Node) -> bool:
-    """Whether the node's settings let visitors be sent to it."""
+    """Returns whether the node's settings allow it in DNS: it may run the proxy, is neither drained nor rebooting,
+    and no label keeps it out.
+    """
     is_away = node.spec.availability is NodeAvailability.DRAIN or is_rebooting(node)
     return may_run_proxy(node) and not is_away and node.spec.labels.get(DNS_LABEL) != "false"
 
 
 def is_healthy(node: Node) -> bool:
-    """Whether the node is known to serve."""
+    """Returns whether the node is known to serve visitors: it is ready, and its proxy reports no error."""
     return node.status.state is NodeState.READY and not node.description.proxy_error
 
 
 def is_broken(node: Node) -> bool:
-    """Whether the node is known not to serve. After an election, or while it is silent, neither is known."""
+    """Returns whether the node is known not to serve visitors: it is down, or its proxy reports an error. After an
+    election, or while it is silent, a node may be neither healthy nor broken.
+    """
     return node.status.state is NodeState.DOWN or bool(node.description.proxy_error)
 
 
 def published_addrs(zone: Zone) -> set[str]:
-    """The swarm's addresses that some name of the zone may have."""
+    """Returns all addresses that the swarm has published, or may have published, for any name of the zone."""
     return {addr for addrs in zone.addrs.values() for addr in addrs}
 
 
 def chosen_addrs(
     zone: Zone, nodes: Iterable[Node], healthy_for_s: Mapping[str, float], broken_for_s: Mapping[str, float]
 ) -> tuple[str, ...]:
-    """The addresses that the zone's names should have. The mappings say by a node's id how long it has been so."""
+    """Returns the sorted host addresses that the A records of the zone's names should have. ``healthy_for_s`` and
+    ``broken_for_s`` say, by the node's ID, for how long each node has been healthy or broken.
+    """
     published = published_addrs(zone)
     oldest_first = sorted(filter(is_wanted, nodes), key=lambda node: (node.created_at, node.id))
     hosts = {node.id: addr for node in oldest_first if (addr := address_of(node, zone.name))}
@@ -58,6 +75,8 @@ def chosen_addrs(
 
 
 def is_last(node: Node, zone: str, nodes: Collection[Node]) -> bool:
-    """Whether no other host could take the node's place."""
+    """Returns whether no other host with a different address could serve the zone's visitors in this node's
+    place.
+    """
     others = {address_of(other, zone) for other in nodes if is_wanted(other) and not is_broken(other)}
     return not others - {"", address_of(node, zone)}

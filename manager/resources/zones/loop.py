@@ -27,20 +27,24 @@ from pyswarm.manager.resources.zones.wanted import WantedRecords, names_by_zone,
 
 log = get_logger("zones")
 
-#: How often a zone is read for what others have changed, and how often while somebody may be mending a name.
+#: How often a zone is read to see what others have changed, and how often while a name has a conflict that
+#: somebody may be fixing.
 CHECK_INTERVAL_S, CONFLICT_INTERVAL_S = 600.0, 120.0
-#: Resolvers remember for long that a name does not exist, so it outlasts a ``down`` that is followed by an ``up``.
+#: For how long an unused name keeps its records. Resolvers cache for long that a name does not exist, so the
+#: records outlast a ``down`` that is followed by an ``up``.
 KEEP_UNUSED_S = 300.0
 _FIRST_RETRY_S, _LONGEST_RETRY_S = 5.0, 60.0
-#: Each failed change is tried again, so many failures must not use up Hetzner's one request a second.
+#: The least delay of a retry for each failed change. Many failures must not use up Hetzner's one request a second.
 _RETRY_S_PER_FAILURE = 3.0
-#: Each has a child process of some 50 MB.
+#: How many zones are updated at once. Each job has a child process of some 50 MB.
 _MAX_JOBS = 4
 
 
 @dataclass
 class _Progress:
-    """Of one zone. ``inputs`` are all that the last attempt depended on."""
+    """The loop's state for one zone: when its next update is due, its backoff, and since when names are unused.
+    ``inputs`` are all that the last attempt depended on, so that a change of them starts a new attempt at once.
+    """
 
     inputs: object = None
     due_s: float = 0.0
@@ -49,8 +53,11 @@ class _Progress:
 
 
 class ZoneLoop(StoreLoop):
-    """Each zone has its own job, so that a provider that hangs delays no other. Waiting times restart with each
-    leader, and so depend on no wall clock."""
+    """The leader's loop that keeps the DNS records of each zone up to date at its provider.
+
+    Each zone has its own job, so that a provider that hangs delays no other zone. Waiting times restart with each
+    leader, and so depend on no wall clock.
+    """
 
     name = "zones"
 
@@ -118,7 +125,9 @@ class ZoneLoop(StoreLoop):
     def _ages(
         self, since_s: dict[str, float], keys: Iterable[str], limit_s: float, now_s: float
     ) -> dict[str, float]:
-        """How long each key has been among ``keys``. There is another check when one reaches the limit."""
+        """Returns for how many seconds each of ``keys`` has been present without a break, and updates their start
+        times in ``since_s``. Also schedules a check for the moment when the next key reaches ``limit_s``.
+        """
         present = {key: since_s.get(key, now_s) for key in keys}
         since_s.clear()
         since_s.update(present)
@@ -132,6 +141,7 @@ class ZoneLoop(StoreLoop):
         self.wake_in(0)
 
     async def _attempt(self, zone: Zone, wanted: WantedRecords, progress: _Progress) -> None:
+        """Updates a zone's records once, stores any error, and sets when the next update is due."""
         try:
             try:
                 wait_s = await self._update_records(zone, wanted, progress.backoff)
@@ -151,7 +161,9 @@ class ZoneLoop(StoreLoop):
             await self.clock.sleep(_LONGEST_RETRY_S)
 
     async def _update_records(self, zone: Zone, wanted: WantedRecords, backoff: Backoff) -> float:
-        """Reads the zone, changes its records, and stores the result. Returns when to do so again, in seconds."""
+        """Reads the zone, changes its records, and stores the result. Returns the seconds until the next update is
+        due.
+        """
         versions = self.store.view.secrets.versions(zone.spec.secret_id)
         if not versions:
             raise InvalidArgument("the zone's secret is gone")

@@ -1,10 +1,12 @@
-"""Which records of a zone to change. Pure.
+"""Decides which DNS records of a zone to change, given the wanted records and those that the provider has. Pure.
 
 - The swarm owns values, not names: it removes only what it has published, and the addresses of its own hosts.
-- A name that points only at the swarm's hosts is adopted. A name that points elsewhere is left alone.
-- A name in use keeps its last address.
-- No change takes a name out of the provider's proxy. Under a proxied wildcard, a new name gets proxied records. If
-  that wildcard sends the name elsewhere, as into a tunnel, the name is left alone.
+- A name that points only at the swarm's hosts is adopted: the swarm keeps it up to date from then on. A name that
+  points elsewhere is left alone, and reported as a conflict.
+- A name in use keeps its addresses if there is no host to publish.
+- An adopted name that is no longer used gets back those of its original addresses that still belong to hosts.
+- No change takes a name out of the provider's proxy, such as Cloudflare's. Under a proxied wildcard, a new name
+  gets proxied records. If that wildcard sends the name elsewhere, as into a tunnel, the name is left alone.
 - Unproxied records that the swarm has created under a proxied wildcard are reported, and stay unproxied: the site
   may depend on that by now.
 """
@@ -21,7 +23,9 @@ from pyswarm.manager.resources.zones.wanted import Values, WantedRecords
 
 @dataclass
 class ZonePlan:
-    """The changes, and the fields of `Zone` once the changes are made."""
+    """The record changes to make in a zone, and the values that the fields of its `Zone` have once they are
+    made.
+    """
 
     changes: list[RecordChange] = field(default_factory=list)
     addrs: Values = field(default_factory=dict)
@@ -34,7 +38,9 @@ class ZonePlan:
 
 
 def plan_changes(zone: Zone, wanted: WantedRecords, records: Sequence[RecordSet]) -> ZonePlan:
-    """Compares what is wanted with the ``records`` that were read."""
+    """Returns the changes that turn the ``records`` read from a zone into the wanted records, and the conflicts
+    that prevent any.
+    """
     planner = _Planner(zone, wanted, records)
     for name in sorted(wanted.names):
         planner.plan_used_name(name)
@@ -46,6 +52,8 @@ def plan_changes(zone: Zone, wanted: WantedRecords, records: Sequence[RecordSet]
 
 
 class _Planner:
+    """Builds the `ZonePlan` of one zone, name by name."""
+
     def __init__(self, zone: Zone, wanted: WantedRecords, records: Sequence[RecordSet]) -> None:
         self._zone = zone
         self._wanted = wanted
@@ -54,7 +62,9 @@ class _Planner:
         self.plan = ZonePlan()
 
     def plan_used_name(self, name: str) -> None:
-        """Gives the name the wanted addresses, unless the name points elsewhere."""
+        """Plans the A records of a name that is in use: it gets the wanted addresses. If the name points
+        elsewhere, a conflict is noted.
+        """
         records, wanted = self._records, self._wanted
         if detour := records.detour(name):
             if records.final_name(name, wanted.names) not in wanted.names:
@@ -76,7 +86,9 @@ class _Planner:
             self.plan.originals[name] = originals
 
     def plan_unused_name(self, name: str) -> None:
-        """Removes the swarm's addresses, and gives an adopted name back those that still belong to hosts."""
+        """Plans to remove the swarm's addresses from a name that is no longer used. A name that the swarm had
+        adopted gets back those of its original addresses that still belong to hosts.
+        """
         present = set(self._records.values(name, "A"))
         if present.isdisjoint(self._zone.addrs[name]):
             return  # the user has deleted the records, or has pointed the name elsewhere
@@ -85,7 +97,9 @@ class _Planner:
         self._set_values(name, "A", (), foreign | originals)
 
     def plan_challenge(self, name: str) -> None:
-        """Publishes the wanted answers to ACME's challenges, and removes the swarm's earlier answers."""
+        """Plans the TXT records of a name for ACME's DNS-01 challenges: adds the wanted answers, and removes the
+        swarm's earlier answers.
+        """
         if detour := self._records.detour(name):
             if name in self._wanted.challenges:
                 self.plan.conflicts[name] = described(detour)
@@ -103,7 +117,9 @@ class _Planner:
         return set(self._records.values(name, "AAAA")) - self._wanted.known_addrs
 
     def _obstacle_to_creating(self, name: str) -> str:
-        """Returns the record by which a name without A records points elsewhere, or nothing."""
+        """Returns a description of the record that keeps the swarm from creating A records for the name: a foreign
+        AAAA record, or a proxied wildcard that points elsewhere. Returns an empty string if there is none.
+        """
         if foreign := self._foreign_ipv6_addrs(name):
             return f"AAAA {abridged(sorted(foreign))}"
         wildcard = self._records.proxied_wildcard(name)
@@ -121,7 +137,9 @@ class _Planner:
         return final in self._wanted.names
 
     def _note_bypass(self, name: str) -> None:
-        """Notes a name whose records keep its visitors away from a proxied wildcard."""
+        """Notes in the plan if the name's unproxied records override a proxied wildcard, so that its visitors
+        bypass the provider's proxy.
+        """
         wildcard = self._records.proxied_wildcard(name)
         if wildcard and self._records.reaches(wildcard, name) and not self._is_to_be_proxied(name):
             self.plan.bypassed_wildcards[name] = wildcard
@@ -132,7 +150,9 @@ class _Planner:
         return bool(self._records.proxied_wildcard(name))
 
     def _set_values(self, name: str, record_type: str, ours: Collection[str], foreign: Iterable[str]) -> None:
-        """Plans that a record set has these values, and notes which of them are the swarm's."""
+        """Plans that a record set has the values ``ours`` and ``foreign``, and notes ``ours`` as the swarm's. A
+        change is planned only if the values differ, or if the TTL has to be shortened.
+        """
         present = self._records.get(name, record_type)
         before, after = self._records.values(name, record_type), tuple(sorted({*ours, *foreign}))
         is_address = record_type == "A"

@@ -1,9 +1,9 @@
-"""What the leader asks of the child process that talks to a DNS provider. Pure."""
+"""The messages between the leader and the child process that talks to a DNS provider. Pure."""
 
 import msgspec
 
 DNS_PORT = 53
-#: The lowest that Cloudflare and Hetzner accept.
+#: The TTL of the swarm's records. It is the lowest that Cloudflare and Hetzner accept.
 TTL_S = 60
 
 
@@ -30,7 +30,9 @@ class RecordSet(msgspec.Struct, frozen=True):
 
 
 class RecordChange(msgspec.Struct, frozen=True):
-    """Replaces the values of a record set, if they still are ``before``. Without values there is no such set."""
+    """A change that replaces the values of a DNS record set with ``after``, if they still are ``before``. An empty
+    ``before`` creates the set, and an empty ``after`` deletes it.
+    """
 
     name: str
     type: str
@@ -49,7 +51,9 @@ class Failure(msgspec.Struct, frozen=True):
 
 
 class ZoneRequest(msgspec.Struct, frozen=True):
-    """Reads a zone, and then makes the ``changes``. ``server`` is a host for RFC 2136, else empty or a URL."""
+    """A request to the child process to read a DNS zone and then make the ``changes``. For RFC 2136, ``server`` is
+    a host. For other providers, it is the URL of their API, or empty for the default.
+    """
 
     zone: str
     provider: str
@@ -60,8 +64,9 @@ class ZoneRequest(msgspec.Struct, frozen=True):
 
 
 class ZoneReply(msgspec.Struct, frozen=True):
-    """The zone as it was before the changes, and the changes that have failed. An ``error`` concerns the whole
-    zone, and leaves open which changes were made."""
+    """The child process's reply: the zone as it was before the changes, and the changes that have failed. An
+    ``error`` concerns the whole zone, and leaves open which changes were made.
+    """
 
     records: tuple[RecordSet, ...] = ()
     nameservers: tuple[str, ...] = ()

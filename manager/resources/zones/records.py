@@ -7,7 +7,7 @@ from pyswarm.manager.resources.zones.protocol import RecordSet
 
 #: The types that decide where a visitor of a name is sent.
 _ADDRESS_TYPES = ("CNAME", "A", "AAAA")
-#: Resolvers give up on longer chains of aliases too.
+#: The longest chain of aliases that is followed. Resolvers give up on longer chains too.
 _MAX_CHAIN = 16
 
 
@@ -24,7 +24,9 @@ def described(record: RecordSet) -> str:
 
 
 class ZoneRecords:
-    """The records that were read from a zone. ``created`` are the names whose A records the swarm has created."""
+    """Answers questions about names from the records that were read from a DNS zone, following aliases and
+    wildcards. ``created`` are the names whose A records the swarm has created.
+    """
 
     def __init__(self, zone: str, records: Iterable[RecordSet], created: Collection[str]) -> None:
         self._zone = zone
@@ -43,7 +45,7 @@ class ZoneRecords:
         return record.values if record is not None else ()
 
     def address_records(self, name: str) -> list[RecordSet]:
-        """Returns the name's own alias or addresses."""
+        """Returns the name's own CNAME, A and AAAA record sets."""
         own = self._by_name.get(name, {})
         return [own[record_type] for record_type in _ADDRESS_TYPES if record_type in own]
 
@@ -52,8 +54,9 @@ class ZoneRecords:
         return any(record.is_proxied for record in self.address_records(name))
 
     def detour(self, name: str) -> RecordSet | None:
-        """Returns the record that sends resolvers elsewhere for the name: the delegation of a subzone, the alias
-        of a whole subtree, or the name's own alias."""
+        """Returns the record that sends resolvers elsewhere for the name: the NS record of a delegated subzone, a
+        DNAME above the name, or the name's own CNAME. Returns None if there is none.
+        """
         for owner in reversed(list(self._up_to_apex(name))):
             if owner != self._zone and (delegation := self.get(owner, "NS")):
                 return delegation
@@ -63,14 +66,17 @@ class ZoneRecords:
 
     def final_name(self, name: str, planned: Collection[str]) -> str:
         """Returns the name whose addresses a visitor of ``name`` gets, after all aliases and wildcards. The
-        ``planned`` names count as having addresses. Returns nothing if the aliases form a loop, or if a
-        delegation or the alias of a subtree is in the way."""
+        ``planned`` names count as having addresses. Returns an empty string if the aliases form a loop, or if a
+        delegation or a DNAME is in the way.
+        """
         last = self._chain(name, planned)[-1]
         return "" if self.detour(last) else last
 
     def proxied_wildcard(self, name: str) -> str:
-        """Returns the nearest wildcard above the name, if the provider proxies that wildcard or its target.
-        An unproxied wildcard that the swarm has created is passed over, as it is not the user's choice."""
+        """Returns the nearest wildcard above the name, if the provider proxies that wildcard or its target, and
+        otherwise an empty string. An unproxied wildcard that the swarm has created is passed over, as it is not
+        the user's choice.
+        """
         for wildcard in self._wildcards_above(name):
             if not self.address_records(wildcard):
                 continue
@@ -102,7 +108,9 @@ class ZoneRecords:
         return chain
 
     def _next_name(self, name: str, planned: Collection[str]) -> str:
-        """Returns the target of the name's alias, or else the wildcard that answers for the name, or nothing."""
+        """Returns the target of the name's CNAME, or else the wildcard that answers for the name, or an empty
+        string.
+        """
         if detour := self.detour(name):
             return detour.values[0] if detour.type == "CNAME" else ""
         if name not in planned and name not in self._by_name:

@@ -1,6 +1,6 @@
-"""Keeps the credentials of zones to admins. Pure.
+"""Makes sure that only admins get at the secrets with the credentials of DNS zones. Pure.
 
-Whoever may change a service can read its secrets, so a zone's secret is no service's.
+Whoever may change a service can read its secrets, so no service may have a zone's secret.
 """
 
 from pyswarm.common.docker.secret_versions import file_of
@@ -34,7 +34,10 @@ def require_no_zone(view: View, file: Secret | Config) -> None:
 
 
 def check_new_credentials(view: View, file: Secret | Config, data: bytes, caller: User | None) -> None:
-    """Raises unless the caller may give the zones that have the secret this content."""
+    """Checks an update of a secret that DNS zones use. Raises PermissionDenied unless the caller is an admin, and
+    InvalidArgument unless ``data`` has well-formed credentials for each zone's provider. Does nothing for any
+    other secret or config.
+    """
     for zone in _zones_of(view, file.id):
         if caller is not None and caller.role != "admin":
             raise PermissionDenied(f"secret {file.spec.name} has the credentials of a DNS zone: ask an admin")

@@ -15,7 +15,9 @@ from pyswarm.manager.resources.zones.protocol import DNS_PORT, ZoneRequest
 
 
 def request_for(name: str, spec: ZoneSpec, secret: Secret) -> ZoneRequest:
-    """Returns the request that reads the zone. Raises InvalidArgument."""
+    """Returns the request with which the child process reads the zone ``name``, with the credentials from its
+    secret. Raises InvalidArgument for an unknown provider, an invalid server or malformed credentials.
+    """
     if spec.provider not in DNS_PROVIDERS:
         raise InvalidArgument(f'unknown provider "{excerpt(spec.provider)}": use {", ".join(DNS_PROVIDERS)}')
     credentials = read_credentials(spec.provider, secret.spec.name, secret.spec.data)

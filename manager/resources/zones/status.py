@@ -1,4 +1,4 @@
-"""What clients are told of zones. Pure."""
+"""Computes the status and the warnings of DNS zones, as clients see them. Pure."""
 
 from collections.abc import Collection, Iterator
 from datetime import datetime
@@ -17,7 +17,9 @@ from pyswarm.manager.resources.zones.hosts import address_of, is_last, is_wanted
 
 
 class ZoneWarning(NamedTuple):
-    """Something that keeps a name or a host out of a zone. ``key`` is the same for as long as it lasts."""
+    """A warning about a DNS zone: a name points elsewhere or bypasses the provider's proxy, or hosts lack an
+    address. ``key`` identifies the warning for as long as it lasts.
+    """
 
     key: str
     title: str
@@ -26,7 +28,9 @@ class ZoneWarning(NamedTuple):
 
 
 def zone_status(view: View, zone: Zone, now: datetime) -> ZoneStatus:
-    """The zone, without its credentials."""
+    """Returns the status of a DNS zone for clients: its names, hosts, error and warnings. It has the name of the
+    zone's secret, but not the credentials.
+    """
     nodes = sorted(view.nodes.values(), key=lambda node: (node.description.hostname, node.id))
     published = published_addrs(zone)
     return ZoneStatus(
@@ -43,7 +47,7 @@ def zone_status(view: View, zone: Zone, now: datetime) -> ZoneStatus:
 
 
 def secret_name(view: View, zone: Zone) -> str:
-    """The name of the secret with the zone's credentials; empty if it is gone."""
+    """Returns the name of the secret with the zone's credentials, or an empty string if the secret is gone."""
     secret = view.secrets.get(zone.spec.secret_id)
     return split_name(secret.spec.name)[0] if secret is not None else ""
 
@@ -57,7 +61,9 @@ def failure_summary(zone: Zone) -> str:
 
 
 def zone_warnings(zone: Zone, nodes: Collection[Node]) -> Iterator[ZoneWarning]:
-    """Yields the names that bypass a proxy or point elsewhere, and the hosts without an address."""
+    """Yields a warning for each name that bypasses the provider's proxy or points elsewhere, and one for all hosts
+    that have no address to publish.
+    """
     for name, wildcard in zone.bypassed_wildcards.items():
         yield ZoneWarning(
             f"{name}/proxy",

@@ -18,7 +18,9 @@ from pyswarm.manager.resources.zones.wanted import Values, WantedRecords, merged
 
 
 def before_changes(zone: Zone, plan: ZonePlan, now: datetime) -> Zone:
-    """Returns the zone as it is stored before the changes, any of which may fail or be the leader's last act."""
+    """Returns the zone as it has to be stored before the plan's changes are sent to the provider: with both the
+    old and the new values as the swarm's. Any change may fail, or be the leader's last act.
+    """
     # The address of a host that is dropped from an adopted name is published until then.
     adopted: Values = {}
     for change in plan.changes:
@@ -36,7 +38,10 @@ def before_changes(zone: Zone, plan: ZonePlan, now: datetime) -> Zone:
 def after_changes(
     zone: Zone, wanted: WantedRecords, plan: ZonePlan, failures: Sequence[Failure], now: datetime
 ) -> Zone:
-    """Returns the zone as it is stored once all changes but the ``failures`` are made."""
+    """Returns the zone as it has to be stored after the plan's changes were sent to the provider. A value whose
+    removal is among the ``failures`` stays recorded as the swarm's, and the addresses that were withdrawn are
+    noted.
+    """
     failed = {failure.name: failure.reason for failure in failures}
     originals = {name: addrs for name, addrs in zone.originals.items() if name in failed}
     after = replace(
@@ -64,7 +69,10 @@ def for_earlier_managers(zone: Zone) -> Zone:
 
 
 def nameservers(request: ZoneRequest, reply: ZoneReply) -> tuple[tuple[str, int], ...]:
-    """Where the zone's authoritative servers listen. The host's resolver may not know those of a private zone."""
+    """Returns the host and the port of each of the zone's authoritative servers. A server's address is taken from
+    the zone's own A records if it is there, because this host's resolver may not know the servers of a private
+    zone.
+    """
     glue = {record.name: record.values[0] for record in reply.records if record.type == "A" and record.values}
     hosts = {name: glue.get(name, name) for name in sorted(reply.nameservers)}
     return tuple(

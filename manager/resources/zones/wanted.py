@@ -1,4 +1,12 @@
-"""Which records the swarm wants in each zone. Pure."""
+"""Decides which DNS records the swarm wants in each zone. Pure.
+
+1. Each host name in a service's domains gets A records, in the innermost zone that contains it. All names of a
+   zone get the same addresses, which ``hosts.py`` chooses.
+2. A name above such a name gets A records too if a service's wildcard covers it. In DNS, the records below a name
+   keep a wildcard from answering for that name.
+3. Each pending DNS-01 challenge of a name in use gets a TXT record at ``_acme-challenge``, unless that would make
+   the name too long.
+"""
 
 from collections.abc import Collection
 from typing import NamedTuple
@@ -18,23 +26,26 @@ CHALLENGE_LABEL = "_acme-challenge"
 
 
 class WantedRecords(NamedTuple):
-    """What a zone should have: ``addrs`` for each of ``names``, and the TXT values of ACME's ``challenges``."""
+    """The records that a zone should have: A records with ``addrs`` for each of ``names``, and the TXT values of
+    ACME's ``challenges``.
+    """
 
     names: frozenset[str]
     addrs: tuple[str, ...]
     challenges: Values
-    #: The address of each node for this zone, healthy or not; and all their addresses.
+    #: ``host_addrs`` has each node's address for this zone, whether or not the node is healthy. ``known_addrs``
+    #: has all addresses of all nodes.
     host_addrs: frozenset[str]
     known_addrs: frozenset[str]
 
 
 def zone_of(view: View, name: str) -> Zone | None:
-    """The innermost zone that has the name."""
+    """Returns the innermost of the swarm's DNS zones that contains the name, or None."""
     return next(filter(None, map(view.zones.get, name_and_parents(name))), None)
 
 
 def names_by_zone(view: View) -> dict[str, set[str]]:
-    """The names that need records, in each zone that has some."""
+    """Returns the names that need A records, by the ID of their zone. Zones without such names are left out."""
     names = set(names_of(domain for service in view.services.values() for domain in service.endpoint.domains))
     # In DNS, a wildcard does not answer for a name that has any record below it (RFC 4592).
     names |= {above for name in names for above in name_and_parents(name) if wildcard_of(above) in names}
@@ -46,12 +57,16 @@ def names_by_zone(view: View) -> dict[str, set[str]]:
 
 
 def challenge_name(name: str) -> str:
-    """Where the CA looks for the answer to a DNS-01 challenge. A wildcard shares it with the rest of its name."""
+    """Returns the name of the TXT record in which the CA looks for the answer to a name's DNS-01 challenge.
+    ``*.example.org`` has the same record as ``example.org``.
+    """
     return f"{CHALLENGE_LABEL}.{name.removeprefix('*.')}"
 
 
 def wanted_records(view: View, zone: Zone, names: Collection[str], addrs: tuple[str, ...]) -> WantedRecords:
-    """Returns what the zone should have, for these names and addresses."""
+    """Returns the records that the zone should have: A records with these addresses for these names, and the TXT
+    records of its pending DNS-01 challenges.
+    """
     answers: list[Values] = []
     for record in view.domain_certificates.values():
         if record.is_used and record.order and record.order.txt_value and zone_of(view, record.name) is zone:
@@ -69,7 +84,7 @@ def wanted_records(view: View, zone: Zone, names: Collection[str], addrs: tuple[
 
 
 def merged(*all_values: Values) -> Values:
-    """Returns the values that each name has in any of the arguments."""
+    """Merges mappings from names to record values: returns for each name the sorted union of its values."""
     union: dict[str, set[str]] = {}
     for values in all_values:
         for name, of_name in values.items():

@@ -30,7 +30,9 @@ _STATUSES_OF_ZONE_ERRORS = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPS
 
 
 def connect(request: ZoneRequest) -> Provider:
-    """Returns the zone at Cloudflare."""
+    """Returns the provider that reads and changes the request's zone through Cloudflare's API. No request is sent
+    yet.
+    """
     return _Cloudflare(request)
 
 
@@ -86,7 +88,9 @@ class _Cloudflare:
             self._call("POST", self._records_path, json=record)
 
     def _value(self, record: Any) -> str:
-        """Returns a record's value. Cloudflare writes a target in full, but without the trailing dot."""
+        """Returns the value of one of Cloudflare's records in the notation of ``RecordSet``. Cloudflare writes a
+        target in full, but without the trailing dot.
+        """
         content = record.get("content") or ""
         if record["type"] in ("CNAME", "NS") and content != "@":
             return _ascii(content).removesuffix(".")

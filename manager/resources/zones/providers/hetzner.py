@@ -35,7 +35,9 @@ _CODES_OF_ZONE_ERRORS = ("unauthorized", "token_readonly", "rate_limit_exceeded"
 
 
 def connect(request: ZoneRequest) -> Provider:
-    """Returns the zone at Hetzner."""
+    """Returns the provider that reads and changes the request's zone through Hetzner's API. No request is sent
+    yet.
+    """
     return _Hetzner(request)
 
 
@@ -86,7 +88,9 @@ class _Hetzner:
         return self._zone.change_rrset_ttl(self._rrsets[change.name, change.type], TTL_S)
 
     def _run(self, start: Callable[[RecordChange], Any], changes: Sequence[RecordChange]) -> list[Failure]:
-        """Starts an action for each change, waits for all actions, and returns the failures."""
+        """Starts one of Hetzner's asynchronous actions for each change, by calling ``start``. Waits for all
+        actions, and returns the changes that have failed.
+        """
         actions: dict[RecordChange, Any] = {}
 
         def start_one(change: RecordChange) -> None:
@@ -101,7 +105,9 @@ class _Hetzner:
         return failures
 
     def _wait_for(self, action: Any, deadline_s: float) -> str:
-        """Waits for the end of an action. Returns why the action has failed, or nothing if it has succeeded."""
+        """Polls one of Hetzner's actions until it ends or the deadline passes. Returns why it has failed, or an
+        empty string if it has succeeded.
+        """
         while action.status == "running":
             try:
                 with _zone_errors():
@@ -120,7 +126,9 @@ class _Hetzner:
 
 @contextmanager
 def _zone_errors() -> Iterator[None]:
-    """Turns the errors that concern the token into ZoneError."""
+    """Turns those of Hetzner's errors that any further request would meet too, such as a refused token or a rate
+    limit, into ZoneError.
+    """
     try:
         yield
     except APIException as exc:

@@ -1,6 +1,6 @@
 """What a DNS provider must do, and the helpers that providers share.
 
-A provider's module has the function ``connect(request: Request) -> Provider``.
+A provider's module has the function ``connect(request: ZoneRequest) -> Provider``.
 """
 
 import re
@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol
 
 from pyswarm.manager.resources.zones.protocol import Failure, RecordChange, RecordSet
 
-#: The limit for one request to a provider.
+#: The timeout of one request to a provider.
 REQUEST_TIMEOUT_S = 10
 NO_SUCH_ZONE = "the provider has no such zone, or hides it from these credentials"
 _PARALLEL_REQUESTS = 4
@@ -29,7 +29,9 @@ class ZoneContent(NamedTuple):
 
 
 class Provider(Protocol):
-    """One zone at its provider. ``read`` is called once, before any ``write``."""
+    """The interface through which one DNS zone is read and changed at its provider. ``read`` is called once,
+    before any ``write``.
+    """
 
     def read(self) -> ZoneContent:
         """Returns the records of all types. Raises an exception unless the whole zone was read."""
@@ -82,7 +84,9 @@ def absolute_name(name: str, origin: str) -> str:
 
 
 def text_of_value(record_type: str, value: str) -> str:
-    """Writes an address or the answer to an ACME challenge in the notation of zone files."""
+    """Returns an address or the answer to an ACME challenge in the notation of zone files, in which a TXT value
+    has quotes.
+    """
     return f'"{value}"' if record_type == "TXT" else value
 
 

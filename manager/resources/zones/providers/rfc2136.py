@@ -31,7 +31,9 @@ _DNSSEC_TYPES = ("RRSIG", "NSEC", "NSEC3")
 
 
 def connect(request: ZoneRequest) -> Provider:
-    """Returns the zone at its primary server."""
+    """Returns the provider that reads the request's zone by a zone transfer from its primary server, and changes
+    it by dynamic updates. Only the server's address is resolved so far.
+    """
     return _PrimaryServer(request)
 
 
