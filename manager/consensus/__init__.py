@@ -1,1 +1,3 @@
-"""The replicated store: the log, the objects that it makes, and who leads."""
+"""The replicated store: the Raft log (``raft``), the cluster state that its entries build (``state``), and
+leadership (``leading``).
+"""

@@ -1,5 +1,6 @@
 """Runs the components that only the leader has: starts them in order when this manager becomes the leader, and
-stops them when it no longer does."""
+stops them when it loses the leadership.
+"""
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
@@ -18,12 +19,16 @@ class Component(Protocol):
     """One loop of the leader. ``run`` reconciles everything first, then follows the store until cancelled."""
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Does the component's work until it is cancelled."""
         ...
 
 
 class LeaderComponents:
-    """``prepare`` runs once per leadership, before the components, and makes what they all rely on."""
+    """Starts and stops the leader's components together, and restarts a component that fails.
+
+    ``prepare`` runs at the start of each leadership, before the components, and sets up what they all rely on. It
+    is retried until it succeeds.
+    """
 
     def __init__(
         self,
@@ -36,7 +41,7 @@ class LeaderComponents:
         self._changing = asyncio.Lock()
 
     async def start(self, term: int) -> None:
-        """Starts everything, as this manager leads now."""
+        """Runs ``prepare`` and then all components in the background. Does nothing if they run already."""
         async with self._changing:
             if self._owner is not None:
                 return
@@ -45,7 +50,9 @@ class LeaderComponents:
             log.info("became leader", term=term)
 
     async def stop(self) -> None:
-        """Stops everything, as this manager no longer leads, or stops."""
+        """Cancels all components and waits for their end. Call it when this manager loses the leadership or shuts
+        down.
+        """
         async with self._changing:
             if self._owner is None:
                 return
@@ -67,7 +74,10 @@ class LeaderComponents:
             owner.spawn(self._keep_running(name, component), name)
 
     async def _keep_running(self, name: str, component: Component) -> None:
-        """Runs a component. If it fails it starts over from a full reconcile, while the others go on."""
+        """Runs a component until cancelled, and restarts it after a delay whenever it fails or returns.
+
+        The restarted component begins with a full reconcile. The other components are not affected.
+        """
         while True:
             try:
                 await component.run()

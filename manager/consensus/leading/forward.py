@@ -1,8 +1,9 @@
-"""Runs a call on the leader: here if this manager leads, else by forwarding it once.
+"""Runs a call on the leader: locally if this manager leads, otherwise by forwarding the call.
 
-A change is sent again only when it is certain that no manager acted on it. Otherwise the caller is told that the
-outcome is unknown. Reads are simply repeated, and so are changes that have the same result when they are done
-twice.
+- A call is forwarded over one hop at most. A manager that gets a forwarded call and does not lead refuses it.
+- Reads are retried, and so are idempotent changes.
+- Any other change is retried only when it is certain that no manager acted on it. Otherwise the caller is told
+  that the outcome is unknown.
 """
 
 import asyncio
@@ -24,7 +25,7 @@ from pyswarm.proto.errors import answered, error_from_rpc, was_never_sent
 from pyswarm.proto.multiplex.caller import ServiceCalls
 from pyswarm.proto.roles import UNKNOWN_CALLER
 
-#: Metadata of a forwarded call, with the manager that forwarded it. Such a call is not forwarded again.
+#: The metadata key whose value is the ID of the manager that forwarded a call. Such a call is not forwarded again.
 FORWARDED_KEY = "pyswarm-forwarded-by"
 NO_LEADER = (
     "The swarm does not have a leader. It's possible that too few managers are online. "
@@ -34,17 +35,17 @@ NO_LEADER = (
 UNREADABLE = "the spec cannot be read"
 #: How long a call waits for a leader.
 ELECTION_TIMEOUT_S = 5.0
-#: Without a leader, a call fails after this part of a shorter time limit, while the caller still waits for an
-#: answer.
+#: A call with a short timeout waits for a leader only for this fraction of the timeout, so that the caller is
+#: still there to receive the error.
 ELECTION_TIMEOUT_SHARE = 0.8
 POLL_S = 0.05
-#: How often a call looks whether another manager leads meanwhile.
+#: How often a forwarded call checks whether another manager has become the leader.
 WATCH_LEADER_S = 0.1
 MAX_CHANNELS = 8
 
 
 class _NotSent(PyswarmError):
-    """No manager has acted on the call, so it may be sent to another leader."""
+    """A forwarded call failed, and may be retried: no manager has acted on it, or it only reads."""
 
 
 class LeaderCalls:
@@ -69,8 +70,12 @@ class LeaderCalls:
         forwarded: bool,
         timeout_s: float,
     ) -> Reply:
-        """Runs ``local`` here if this manager leads, else sends ``request`` to the leader. Waits a few seconds for
-        an election. Raises the error of either call, or Leaderless when there is no leader."""
+        """Returns the reply of ``local`` if this manager leads, and otherwise the leader's reply to ``request``.
+
+        Waits a few seconds for an election. ``forwarded`` says that another manager has sent the call here, in
+        which case a manager that does not lead raises NotLeader. Raises the call's own error, OutcomeUnknown, or
+        Leaderless when there is no leader.
+        """
         start_s = self._clock.monotonic()
         unknown: OutcomeUnknown | None = None
         while True:
@@ -98,6 +103,7 @@ class LeaderCalls:
     async def _send(
         self, leader: LeaderRef, call: Call[Request, Reply], request: Request, timeout_s: float
     ) -> Reply:
+        """Forwards one call to ``leader`` and returns the reply. Raises _NotSent if the call may be retried."""
         calls = await self._calls_to(leader)
         reply: asyncio.Future[Reply] = asyncio.ensure_future(
             calls.call(
@@ -131,13 +137,16 @@ class LeaderCalls:
             reply.cancel()
 
     async def _until_done(self, call: "asyncio.Future[Any]", leader: LeaderRef) -> None:
-        """Waits for the call's end, or until another manager leads, as a host that vanished never answers."""
+        """Waits until the call ends or another manager becomes the leader, because a host that has vanished never
+        answers.
+        """
         while not (await asyncio.wait({call}, timeout=WATCH_LEADER_S))[0]:
             present = self._raft.leader
             if present is not None and present.node_id != leader.node_id:
                 return
 
     async def _calls_to(self, leader: LeaderRef) -> ServiceCalls:
+        """Returns a cached client for ``leader``. Beyond ``MAX_CHANNELS`` clients, the oldest is closed."""
         key = (leader.node_id, leader.addr)
         calls = self._leaders.get(key)
         if calls is None:
@@ -155,18 +164,23 @@ class LeaderCalls:
 
 
 def was_forwarded(context: Any) -> bool:
-    """Whether another manager forwarded the call."""
+    """Returns whether another manager forwarded this gRPC call."""
     return bool(forwarded_by(context))
 
 
 def forwarded_by(context: Any) -> str:
-    """The node of the manager that forwarded the call; empty if none did."""
+    """Returns the node ID of the manager that forwarded this gRPC call, or an empty string if the call came
+    directly.
+    """
     return next((value for key, value in context.invocation_metadata() or () if key == FORWARDED_KEY), "")
 
 
 def leader_elsewhere(raft: RaftLeadership, node_id: str, *, forwarded: bool) -> LeaderRef:
-    """The leader to forward a stream to, on a manager ``node_id`` that does not lead. Raises NotLeader for a
-    stream that was forwarded already, and Leaderless when there is no leader."""
+    """Returns the leader to which the manager ``node_id``, which does not lead, should forward a stream.
+
+    Raises NotLeader for a stream that was forwarded already, and Leaderless when no other manager is known to
+    lead.
+    """
     leader = raft.leader
     if forwarded:
         raise not_leader(raft)
@@ -176,6 +190,9 @@ def leader_elsewhere(raft: RaftLeadership, node_id: str, *, forwarded: bool) -> 
 
 
 def _lost(leader: LeaderRef, effect: Effect) -> PyswarmError:
+    """Returns the error for a call whose connection broke: _NotSent for a read, and OutcomeUnknown for a
+    change.
+    """
     if effect is Effect.READ:
         return _NotSent(f"the connection to {leader.addr} broke")
     return OutcomeUnknown(

@@ -1,4 +1,6 @@
-"""What the manager's services need to know of Raft. ``manager.consensus.raft.RaftNode`` implements it."""
+"""Protocols for what the manager's services need to know about leadership. ``manager.consensus.raft.RaftNode``
+implements ``RaftLeadership``.
+"""
 
 from typing import Protocol
 
@@ -6,21 +8,21 @@ from pyswarm.common.errors import NotLeader
 
 
 class LeaderRef(Protocol):
-    """A member of the Raft group."""
+    """The node ID and address of the manager that leads."""
 
     @property
     def node_id(self) -> str:
-        """The id of its node."""
+        """The manager's node ID."""
         ...
 
     @property
     def addr(self) -> str:
-        """The ``ip:port`` where it listens."""
+        """The ``ip:port`` at which the manager listens."""
         ...
 
 
 class RaftLeadership(Protocol):
-    """Knows who leads, and when a read is up to date."""
+    """Tells which manager leads, and lets a reader wait until the local state is up to date."""
 
     @property
     def is_leader(self) -> bool:
@@ -29,20 +31,22 @@ class RaftLeadership(Protocol):
 
     @property
     def leader(self) -> LeaderRef | None:
-        """Who leads, as far as this manager knows."""
+        """The current leader as far as this manager knows, or None."""
         ...
 
     @property
     def term(self) -> int:
-        """The present term. Each leader has a higher one than those before it."""
+        """The current Raft term. Each leader has a higher term than all earlier leaders."""
         ...
 
     async def read_barrier(self) -> object:
-        """Returns once the local state has everything that was acknowledged before the call. Raises NotLeader."""
+        """Waits until the local state has every change that was acknowledged before the call. Raises NotLeader."""
         ...
 
 
 def not_leader(raft: RaftLeadership) -> NotLeader:
-    """The error that names the leader, so that the caller can ask it."""
+    """Returns a NotLeader error that names the current leader, if one is known, so that the caller can retry
+    there.
+    """
     leader = raft.leader
     return NotLeader(leader.addr, leader.node_id) if leader is not None else NotLeader()

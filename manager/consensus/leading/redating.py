@@ -17,14 +17,19 @@ from pyswarm.manager.consensus.state.past_times import corrections, past_times, 
 log = get_logger("clock")
 
 CHECK_INTERVAL_S = 10.0
-#: A new leader hears of the other nodes' clocks within this time.
+#: The time within which a new leader learns the other nodes' clock offsets. It corrects nothing before that.
 TAKEOVER_S = 20.0
-#: The change by which a correction is noticed was made a moment earlier, and has to stay the later one.
+#: Corrected times are put this far before the moment at which the clock's correction was noticed. The change that
+#: revealed the correction was stored just before that moment, and has to stay the newer change.
 _MARGIN_S = 1.0
 
 
 class RedatingLoop(StoreLoop):
-    """``clock_offsets_s`` returns by how much each node's clock is ahead of this one."""
+    """The leader's loop that finds past events with stored times in the future, and moves those times into the
+    past.
+
+    ``clock_offsets_s`` returns, by node ID, how far each node's clock is ahead of this manager's clock.
+    """
 
     name = "redating"
 
@@ -33,7 +38,7 @@ class RedatingLoop(StoreLoop):
         self._clock_offsets_s = clock_offsets_s
         self._latest = EPOCH
         self._began_s = 0.0
-        #: Since when the store is known to have times from the future, by the monotonic clock.
+        #: When future times were first noticed in the store, by the monotonic clock; None if there are none.
         self._noticed_s: float | None = None
 
     async def begin(self, view: View) -> None:
@@ -47,7 +52,9 @@ class RedatingLoop(StoreLoop):
             self._note(event.new)
 
     def _note(self, obj: Stored) -> None:
-        # Tasks are too many, and change too often, to be searched each time.
+        """Raises the latest known stored time to the latest time in ``obj``."""
+        # Of a task only ``updated_at`` is read, because tasks are too many, and change too often, to search all
+        # their fields.
         self._latest = max([self._latest, *((obj.updated_at,) if isinstance(obj, Task) else past_times(obj))])
 
     def _objects(self) -> list[Stored]:
@@ -65,7 +72,12 @@ class RedatingLoop(StoreLoop):
             self._latest, self._noticed_s = EPOCH, None
 
     def _trusts_own_clock(self) -> bool:
-        """To a clock that is behind, right times seem to be from the future too."""
+        """Returns whether this leader's clock is reliable enough to correct stored times by it.
+
+        To a clock that is behind, correct times seem to be in the future too. So the leader must have led long
+        enough to know the other nodes' clocks, and its clock must be neither before the swarm's creation nor far
+        behind most nodes.
+        """
         cluster = self.store.view.cluster
         return (
             self.clock.monotonic() >= self._began_s + TAKEOVER_S
@@ -74,6 +86,9 @@ class RedatingLoop(StoreLoop):
         )
 
     async def _redate(self, ago_s: float) -> None:
+        """Moves all future times of past events in the store to just before ``ago_s`` seconds ago, keeping their
+        order.
+        """
         before = timestamp(self.clock.now() - ago_s)
         wrong: list[Stored] = []
         times: set[datetime] = set()
@@ -92,6 +107,9 @@ class RedatingLoop(StoreLoop):
 
 
 def _correct(corrected: Mapping[datetime, datetime], tx: Transaction, obj: Stored) -> bool:
+    """Replaces the times of the stored ``obj`` according to ``corrected``, if the object still exists. Always
+    returns True.
+    """
     if (current := tx.view.tables[kind_of(obj)].get(obj.id)) is not None:
         tx.redate(redated(current, corrected))
     return True

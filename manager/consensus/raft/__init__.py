@@ -1,4 +1,6 @@
-"""The replicated log: PySyncObj behind our own journal, snapshots, transport and guards (docs/design/raft.md)."""
+"""The replicated Raft log. PySyncObj decides on votes and commits; journal, snapshots, transport and safety checks
+are pyswarm's own (docs/design/raft.md).
+"""
 
 from pyswarm.manager.consensus.raft.generation import RaftGeneration, parse_raft_generation
 from pyswarm.manager.consensus.raft.keys import Keyring

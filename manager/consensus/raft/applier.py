@@ -20,14 +20,17 @@ from pyswarm.manager.consensus.raft.waiters import Waiter
 log = get_logger("raft")
 
 _SLICE_S = 0.005
-#: The time is checked after each entry of this size, and otherwise after 32 entries.
+#: The time slice is checked after each entry that is larger than this, and otherwise after every 32 entries.
 _LARGE_ENTRY_BYTES = 16 * 1024
 _ANSWERS = (fx.ReadIndex, fx.Resolve, fx.Fail)
 
 
 class Applier:
-    """Feeds the state machine, and knows up to which entry it is and whether this node leads with a current
-    state."""
+    """Applies committed entries to the state machine, answers the waiting callers, and takes snapshots.
+
+    It tracks the last applied index, and announces leadership only once all entries of earlier leaders are
+    applied.
+    """
 
     def __init__(
         self,
@@ -63,15 +66,20 @@ class Applier:
         self._leading: fx.LeadershipGained | None = None
         self._readers: list[fx.ReadIndex] = []
         self._callbacks: list[Callable[[bool, int], None]] = []
-        #: The term in which this node leads with a state that is current; None otherwise.
+        #: The term in which this node leads and has applied all entries of earlier leaders; None otherwise.
         self.leads_in: int | None = None
 
     def on_leadership(self, callback: Callable[[bool, int], None]) -> None:
-        """Has ``callback`` called with (True, term) and (False, term)."""
+        """Registers ``callback``, which is called with (True, term) when this node gains the leadership and with
+        (False, term) when it loses it.
+        """
         self._callbacks.append(callback)
 
     def take(self, effects: list[fx.Effect]) -> None:
-        """Takes the effects of one step. Called on the loop."""
+        """Queues the effects of one Raft step and starts to carry them out. Must be called on the event loop.
+
+        After a failure of the applier, the effects' callers get an error instead.
+        """
         self._queue.extend(effects)
         if self._failure is not None:
             self._fail_queued(self._failure)
@@ -79,6 +87,10 @@ class Applier:
             self._drain()
 
     def _drain(self) -> None:
+        """Carries out queued effects for one time slice, and schedules itself again if some are left.
+
+        An exception stops the applier for good, and is reported to ``on_failure``.
+        """
         self._scheduled = False
         until = self._monotonic() + _SLICE_S
         try:
@@ -96,6 +108,7 @@ class Applier:
             self._on_failure(exc)
 
     def _fail_queued(self, exc: Exception) -> None:
+        """Discards all queued effects, and fails the callers that wait for them with OutcomeUnknown."""
         queued, self._position = list(self._queue), 0
         self._queue.clear()
         for effect in queued:
@@ -105,7 +118,9 @@ class Applier:
                     waiter.future.set_exception(OutcomeUnknown(f"this manager stopped: {exc}"))
 
     def _carry_out(self, effect: fx.Effect, until: float) -> bool:
-        """Carries out one effect; returns False if the rest of it is for the next slice."""
+        """Carries out one effect. Returns False if the time slice ended at ``until`` before the effect was
+        complete.
+        """
         match effect:
             case fx.CommittedEntries():
                 return self._apply(effect, until)
@@ -128,6 +143,9 @@ class Applier:
         return True
 
     def _apply(self, batch: fx.CommittedEntries, until: float) -> bool:
+        """Applies a batch's entries and answers their callers. Returns False if entries are left for the next time
+        slice.
+        """
         entries = batch.entries
         while self._position < len(entries):
             command, index, term = entries[self._position]
@@ -182,6 +200,9 @@ class Applier:
             waiter.future.set_result(result)
 
     def _progressed(self) -> None:
+        """Announces a pending leadership, and releases waiting readers, if the entries that they wait for are
+        applied.
+        """
         leading = self._leading
         if leading is not None and self.applied_index >= leading.index:
             self._leading = None
@@ -194,6 +215,7 @@ class Applier:
             self._readers = [r for r in self._readers if r.index > self.applied_index]
 
     def _lose(self) -> None:
+        """Ends this node's leadership, and tells the callbacks if the leadership had been announced."""
         self._leading = None
         if self.leads_in is not None:
             term, self.leads_in = self.leads_in, None
@@ -209,11 +231,14 @@ class Applier:
     # -- snapshots -------------------------------------------------------------------------------------------
 
     def want_snapshot(self) -> None:
-        """Takes a snapshot as soon as possible."""
+        """Requests a snapshot as soon as an entry was applied since the last snapshot and no other is being
+        written.
+        """
         self._snapshot_wanted = True
         self._maybe_snapshot()
 
     def _maybe_snapshot(self) -> None:
+        """Starts to write a snapshot on a thread if one is due, by number of entries, by bytes or on request."""
         every_entries = self._pace().snapshot_every_entries or self._config.snapshot_every_entries
         due = (
             self.applied_index - self._snapshot_index >= every_entries
@@ -234,7 +259,7 @@ class Applier:
 
     def _saved(self, snapshot: SnapshotInfo, done: "asyncio.Future[None]") -> None:
         self._saving = None
-        # Raised after a failure, too: the next attempt comes when as many entries were applied again.
+        # The index advances after a failure too, so the next attempt waits for another full interval of entries.
         self._snapshot_index = max(self._snapshot_index, snapshot.index)
         error = None if done.cancelled() else done.exception()
         if error is not None:
@@ -250,7 +275,9 @@ class Applier:
                 self._queue.popleft()
 
     async def stop(self) -> None:
-        """Answers everybody who still waits, and finishes what is being written."""
+        """Carries out the queued effects, which answers their callers, and waits for a snapshot that is being
+        written.
+        """
         self._running = False
         try:
             self._carry_out_all()

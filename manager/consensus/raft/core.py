@@ -1,7 +1,8 @@
-"""One step of Raft: read what came in, let the engine decide, make that durable, send.
+"""Runs Raft step by step: takes incoming messages and requests, lets the engine decide, writes to disk, and sends.
 
-The order makes it safe: whatever the engine wants to send, and whatever it committed, leaves this process only
-after ``sync``. The module has no thread and no clock of its own, so that a simulation can drive it.
+The order is what makes it safe. Messages and committed entries leave only after the journal's ``sync``. The one
+exception is a leader's entries, which may be sent earlier (see ``_send_entries``). The module has no thread and no
+clock of its own, so that a simulation can drive it.
 """
 
 from collections import deque
@@ -28,7 +29,7 @@ _MESSAGES_PER_STEP = 1024
 _PROPOSAL_BYTES_PER_STEP = 4 * 1024 * 1024
 #: Work on more bytes than this would block the loop for too long.
 _LONG_BYTES = 64 * 1024
-#: Beyond this, messages are dropped, as a network would.
+#: The most incoming messages that are queued. Further messages are dropped, as a network would drop them.
 _MAX_QUEUED_MESSAGES = 20_000
 
 #: The receiver's node id, and the message.
@@ -36,7 +37,9 @@ Outgoing = tuple[str, Message]
 
 
 class RaftCore:
-    """Connects the engine with the network, the disk and the callers, step by step."""
+    """Connects the Raft engine with the network, the disk and the callers. Call ``step`` and ``finish`` in
+    turn.
+    """
 
     def __init__(
         self,
@@ -79,20 +82,26 @@ class RaftCore:
     # -- from other threads: only atomic operations on deques ----------------------------------------------
 
     def deliver(self, sender: str, payload: bytes) -> None:
-        """Queues a message of a peer whose identity is proven."""
+        """Queues a message from an authenticated peer for the next step. Drops the message if the queue is
+        full.
+        """
         if len(self._messages) < _MAX_QUEUED_MESSAGES:
             self._messages.append((sender, payload))
 
     def submit(self, waiter: Waiter) -> None:
-        """Queues a request of a caller in this process."""
+        """Queues a local caller's request, such as a proposal or a read barrier, for the next step."""
         self._requests.append(waiter)
 
     def connected(self, node_id: str) -> None:
-        """Notes that the network opened a new stream to a member."""
+        """Tells the next step that a new stream to a member is open, so earlier messages to the member may be
+        lost.
+        """
         self._hints.append(lambda: self.engine.reconnected(node_id))
 
     def ended(self, node_id: str) -> None:
-        """Notes that the process of a member has ended."""
+        """Tells the next step that a member's process has ended. If the member was the leader, the election starts
+        sooner.
+        """
         self._hints.append(lambda: self.engine.ended(node_id))
 
     def snapshot_saved(self, snapshot: SnapshotInfo) -> None:
@@ -102,7 +111,9 @@ class RaftCore:
     # -- the step ------------------------------------------------------------------------------------------
 
     def idle_for(self) -> float:
-        """Returns for how many seconds there is nothing to do unless something comes in."""
+        """Returns how many seconds the node may sleep before its next step, unless a message or request
+        arrives.
+        """
         if self._messages or self._saved or (self._requests and self._hand_over is None):
             return 0.0
         longest = self.config.tick_s if self._hand_over or self._changes.busy else 1.0
@@ -119,7 +130,10 @@ class RaftCore:
         return self._journal.is_pending or bool(self._saved) or self._witness.save_is_due(self._monotonic())
 
     def step(self) -> None:
-        """Does everything except making it durable. ``finish`` must follow."""
+        """Handles queued messages and requests, runs the engine's timers, and collects the committed entries.
+
+        The journal is not synced, so ``finish`` must follow.
+        """
         now = self._monotonic()
         self.steps += 1
         self._take_messages()
@@ -158,7 +172,8 @@ class RaftCore:
             self._let_out(early)
 
     def finish(self) -> None:
-        """Makes the step durable, then sends its messages and hands over its effects.
+        """Makes the step durable, then sends its messages, hands its effects to the applier, and compacts the log
+        if a snapshot was saved.
 
         Raises StorageFullError while there is no space; call it again later.
         """
@@ -175,16 +190,21 @@ class RaftCore:
         self._witness.save(began)
 
     def withhold_leadership(self) -> None:
-        """Reports the leadership as lost, while the disk is full or hangs. May be called from any thread.
+        """Tells the applier that the leadership is lost, while the disk is full or hangs. May be called from any
+        thread.
 
-        The next ``step`` comes when the disk works again, and takes the leadership up if nobody else did.
+        The next ``step`` comes when the disk works again. It announces the leadership again if this node still
+        leads.
         """
         self._emit([fx.LeadershipLost(self.status.term)])
         # Set last: a step that begins meanwhile must not take the leadership up before it is reported as lost.
         self._withheld = True
 
     def abandon(self) -> None:
-        """Answers all callers that still wait, as the node stops. Nothing is sent that was not made durable."""
+        """Fails all callers that still wait, and reports the leadership as lost, because the node stops.
+
+        Nothing is sent or applied that was not made durable.
+        """
         withheld, self._effects = self._effects, []
         for effect in withheld:
             if isinstance(effect, fx.CommittedEntries):
@@ -225,6 +245,7 @@ class RaftCore:
         self._outbox.append((node_id, message))
 
     def _addr_of(self, node_id: str) -> str:
+        """Returns a node's address, preferring the address in its last request. Empty if no address is known."""
         heard = self.engine.heard_addr.get(node_id)
         if heard:
             return heard
@@ -242,11 +263,15 @@ class RaftCore:
                 log.warning("message dropped", sender=sender, reason=str(exc))
             except StorageFullError:
                 log.warning("no space for a snapshot; requesting it again", sender=sender)
-        # Hints come after the messages received before them: a last message is no sign that its sender lives.
+        # Connection events are handled after the messages that arrived before them. Otherwise the last message of
+        # a process that has ended would count as a sign that it is alive.
         while self._hints and not self._messages:
             self._hints.popleft()()
 
     def _take_requests(self) -> None:
+        """Starts the queued requests of local callers, or fails them with NotLeader. Requests wait during a
+        leadership transfer.
+        """
         size = 0
         while self._requests and size < _PROPOSAL_BYTES_PER_STEP and self._hand_over is None:
             waiter = self._requests.popleft()
@@ -271,6 +296,10 @@ class RaftCore:
         self._pending[index] = (term, waiter)
 
     def _take_committed(self) -> None:
+        """Adds the newly committed entries, with the callers that proposed them, to this step's effects.
+
+        A caller whose entry was replaced by an entry of another term gets OutcomeUnknown.
+        """
         entries = self.engine.take_committed()
         if not entries:
             return
@@ -287,6 +316,7 @@ class RaftCore:
         self._effects.append(fx.CommittedEntries(entries, waiters))
 
     def _note_leadership(self) -> None:
+        """Adds an effect if this node has gained or lost the leadership. A loss also ends all waiting requests."""
         leading = self.engine.term if self.engine.state == LEADER else None
         if leading == self._led_term:
             return
@@ -298,6 +328,7 @@ class RaftCore:
             self._effects.append(fx.LeadershipGained(leading, self.engine.noop_index))
 
     def _take_up_leadership(self) -> None:
+        """Announces the leadership again after ``withhold_leadership``, if this node still leads."""
         if self._withheld:
             self._withheld = False
             if self._led_term is not None:
@@ -317,6 +348,7 @@ class RaftCore:
             self._hand_over = None
 
     def _check_barriers(self) -> None:
+        """Passes each read barrier to the applier once a majority has confirmed this node's leadership for it."""
         if not self._barriers:
             return
         waiting = []
@@ -328,6 +360,9 @@ class RaftCore:
         self._barriers = waiting
 
     def _check_hand_over(self, now: float) -> None:
+        """Advances a leadership transfer: asks a member with the whole log to campaign, or fails the transfer at
+        its deadline.
+        """
         waiter, engine = self._hand_over, self.engine
         if waiter is None:
             return
@@ -340,6 +375,10 @@ class RaftCore:
             engine.hand_over(engine.most_recent(candidates))
 
     def _compact(self, snapshot: SnapshotInfo) -> None:
+        """Makes a saved snapshot the current snapshot, and removes the entries that it covers.
+
+        Some of those entries stay in memory, for members that are slightly behind.
+        """
         if self._snapshots.adopt(snapshot):
             self._journal.shorten(snapshot.index)
             self._storage.forget_old_keys()

@@ -1,6 +1,6 @@
-"""The few file operations durability rests on, in one injectable object.
+"""The file operations on which Raft's durability rests, and the checksummed format of its small files.
 
-A simulation or a test replaces ``Disk`` to lose what was not synced, tear writes or fill up.
+A simulation or a test replaces ``Disk`` to lose what was not synced, to tear writes, or to run out of space.
 """
 
 import errno
@@ -21,17 +21,19 @@ REMEDY = f"nothing was changed; {REJOIN_HINT}"
 
 
 def is_full(exc: OSError) -> bool:
-    """Whether an error only says that there is no space at the moment."""
+    """Returns whether the error means that the disk is full or a quota is exceeded."""
     return exc.errno in _FULL
 
 
 def storage_error(exc: OSError, path: Path) -> Exception:
-    """Turns a failed write into the error that makes the node wait for space, or stop."""
+    """Returns the error for a failed write: StorageFullError, on which the node waits for space, or else
+    RaftStorageError, on which it stops.
+    """
     return StorageFullError(str(exc)) if is_full(exc) else RaftStorageError(f"cannot write {path}: {exc.strerror}")
 
 
 class Disk:
-    """The machine's file system."""
+    """Performs Raft's file operations on the real file system."""
 
     def open_rw(self, path: Path) -> int:
         """Opens an existing file for reading and writing."""
@@ -54,19 +56,18 @@ class Disk:
         return path.read_bytes()
 
     def exists(self, path: Path) -> bool:
-        """Whether a file exists."""
         return path.exists()
 
     def size(self, path: Path) -> int:
-        """Returns the length of a file."""
+        """Returns the size of a file in bytes."""
         return path.stat().st_size
 
     def files(self, folder: Path) -> list[Path]:
-        """Returns what is in a folder, in no order."""
+        """Returns the paths of a folder's entries, in no particular order."""
         return list(folder.iterdir())
 
     def make_folder(self, path: Path) -> None:
-        """Creates a folder for its owner only, unless it exists."""
+        """Creates a folder that only its owner can access, unless the folder exists."""
         path.mkdir(parents=True, exist_ok=True, mode=0o700)
 
     def lock(self, path: Path) -> "DirectoryLock":
@@ -74,11 +75,13 @@ class Disk:
         return DirectoryLock(path)
 
     def open_read(self, path: Path) -> int:
-        """Opens a file for ``read_at``; it stays readable when another one takes its name."""
+        """Opens a file for ``read_at`` and returns its descriptor, which stays valid when the file is replaced or
+        removed.
+        """
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
     def read_at(self, fd: int, offset: int, size: int) -> bytes:
-        """Reads a piece of an open file."""
+        """Returns up to ``size`` bytes of an open file, from ``offset`` on."""
         return os.pread(fd, size, offset)
 
     def truncate(self, fd: int, size: int) -> None:
@@ -94,12 +97,14 @@ class Disk:
         os.close(fd)
 
     def rename(self, old: Path, new: Path) -> None:
-        """Puts ``old`` in the place of ``new``, durably."""
+        """Renames ``old`` to ``new``, replacing that file, and syncs the folder so that the rename is durable."""
         self.replace(old, new)
         self.sync_dir(new.parent)
 
     def replace(self, old: Path, new: Path) -> None:
-        """Puts ``old`` in the place of ``new``; durable once their folder is synced."""
+        """Renames ``old`` to ``new``, replacing that file. The rename is durable only once the folder is
+        synced.
+        """
         os.rename(old, new)
 
     def unlink(self, path: Path) -> None:
@@ -107,7 +112,7 @@ class Disk:
         path.unlink(missing_ok=True)
 
     def sync_dir(self, path: Path) -> None:
-        """Makes the names in a folder durable."""
+        """Syncs a folder, so that the creation, renaming and removal of its files is durable."""
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             os.fsync(fd)
@@ -115,7 +120,9 @@ class Disk:
             os.close(fd)
 
     def write_beside(self, path: Path, data: bytes) -> None:
-        """Replaces a small file so that after a crash either the old or the new content is there, whole."""
+        """Replaces a file atomically and durably, by way of a temporary file. After a crash, the file has either
+        the old or the new content.
+        """
         temporary = path.with_name(path.name + ".tmp")
         try:
             fd = self.create(temporary)
@@ -130,12 +137,14 @@ class Disk:
 
 
 def seal(magic: bytes, body: bytes) -> bytes:
-    """Returns a small file's content with its magic and checksum."""
+    """Returns ``body`` prefixed with ``magic`` and a CRC-32 checksum, as a small file is stored."""
     return magic + zlib.crc32(body).to_bytes(4, "little") + body
 
 
 def unseal(magic: bytes, data: bytes, path: Path) -> bytes:
-    """Returns the body of a sealed file; refuses one that is damaged or of another kind."""
+    """Checks the magic and checksum that ``seal`` added, and returns the body. Raises RaftStorageError if either
+    is wrong.
+    """
     start = len(magic) + 4
     check_format(magic, data, path)
     if data[: len(magic)] != magic:
@@ -147,7 +156,9 @@ def unseal(magic: bytes, data: bytes, path: Path) -> bytes:
 
 
 def check_format(magic: bytes, data: bytes, path: Path) -> None:
-    """Refuses a file of a newer release, whose magic differs from ours by a higher digit at the end."""
+    """Raises RaftStorageError if ``data`` was written by a newer release, whose magic ends in a higher digit than
+    ``magic``.
+    """
     digit = data[len(magic) - 1 : len(magic)]
     if data[: len(magic) - 1] == magic[:-1] and digit.isdigit() and digit > magic[-1:]:
         raise RaftStorageError(
@@ -157,7 +168,7 @@ def check_format(magic: bytes, data: bytes, path: Path) -> None:
 
 
 class DirectoryLock:
-    """Keeps a data folder to one process. The lock ends with the process."""
+    """An exclusive file lock that keeps other processes out of a data folder. The lock ends with the process."""
 
     def __init__(self, path: Path) -> None:
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -168,5 +179,5 @@ class DirectoryLock:
             raise RaftStorageError(f"{path.parent} is in use by another manager process") from exc
 
     def release(self) -> None:
-        """Lets the next process in."""
+        """Releases the lock, so that another process can use the folder."""
         os.close(self._fd)

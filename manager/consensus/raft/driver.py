@@ -1,7 +1,7 @@
-"""Runs the work of a Raft node: on the caller's loop, or as a simulation wishes.
+"""Schedules the work of a Raft node on the event loop and a thread. A simulation supplies a driver of its own.
 
-The work is an iterator that says before each of its parts what comes next. The driver decides when to continue,
-and a simulation may never do so, as in a power cut.
+The work is a generator that yields a description of each piece of work before it does that piece. The driver
+decides when and where the generator continues. A simulation may never continue it, to model a power cut.
 """
 
 import asyncio
@@ -16,20 +16,26 @@ from pyswarm.common.runtime.loop_calls import LoopCalls
 
 
 class Pause(msgspec.Struct, frozen=True):
-    """There is nothing to do for ``seconds``, or, if ``until_woken``, until something comes in earlier."""
+    """Tells the driver to wait for ``seconds``. With ``until_woken``, an arriving message or request ends the wait
+    early.
+    """
 
     seconds: float
     until_woken: bool = False
 
 
 class TakeStep(msgspec.Struct, frozen=True):
-    """The node handles messages and requests. ``long``: this would block the loop for too long."""
+    """Tells the driver that the node will next handle messages and requests. ``long`` is set if that would block
+    the event loop for too long.
+    """
 
     long: bool
 
 
 class FinishStep(msgspec.Struct, frozen=True):
-    """The node makes a step durable and sends its messages. ``writes``: that waits for the disk."""
+    """Tells the driver that the node will next make a step durable and send its messages. ``writes`` is set if
+    that waits for the disk.
+    """
 
     writes: bool
 
@@ -38,26 +44,28 @@ Next = Pause | TakeStep | FinishStep
 
 
 class WorkDriver(Protocol):
-    """Runs the work of one node."""
+    """Decides when, and on which thread, the work of one Raft node continues."""
 
     def start(self, work: Iterator[Next]) -> None:
-        """Runs the work until it ends by itself. Called on the loop, as everything else but ``wake``."""
+        """Starts to run ``work``, which goes on until the iterator ends. Like all methods but ``wake``, it is
+        called on the event loop.
+        """
         ...
 
     def wake(self) -> None:
-        """Ends a pause, because something came in. May be called from any thread."""
+        """Ends a pause, because a message or request has arrived. May be called from any thread."""
         ...
 
     async def stopped(self) -> None:
-        """Waits until the work, which was told to end, has ended."""
+        """Waits until the work has ended. The caller must have told the work to end."""
         ...
 
 
 class LoopDriver:
-    """The driver in production: small steps on the loop; large ones, and all that waits for the disk, on a thread.
+    """Runs a Raft node's short steps on the event loop, and long steps and all disk writes on a thread.
 
-    Any disk may hang one day, and the loop must go on to notice that. The thread is a plain one because an
-    executor takes twice as long to pass a write on and back.
+    Any disk may hang one day, and the loop must go on to notice that. A plain thread is used because an executor
+    takes twice as long to pass a write on and back.
     """
 
     def __init__(self) -> None:
@@ -71,7 +79,7 @@ class LoopDriver:
         self._ended: asyncio.Future[None] | None = None
 
     def start(self, work: Iterator[Next]) -> None:
-        """Begins at once."""
+        """Starts the driver's thread, and schedules the first piece of ``work`` on the running event loop."""
         self._calls.bind()
         self._ended = asyncio.get_running_loop().create_future()
         self._work = work
@@ -79,7 +87,10 @@ class LoopDriver:
         self._calls.soon(self._advance)
 
     def wake(self) -> None:
-        """Ends a pause that can be ended, at the loop's next turn, so that what comes in together is one step."""
+        """Ends a pause that has ``until_woken`` set. May be called from any thread.
+
+        The pause ends at the loop's next turn, so that messages which arrive together are handled in one step.
+        """
         if not self._woken:
             self._woken = True
             self._calls.soon(self._rouse)
@@ -92,6 +103,9 @@ class LoopDriver:
         self._go_on(self._next())
 
     def _go_on(self, coming: Next | None) -> None:
+        """Continues the work on the event loop until it ends, pauses, or reaches a piece that the thread has to
+        do.
+        """
         while True:
             match coming:
                 case None:
@@ -107,14 +121,21 @@ class LoopDriver:
                     coming = self._next()
 
     def _beside(self) -> None:
+        """Runs on the driver's thread: does one piece of work whenever asked to, and hands control back to the
+        event loop.
+        """
         while self._more.get():
             self._calls.soon(self._go_on, self._next())
 
     def _next(self) -> Next | None:
+        """Does one piece of work and returns the description of the next piece, or None when the work has
+        ended.
+        """
         try:
             return next(self._work, None)
         except BaseException as exc:  # noqa: BLE001 - handed on
-            # The work reports its own failures, but not this one, and nobody must wait for its end for ever.
+            # The work reports its own failures, but this exception escaped. Returning None ends the work, so that
+            # nobody waits for its end for ever.
             self._calls.soon(self._broke, exc)
             return None
 
@@ -137,7 +158,7 @@ class LoopDriver:
         self._begin()
 
     def _begin(self) -> None:
-        # What comes in from now on may need another turn.
+        # Whatever arrives from now on has to wake the driver again.
         self._woken = False
         self._advance()
 
@@ -147,6 +168,6 @@ class LoopDriver:
             self._ended.set_result(None)
 
     async def stopped(self) -> None:
-        """Waits for the end of the work."""
+        """Waits until the work has ended. Returns at once if it was never started."""
         if self._ended is not None:
             await self._ended

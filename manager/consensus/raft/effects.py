@@ -1,4 +1,6 @@
-"""What one step hands to the applier, in order, once the journal is durable."""
+"""The effects that a Raft step hands to the applier, in order, once the journal is durable, and Raft's published
+status.
+"""
 
 import msgspec
 
@@ -8,48 +10,52 @@ from pyswarm.manager.consensus.raft.waiters import Waiter
 
 
 class CommittedEntries(msgspec.Struct, gc=False):
-    """Entries to apply, and the callers that wait for them, by index."""
+    """Tells the applier to apply committed entries. ``waiters`` has the callers that proposed them, by index."""
 
     entries: list[LogEntry]
     waiters: dict[int, Waiter]
 
 
 class Restore(msgspec.Struct):
-    """The state machine starts over from a snapshot."""
+    """Tells the applier to replace the state machine's state with a snapshot from the leader."""
 
     snapshot: SnapshotInfo
     data: bytes
 
 
 class LeadershipGained(msgspec.Struct):
-    """This node leads, and announces it once the loop has applied ``index``."""
+    """Tells the applier that this node leads in ``term``. The applier announces that once it has applied entry
+    ``index``.
+    """
 
     term: int
     index: int
 
 
 class LeadershipLost(msgspec.Struct):
-    """This node no longer leads."""
+    """Tells the applier that this node no longer leads."""
 
     term: int
 
 
 class ReadIndex(msgspec.Struct):
-    """Leadership is confirmed; the reader goes on once the loop has applied ``index``."""
+    """Tells the applier to release a reader once entry ``index`` is applied. A majority has confirmed the
+    leadership for this read.
+    """
 
     waiter: Waiter
     index: int
 
 
 class Resolve(msgspec.Struct):
-    """A caller gets a result that needs no entry."""
+    """Tells the applier to give a waiting caller a result for which no log entry is needed."""
 
     waiter: Waiter
     result: object
 
 
 class Fail(msgspec.Struct):
-    """A caller gets an error."""
+    """Tells the applier to raise an error in a waiting caller."""
 
     waiter: Waiter
     error: Exception
@@ -59,7 +65,9 @@ Effect = CommittedEntries | Restore | LeadershipGained | LeadershipLost | ReadIn
 
 
 class RaftStatus(msgspec.Struct, frozen=True):
-    """Raft's state, for anybody to read at any time. The object stays the same for as long as nothing changes."""
+    """An immutable summary of a node's Raft state, which any thread may read. It is replaced only when a value
+    changes.
+    """
 
     term: int = 0
     leading: bool = False

@@ -1,8 +1,17 @@
-"""Decides whom a node votes for, and when it asks for votes itself.
+"""Decides which candidate a node votes for, and when the node campaigns itself.
 
-Adds to PySyncObj's election: a pre-vote, so that a node that was cut off does not interrupt the others; one vote
-per voter; no vote for a candidate while the leader is heard; no vote before the other members said what this node
-had.
+These rules are added to PySyncObj's election:
+
+- A node raises its term only after a majority has granted it a pre-vote, so that a node that was cut off does not
+  interrupt the others. The only member, and a node that the leader has asked to take over, need no pre-vote.
+- A node that leads, or has recently heard its leader, grants no pre-vote. It grants no vote for a newer term
+  either, unless the leader asked for the election.
+- Only votes of members count, and each voter counts once per term.
+- After a restart, a node neither votes nor campaigns until the other members have confirmed that its disk was not
+  rolled back (``witness``).
+- A node that has an empty log and is no member does not vote, because it may have lost the record of earlier
+  votes.
+- When the leader's process ends, the followers campaign early, one after the other in the order of their IDs.
 """
 
 from collections.abc import Callable
@@ -12,10 +21,12 @@ from pyswarm.manager.consensus.raft.messages import Message, Vote, VoteReply
 from pyswarm.manager.consensus.raft.stock import CANDIDATE, LEADER, StockEngine
 from pyswarm.manager.consensus.raft.witness import VotingEligibility
 
-#: A voter listens to candidates after this part of the shortest election timeout without its leader.
+#: The fraction of the shortest election timeout for which a voter ignores candidates after it has heard its
+#: leader.
 _STICKINESS = 0.9
-#: Two more parts of that timeout. A follower without messages wakes after the first, which is a little more than
-#: the time between two heartbeats. After the second without a tick, its process did not run.
+#: Two more fractions of the shortest election timeout. A follower without messages wakes after ``WAKE_FRACTION``,
+#: which is a little more than the time between two heartbeats. If ``_STOOD_STILL`` passes without a tick, the
+#: follower's process was not running.
 WAKE_FRACTION = 0.4
 _STOOD_STILL = 0.65
 #: Times after the end of the leader's process, in heartbeats: until when voters wait for a last message of it,
@@ -24,7 +35,7 @@ _LAST_WORD, _FIRST_TURN, _TURN = 1.2, 1.6, 1.0
 
 
 class Election:
-    """One node's part in elections."""
+    """Answers requests for votes, counts votes and pre-votes, and decides when this node campaigns."""
 
     def __init__(
         self, engine: StockEngine, standing: VotingEligibility, send: Callable[[str, Message], None]
@@ -40,9 +51,10 @@ class Election:
         self.transfer = False
 
     def tick(self, now: float, ran_at: float) -> None:
-        """Campaigns, or starts a pre-vote, if it is time to.
+        """Starts a pre-vote when the election timeout has expired, or an election after a won pre-vote or a
+        leadership transfer.
 
-        Called while this node does not lead; the last call was at ``ran_at``.
+        It is called only while this node does not lead. ``ran_at`` is the time of the engine's previous tick.
         """
         engine = self._engine
         if engine.others and now - ran_at > engine.config.election_min_s * _STOOD_STILL:
@@ -54,27 +66,39 @@ class Election:
             self._ask_before_election(now)
 
     def ticked(self) -> None:
-        """Ends an order to campaign, as PySyncObj had its chance to do so."""
+        """Clears a pending request to campaign. Call it after PySyncObj's tick, which had the chance to start the
+        election.
+        """
         self._campaign_now = self.transfer = False
 
     def may_campaign(self) -> bool:
-        """Whether this node may campaign: only as a member, and only without other members or after a pre-vote."""
+        """Returns whether this node may start an election now.
+
+        The node must be a member that is eligible to vote. Unless it is the only member, it must also have won a
+        pre-vote or been asked by the leader to take over.
+        """
         engine = self._engine
         return engine.is_voter and self._standing.confirmed and (self._campaign_now or not engine.others)
 
     def take_over(self) -> None:
-        """Campaigns at the next tick, because the leader asked for it."""
+        """Makes this node campaign at the next tick, without a pre-vote, because the leader is transferring its
+        leadership.
+        """
         self._campaign_now = self.transfer = True
 
     def leader_heard(self) -> None:
-        """Notes that a leader of this or a newer term sent something."""
+        """Records that a leader of this or a newer term has sent a message, and abandons any pre-vote in
+        progress.
+        """
         self._leader_heard_at = self._engine.monotonic()
         self._pre_votes = None
 
     def leader_ended(self, leader: str, now: float) -> None:
-        """Waits less long for a leader whose process has ended. If it is back already, its next heartbeat says so.
+        """Shortens the election timeout, because the leader's process has ended. If the leader is back already,
+        its next heartbeat resets the timeout.
 
-        The others take turns, in the order of their ids, because two that ask at once could split the votes.
+        The followers take turns in the order of their IDs, because two that campaign at once could split the
+        votes.
         """
         engine, beat_s = self._engine, self._engine.config.heartbeat_s
         heard_at = now + beat_s * _LAST_WORD - engine.config.election_min_s * _STICKINESS
@@ -83,12 +107,14 @@ class Election:
         engine.wait_no_longer_than(now + beat_s * (_FIRST_TURN + _TURN * before))
 
     def new_term(self) -> None:
-        """Forgets the votes, which belong to one term."""
+        """Forgets the votes and pre-votes received, because they are valid for one term only."""
         self._voters.clear()
         self._pre_votes = None
 
     def departed(self, node_id: str) -> None:
-        """Forgets the vote of a node that is no longer a member; should it be one again, its vote counts again."""
+        """Forgets the vote of a node that is no longer a member, so that its vote is counted again if it
+        rejoins.
+        """
         self._voters.discard(node_id)
 
     def _ask_before_election(self, now: float) -> None:
@@ -101,7 +127,9 @@ class Election:
             self._send(node.id, Vote(engine.config.addr, engine.term + 1, last_index, last_term, True, False))
 
     def leader_is_heard(self) -> bool:
-        """Whether this node leads, or its leader has sent something lately."""
+        """Returns whether this node leads, or has heard its leader within most of the shortest election
+        timeout.
+        """
         engine = self._engine
         if engine.state == LEADER:
             return True
@@ -109,7 +137,9 @@ class Election:
         return engine.leader_id is not None and age < engine.config.election_min_s * _STICKINESS
 
     def on_request(self, sender: str, request: Vote) -> None:
-        """Answers a candidate that asks for this node's vote, or whether it would get it."""
+        """Handles a candidate's request for a vote or a pre-vote: grants, refuses or ignores it, by the module's
+        rules.
+        """
         engine = self._engine
         if engine.journal.last_index == GENESIS_INDEX and not engine.is_voter:
             # This node may be a member whose data folder was replaced, and may have voted in this term before.
@@ -137,7 +167,9 @@ class Election:
         engine.consider(sender, request.term, request.last_index, request.last_term)
 
     def on_reply(self, sender: str, reply: VoteReply) -> None:
-        """Counts a vote, or the promise of one."""
+        """Counts a vote or pre-vote that a member has granted. With a majority of pre-votes, this node campaigns
+        at the next tick.
+        """
         engine = self._engine
         if not reply.granted or not engine.is_member(sender) or not engine.is_voter:
             return

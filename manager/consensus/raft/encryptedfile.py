@@ -1,9 +1,9 @@
-"""The on-disk format of snapshots: encrypted in chunks, so that any chunk can be read on its own.
+"""The on-disk format of snapshots, which are encrypted in parts so that any part can be read on its own.
 
     file = magic, id of the data key, salt, part*
 
-Each part but the last holds ``PART_BYTES``. What is encrypted has lengths and checksums of its own, so a missing
-end is noticed.
+Each part but the last holds ``PART_BYTES`` of plaintext. The plaintext has lengths and checksums of its own, so a
+truncated file is detected.
 """
 
 import struct
@@ -19,14 +19,18 @@ _STORED_BYTES = PART_BYTES + OVERHEAD_BYTES
 
 
 class Encryptor:
-    """Encrypts one file from its beginning to its end. ``head`` comes first."""
+    """Encrypts the parts of one new snapshot file. ``head`` is the header that has to be written before the
+    parts.
+    """
 
     def __init__(self, keys: Keyring, purpose: str) -> None:
         key_id, salt, self._cipher = keys.new_cipher(purpose)
         self.head = _HEAD.pack(MAGIC, key_id, salt)
 
     def parts(self, data: bytes, first: int = 0) -> list[bytes]:
-        """Returns the encrypted parts of ``data``, which begins with the part of number ``first``."""
+        """Splits ``data`` into parts and returns them encrypted. ``first`` is the number that the first of them
+        has in the file.
+        """
         pieces = (data[start : start + PART_BYTES] for start in range(0, len(data), PART_BYTES))
         return [
             self._cipher.encrypt(piece, _associated_data(first + number)) for number, piece in enumerate(pieces)
@@ -34,34 +38,36 @@ class Encryptor:
 
 
 def part_offset(number: int) -> int:
-    """Returns where in the file a part begins."""
+    """Returns the byte offset in the file at which the encrypted part ``number`` begins."""
     return HEAD_BYTES + number * _STORED_BYTES
 
 
 def plain_size(size_bytes: int) -> int:
-    """Returns the length of what a file of that size holds."""
+    """Returns the length of the plaintext in an encrypted file of ``size_bytes``."""
     stored = max(0, size_bytes - HEAD_BYTES)
     return max(0, stored - -(-stored // _STORED_BYTES) * OVERHEAD_BYTES)
 
 
 def key_id_of(head: bytes) -> bytes:
-    """Returns the id of the key with which a file with this head is encrypted."""
+    """Returns the ID of the data key that an encrypted file's header names."""
     return bytes(_HEAD.unpack_from(head)[1])
 
 
 def _decryptor(head: bytes, keys: Keyring, purpose: str) -> FileCipher:
-    """Returns what decrypts the parts of a file with this head. Raises WrongKeyError."""
+    """Returns the cipher for the file with the header ``head``. Raises WrongKeyError if the keyring lacks its data
+    key.
+    """
     _, key_id, salt = _HEAD.unpack_from(head)
     return keys.cipher(key_id, salt, purpose)
 
 
 def decrypt_part(head: bytes, stored: bytes, number: int, keys: Keyring, purpose: str) -> bytes:
-    """Returns the content of one part. Raises WrongKeyError, also if the file is damaged."""
+    """Returns the plaintext of one part. Raises WrongKeyError for a wrong key or a damaged part."""
     return _decryptor(head, keys, purpose).decrypt(stored, _associated_data(number))
 
 
 def decrypt_all(content: bytes, keys: Keyring, purpose: str) -> bytes:
-    """Returns the content of a whole file. Raises WrongKeyError, also if the file is damaged."""
+    """Returns the plaintext of a whole encrypted file. Raises WrongKeyError for a wrong key or a damaged file."""
     if len(content) < HEAD_BYTES:
         raise WrongKeyError
     cipher = _decryptor(content, keys, purpose)

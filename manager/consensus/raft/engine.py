@@ -37,7 +37,10 @@ from pyswarm.manager.consensus.raft.types import Member, RaftConfig
 
 
 class RaftEngine(StockEngine):
-    """``tick`` and ``receive`` drive it; ``append`` proposes; the rest answers questions."""
+    """The Raft protocol of one node: elections, replication and membership.
+
+    ``tick`` runs its timers, ``receive`` handles a peer's message, and ``append`` proposes an entry.
+    """
 
     def __init__(
         self,
@@ -46,11 +49,11 @@ class RaftEngine(StockEngine):
         send: Callable[[str, Message], None],
         monotonic: Callable[[], float],
     ) -> None:
-        # Set before the base class runs: it looks at every attribute.
+        # These are set before the base class's constructor runs, because it inspects every attribute.
         self.heard_addr: dict[str, str] = {}
         self.elections = 0
         self._send = send
-        #: The membership that PySyncObj's nodes are made of, and the index of its entry.
+        #: The membership that PySyncObj currently uses: the index of its entry, and its members.
         self._adopted: tuple[int, tuple[Member, ...]] = (-1, ())
         self._departed: list[str] = []
         self._ticked_at = monotonic()
@@ -71,12 +74,12 @@ class RaftEngine(StockEngine):
 
     @property
     def hears_leader(self) -> bool:
-        """See ``Election.leader_is_heard``. Any thread may read it."""
+        """Whether this node leads or has recently heard its leader. Any thread may read it."""
         return self._election.leader_is_heard()
 
     @property
     def next_due(self) -> float:
-        """When ``tick`` has something to do even if nothing comes in."""
+        """The monotonic time at which ``tick`` has to run next, even if no message arrives."""
         if self.state == LEADER:
             return self._next_beat if self.others or self.learners else self._ticked_at + 1.0
         if not self.is_voter:
@@ -99,53 +102,72 @@ class RaftEngine(StockEngine):
         self._election.ticked()
 
     def append(self, command: bytes) -> tuple[int, int]:
-        """As leader: adds an entry, to be sent with the next tick. Returns its index and term."""
+        """Appends an entry to the leader's log, to be sent at the next tick. Returns the entry's index and
+        term.
+        """
         index = self.journal.last_index + 1
         self.journal.add(command, index, self.term)
         self.send_soon()
         return index, self.term
 
     def send_soon(self, beat: bool = False) -> None:
-        """Feeds the members at the next tick; with ``beat`` also those that have everything."""
+        """Makes the leader send missing entries to the members at the next tick. With ``beat``, members that lack
+        nothing get a heartbeat.
+        """
         self.feed_at(0.0)
         if beat:
             self._next_beat = 0.0
 
     def want_answers(self) -> int:
-        """Has the members answer what they are sent from now on; returns the number of the last message before."""
+        """Makes the next messages to each member ask for an acknowledgement.
+
+        Returns the sequence number of the last message sent so far, for ``answered_since`` and ``quorum_since``.
+        """
         return self._replicator.want_answers()
 
     def answered_since(self, node_id: str, seq: int) -> bool:
-        """Whether that node answered a message sent after number ``seq``."""
+        """Returns whether the node has answered a message with a sequence number above ``seq``."""
         return self._replicator.answered_since(node_id, seq)
 
     def quorum_since(self, seq: int) -> bool:
-        """Whether a majority answered messages after number ``seq``, which proves that this node still leads."""
+        """Returns whether a majority, counting this node, has answered messages with sequence numbers above
+        ``seq``.
+
+        That proves that this node was still the leader after it sent message ``seq``.
+        """
         others = self.others
         count = 1 + sum(1 for n in others if self._replicator.answered_since(n.id, seq))
         return count * 2 > len(others) + 1
 
     def match_of(self, node_id: str) -> int:
-        """As leader: up to which entry that node is known to have the log."""
+        """Returns the index up to which the leader knows the node's log to match its own; 0 if it knows
+        nothing.
+        """
         return self.match_index.get(Node(node_id), 0)
 
     def most_recent(self, node_ids: list[str]) -> str:
-        """Returns the one of these nodes that this leader heard last."""
+        """Returns the node among ``node_ids`` that has answered this leader most recently."""
         return max(node_ids, key=lambda n: (self.answered_at.get(Node(n), 0.0), n))
 
     def compactable(self, index: int) -> int:
-        """Limits ``index``, up to which the log is to be compacted, while a member receives an older snapshot."""
+        """Returns the index up to which the log may be compacted, which is at most ``index``.
+
+        It is lower while a member receives an older snapshot, because the member needs the entries after that
+        snapshot.
+        """
         lowest = self._replicator.lowest_transfer()
         return index if lowest is None else min(index, lowest)
 
     def reconnected(self, node_id: str) -> None:
-        """Notes that a new stream to that member is open: messages on the old one may be lost."""
+        """Makes the leader treat its unacknowledged messages to a member as lost, and send a heartbeat. Call it
+        when a new stream to the member is open.
+        """
         if self.state == LEADER:
             self._replicator.reconnected(node_id)
             self.send_soon(beat=True)
 
     def ended(self, node_id: str) -> None:
-        """Notes that the process of that member has ended. If it led, this node campaigns sooner."""
+        """Handles the end of a member's process: if the member was the leader, this node campaigns sooner."""
         if self.state == FOLLOWER and node_id == self.leader_id:
             self._election.leader_ended(node_id, self.monotonic())
 
@@ -156,7 +178,7 @@ class RaftEngine(StockEngine):
     # -- membership ----------------------------------------------------------------------------------------------
 
     def adopt_membership(self) -> None:
-        """Has PySyncObj use the newest membership in the log, which counts even before it is committed."""
+        """Makes PySyncObj use the newest membership in the log, which is in effect even before it is committed."""
         if self._adopted == self.journal.config:
             return
         self._adopted = self.journal.config
@@ -169,12 +191,14 @@ class RaftEngine(StockEngine):
         self.set_nodes(new, set(self.learners) - new)
 
     def take_departed(self) -> list[str]:
-        """Returns who left the membership since the last call."""
+        """Returns the IDs of the nodes that have left the membership since the last call."""
         taken, self._departed = self._departed, []
         return taken
 
     def add_learner(self, node_id: str) -> None:
-        """Replicates to a node that does not vote (yet, or any longer)."""
+        """Starts replicating to a node that does not vote: a new member that is catching up, or a member that is
+        being removed.
+        """
         self.set_nodes(set(self.others), {*self.learners, Node(node_id)})
         self.send_soon(beat=True)
 
@@ -188,10 +212,12 @@ class RaftEngine(StockEngine):
     # -- messages ---------------------------------------------------------------------------------------------
 
     def receive(self, sender: str, message: Message) -> None:
-        """Handles one message whose sender is proven. Answers of non-members are dropped.
+        """Handles one message from an authenticated peer. Replies from nodes that are neither members nor learners
+        are dropped.
 
-        Requests of a node that is not known as a member here are judged by their term and log like any other: the
-        entry that makes it a member may still be missing here, and could never arrive if they were dropped.
+        Requests from a node that is not known as a member here are judged by their term and log like any other.
+        The entry that makes the node a member may still be missing here, and could never arrive if its requests
+        were dropped.
         """
         if isinstance(message, AppendAck | VoteReply | SnapshotAck | LastSeenReply):
             if self.is_member(sender) or Node(sender) in self.learners:
@@ -218,11 +244,15 @@ class RaftEngine(StockEngine):
             self._election.take_over()
 
     def _on_answer(self, sender: str, message: AppendAck | VoteReply | SnapshotAck | LastSeenReply) -> None:
+        """Handles a reply of a member or learner. A newer term makes this node a follower, unless the reply grants
+        a pre-vote.
+        """
         promised = isinstance(message, VoteReply) and message.pre and message.granted
         if not promised:
             self._last_seen.saw(sender, message)
         if isinstance(message, LastSeenReply):
-            # Before the answer's term is taken over: it is compared with what this node itself knew.
+            # This comes before the reply's term is adopted, because the reply is compared with the term that this
+            # node had itself.
             self._last_seen.answered(sender, message)
         if message.term > self.term and not promised:
             self.become_follower(message.term)
@@ -239,7 +269,10 @@ class RaftEngine(StockEngine):
                 self.send_soon()
 
     def _from_stock(self, node_id: str, message: dict[str, Any]) -> None:
-        """Sends what PySyncObj itself sends: requests for votes, and votes. Acknowledgements are ours."""
+        """Translates PySyncObj's vote requests and votes into pyswarm's messages and sends them.
+
+        PySyncObj's other messages are dropped, because ``Follower`` sends its own acknowledgements.
+        """
         if message["type"] == "request_vote":
             last, term = message["last_log_index"], message["last_log_term"]
             self._send(
@@ -249,28 +282,34 @@ class RaftEngine(StockEngine):
             self._send(node_id, VoteReply(message["term"], True, False))
 
     def take_installed(self) -> list[tuple[SnapshotInfo, bytes]]:
-        """Returns the snapshots that the state machine must be restored from."""
+        """Returns the snapshots received from a leader since the last call. The state machine must be restored
+        from them.
+        """
         return self._follower.take_installed()
 
     # -- called by PySyncObj -------------------------------------------------------------------------------------
 
     def on_new_term(self) -> None:
-        """Forgets the votes, which belong to one term."""
+        """Forgets the votes received, because they are valid for one term only."""
         self._election.new_term()
 
     def on_leading(self) -> None:
-        """Forgets the members' progress, which each leadership finds out again."""
+        """Prepares a new leadership: forgets the members' replication progress, and makes a heartbeat due at
+        once.
+        """
         self._replicator.reset()
         self._next_beat = 0.0
 
     def on_leadership_end(self) -> None:
-        """Forgets the members' progress and the learners, and waits for another leader."""
+        """Forgets the members' replication progress and the learners, and restarts the election timeout."""
         self.wait_for_leader(self.monotonic())
         self._replicator.reset()
         self.set_nodes(set(self.others), set())
 
     def on_feed(self) -> None:
-        """Sends every member what it lacks; on a heartbeat, something to everybody."""
+        """Sends each member and learner the entries that it lacks. When a heartbeat is due, each of them gets a
+        message.
+        """
         now = self.monotonic()
         beat = now >= self._next_beat
         if beat:
@@ -282,5 +321,5 @@ class RaftEngine(StockEngine):
             self._last_seen.tell(now)
 
     def may_campaign(self) -> bool:
-        """Only a member of the newest membership, alone or after a pre-vote."""
+        """Returns whether PySyncObj may start an election now, as ``Election.may_campaign`` decides."""
         return self._election.may_campaign()

@@ -1,4 +1,4 @@
-"""What log entries contain: a kind, as PySyncObj numbers them, then the command."""
+"""The content of log entries: one byte for the kind, as PySyncObj numbers the kinds, and then the command."""
 
 import msgspec
 
@@ -15,7 +15,7 @@ _members = msgspec.msgpack.Decoder(tuple[Member, ...])
 
 
 class SnapshotInfo(msgspec.Struct, frozen=True):
-    """Describes a snapshot. ``members`` is the membership as of ``index``, committed by definition."""
+    """The index and term of the last entry that a snapshot covers, and the committed membership at that entry."""
 
     index: int
     term: int
@@ -23,10 +23,12 @@ class SnapshotInfo(msgspec.Struct, frozen=True):
 
 
 def encode_members(members: tuple[Member, ...]) -> bytes:
-    """A membership entry carries the whole new list, so that replaying it needs no earlier one."""
+    """Returns the command of a membership entry. It carries the whole new list, so that replaying it needs no
+    earlier entry.
+    """
     return MEMBERSHIP + msgspec.msgpack.encode(members)
 
 
 def decode_members(command: bytes) -> tuple[Member, ...]:
-    """Returns the list in a membership entry."""
+    """Returns the members that the command of a membership entry lists."""
     return _members.decode(command[1:])

@@ -1,8 +1,8 @@
-"""The follower's side of replication: every message is checked against the log before the engine sees it.
+"""The follower's side of replication: checks every message of a leader against the log before PySyncObj sees it.
 
-PySyncObj removes whatever follows ``prevLogIdx``, even if it matches what is being sent, commits on the
-word of a snapshot message, and acknowledges without a term. Here entries that match are dropped from the
-message, so that only a real conflict truncates, and the acknowledgement is ours.
+Left alone, PySyncObj removes whatever follows ``prevLogIdx``, even if it matches what is being sent. It also
+trusts the commit index of a snapshot message, and acknowledges without a term. So this module drops entries that
+the log already has from a message, which leaves truncation to real conflicts, and sends its own acknowledgements.
 """
 
 from collections.abc import Callable
@@ -36,7 +36,11 @@ class Follower:
         self._installed: list[tuple[SnapshotInfo, bytes]] = []
 
     def accepts(self, sender: str, message: Append | SnapshotChunk) -> bool:
-        """Whether the sender leads this or a newer term. Tells a leader of an older term about the newer one."""
+        """Returns whether a leader's message should be handled.
+
+        It is refused if it has an older term, in which case the sender is told the current term, or if this node
+        leads the same term itself.
+        """
         engine = self._engine
         if message.term < engine.term:
             # The newer term makes a leader that was cut off step down. The answer does not repeat the message's
@@ -49,13 +53,20 @@ class Follower:
         return True
 
     def receive(self, sender: str, message: Append | SnapshotChunk) -> None:
-        """Takes over what an accepted leader sends."""
+        """Handles entries or a snapshot chunk from a leader, after ``accepts`` has returned True for the
+        message.
+        """
         if isinstance(message, Append):
             self._append(sender, message)
         else:
             self._chunk(sender, message)
 
     def _append(self, sender: str, m: Append) -> None:
+        """Appends the message's new entries to the log and acknowledges them, or rejects a message that does not
+        fit the log.
+
+        Raises RaftInvariantError if the leader contradicts a committed entry.
+        """
         engine, journal = self._engine, self._engine.journal
         last, base = journal.last_index, journal.base_index
         if m.prev_index > last:
@@ -79,14 +90,16 @@ class Follower:
         new: list[LogEntry] = [
             (data, m.prev_index + 1 + matched + i, term) for i, (term, data) in enumerate(m.entries[matched:])
         ]
-        # Nothing new: the engine sees a heartbeat at the very end of the log, and truncates nothing.
+        # Without new entries, the engine is shown a heartbeat at the very end of the log, so that it truncates
+        # nothing.
         prev = m.prev_index + matched if new else last
-        # Only what this message showed to match may be committed on its word.
+        # The leader's commit index applies only to the entries that this message has shown to match.
         engine.follow(sender, m.term, prev, new, min(m.commit, end))
         if not m.quiet:
             self._send(sender, AppendAck(m.term, m.seq, True, end, 0))
 
     def _reject(self, sender: str, m: Append, hint: int) -> None:
+        """Recognizes the sender as leader, but refuses its entries and asks it to resend from index ``hint``."""
         engine = self._engine
         engine.follow(sender, m.term, engine.journal.last_index, [], 0)
         self._send(sender, AppendAck(m.term, m.seq, False, engine.journal.last_index, hint))
@@ -94,10 +107,14 @@ class Follower:
     # -- snapshots -------------------------------------------------------------------------------------------
 
     def _chunk(self, sender: str, m: SnapshotChunk) -> None:
+        """Stores and acknowledges one chunk of a snapshot, and installs the snapshot once it is complete and
+        intact.
+        """
         engine = self._engine
         engine.follow(sender, m.term, engine.journal.last_index, [], 0)
         if m.index <= engine.commit_index:
-            # Everything in it is here already; an older state is never put over a newer one.
+            # This node has committed everything in the snapshot, and an older state must never replace a newer
+            # state.
             self._send(sender, SnapshotAck(m.term, m.index, m.size, True))
             return
         incoming = self._snapshots.receive(m.index, m.snapshot_term, m.size)

@@ -1,17 +1,23 @@
-"""Which Raft group a data directory belongs to: the swarm's first, or one that ``--force-new-cluster`` made of it.
+"""Generations of the Raft group, which keep managers from before a ``--force-new-cluster`` out of the new group.
 
-A rescue makes one manager the only member, on the word of a person. The other managers have not agreed to it, and
-their logs and votes do not include it. If they exchanged messages with the new group, two histories of one log
-would be mixed. Hence every group has a generation, kept beside the log and compared before the first message of a
-stream. Managers of two generations never exchange messages; the one with the lower number learns that it was left
-behind.
+A rescue (``swarm init --force-new-cluster``) makes one manager the only member, because an operator says so. The
+other managers have not agreed to it, and their logs and votes do not include it. If they exchanged messages with
+the new group, two histories of one log would be mixed. Therefore:
+
+- Every group has a generation, which is stored beside the log. Each rescue starts a new generation.
+- Generations are compared before the first message of a stream. Managers of two generations never exchange
+  messages.
+- The manager with the lower number learns that it was left behind.
 """
 
 import msgspec
 
 
 class RaftGeneration(msgspec.Struct, frozen=True):
-    """``number`` counts the rescues; ``id`` tells two rescues apart that knew nothing of each other."""
+    """Identifies one history of the Raft group. Each rescue with ``--force-new-cluster`` starts a new generation.
+
+    ``number`` counts the rescues. ``id`` tells two independent rescues with the same number apart.
+    """
 
     number: int = 0
     id: str = ""
@@ -21,12 +27,14 @@ class RaftGeneration(msgspec.Struct, frozen=True):
 
     @property
     def encoded(self) -> str:
-        """The text that travels between managers; empty for a swarm that was never rescued."""
+        """The generation as managers send it to each other; empty for a swarm that never used
+        ``--force-new-cluster``.
+        """
         return str(self) if self.number else ""
 
 
 def parse_raft_generation(text: str) -> RaftGeneration:
-    """Reads what ``encoded`` returned. Raises ValueError."""
+    """Parses the text of ``RaftGeneration.encoded``. Empty text means the first generation. Raises ValueError."""
     if not text:
         return RaftGeneration()
     number, _, group_id = text.partition(".")
@@ -34,7 +42,9 @@ def parse_raft_generation(text: str) -> RaftGeneration:
 
 
 class ForcedMembership(msgspec.Struct, frozen=True):
-    """A rescue: the entry that makes one node the only member. Everything before it counts as committed."""
+    """The position of the log entry with which ``--force-new-cluster`` makes one node the only member. All earlier
+    entries count as committed.
+    """
 
     index: int
     term: int

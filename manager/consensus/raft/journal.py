@@ -1,9 +1,10 @@
-"""The durable log: append-only segments, one write and one fdatasync per batch.
+"""The durable Raft log: append-only segment files, with one write and one fdatasync per batch.
 
-PySyncObj sees a list of entries whose first stands for everything before it. ``add`` only changes memory
-and a queue; ``sync`` makes the queue durable, and whoever drives the engine lets nothing leave the process
-before that. A record whose index is not above the last one replaces what was there: truncation is
-written as what comes after it, so files are only ever appended to, and removed whole by compaction.
+- PySyncObj sees a list of entries. The first of them is a placeholder for everything before it.
+- ``add`` changes only memory and a queue. ``sync`` makes the queue durable, and ``RaftCore`` acknowledges nothing
+  before that.
+- A record whose index is not above the previous record's replaces the entries from that index on. So truncation
+  needs no record of its own: files are only appended to, and compaction removes them whole.
 """
 
 import re
@@ -43,7 +44,9 @@ class _Segment:
 
 
 class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped base
-    """The log of one node. Open it with ``load``; used on one thread at a time."""
+    """The Raft log of one node, in memory and in segment files. Open it with ``create`` or ``load``, and use it on
+    one thread at a time.
+    """
 
     def __init__(
         self,
@@ -75,17 +78,21 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
 
     @staticmethod
     def segment_files(folder: Path, disk: Disk) -> list[tuple[int, Path]]:
-        """Returns the segments in a folder, in order."""
+        """Returns the number and path of each journal segment in a folder, sorted by number."""
         found = ((_NAME.match(p.name), p) for p in disk.files(folder))
         return sorted((int(m.group(1)), p) for m, p in found if m)
 
     def create(self, members: tuple[Member, ...]) -> None:
-        """Starts the log of a node that never had one."""
+        """Creates an empty log, with ``members`` as its initial membership."""
         self._configs = [(0, members)]
         self._roll()
 
     def load(self, initial_members: tuple[Member, ...], snapshot: SnapshotInfo | None) -> None:
-        """Reads all segments, cuts a torn tail, and lines the log up with the snapshot."""
+        """Reads the log from its segment files, cuts off an unfinished last write, and keeps the entries that fit
+        ``snapshot``.
+
+        Raises RaftStorageError if a segment is missing or damaged.
+        """
         files = self.segment_files(self._folder, self._disk)
         if not files:
             raise RaftStorageError(f"no journal segment in {self._folder}: {REMEDY}")
@@ -112,10 +119,12 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         self._fd = self._disk.open_rw(self._segments[-1].path)
         if self.cut_bytes:
             self._disk.truncate(self._fd, self._end)
-        # Also without a cut: a process that was killed may have written without having synced.
+        # The file is synced even if nothing was cut, because a process that was killed may have written without
+        # syncing.
         self._disk.sync(self._fd)
         follows = self._align(base, entries, initial_members, snapshot)
-        # The files may need another data key, or none, as those of the first release.
+        # The log is rewritten if it does not fit the snapshot, or if a segment does not use the newest data key.
+        # That includes the unencrypted segments of the first release, once there is a key.
         if follows and self.key_ids == {self._keys.newest_id}:
             self._cipher = header.cipher(self._keys) if header.key_id else None
         else:
@@ -123,6 +132,9 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
 
     @staticmethod
     def _replay(entries: list[LogEntry], base: tuple[int, int] | None, record: records.JournalRecord) -> bool:
+        """Appends a record to ``entries``, replacing those from its index on. Returns False if it would leave a
+        gap.
+        """
         first = entries[0][1] if entries else record.index
         if not entries and base is not None and record.index != base[0] + 1:
             return False
@@ -139,7 +151,12 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         initial_members: tuple[Member, ...],
         snapshot: SnapshotInfo | None,
     ) -> bool:
-        """Takes what was read as far as it continues the snapshot. Returns False if the files must be replaced."""
+        """Builds the in-memory log from the entries read, if they continue the snapshot, and otherwise from the
+        snapshot alone.
+
+        Returns False if the segment files do not fit the snapshot and must be replaced. Raises RaftStorageError if
+        entries are missing between the snapshot and the log.
+        """
         follows = True
         if snapshot is None:
             snapshot = SnapshotInfo(GENESIS_INDEX, GENESIS_TERM, initial_members)
@@ -178,7 +195,9 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
             self._configs.append((idx, decode_members(command)))
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:
-        """Removes the entries from a position on, but refuses to remove what is committed."""
+        """Removes the entries from list position ``entryFrom`` on. Raises RaftInvariantError if one of them is
+        committed.
+        """
         index = self.base_index + entryFrom
         if index > self.last_index:
             return
@@ -202,11 +221,16 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         self.close()
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
-        """Protects the entries up to this one from removal. A node learns the index again after a restart."""
+        """Records the commit index, which protects the entries up to it from truncation.
+
+        The index is kept in memory only; a node learns it again after a restart.
+        """
         self._commit_floor = max(self._commit_floor, raftCommitIndex)
 
     def getRaftCommitIndex(self) -> int:
-        """The newest entry known to be committed; after a start, the one the snapshot ends with."""
+        """Returns the index of the newest entry known to be committed. After a start, that is the snapshot's last
+        entry.
+        """
         return self._commit_floor
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
@@ -214,11 +238,10 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         self._hard_state.set(term, votedForNodeId)
 
     def getCurrentTerm(self) -> int:
-        """The current term."""
         return self._hard_state.term
 
     def getVotedForNodeId(self) -> str | None:
-        """The node this one voted for in that term."""
+        """Returns the ID of the node that this node voted for in the current term, or None."""
         return self._hard_state.voted_for
 
     def onOneSecondTimer(self) -> None:
@@ -233,12 +256,16 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
 
     @property
     def key_ids(self) -> set[bytes]:
-        """The data keys that the log on the disk needs."""
+        """The IDs of the data keys with which the segments on disk are encrypted. An unencrypted segment has an
+        empty ID.
+        """
         return {segment.key_id for segment in self._segments}
 
     @property
     def base_index(self) -> int:
-        """The entry at which the log starts. Only its term is kept; its content is in the snapshot."""
+        """The index at which the in-memory log starts. Of that entry only the term is kept; its content is in the
+        snapshot.
+        """
         return self._log[0][1]
 
     @property
@@ -253,7 +280,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
 
     @property
     def durable_index(self) -> int:
-        """The entry up to which the log is on disk."""
+        """The index of the last entry that is synced to disk."""
         return self._pending[0][1] - 1 if self._pending else self.last_index
 
     @property
@@ -272,22 +299,29 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         return self._configs[-1]
 
     def config_at(self, index: int) -> tuple[Member, ...]:
-        """The membership as of an entry that is still in the log, or of the log's start."""
+        """Returns the membership in effect at entry ``index``, or the oldest known membership if ``index`` is
+        before it.
+        """
         return next((members for at, members in reversed(self._configs) if at <= index), self._configs[0][1])
 
     def term_at(self, index: int) -> int:
-        """The term of an entry between ``base_index`` and ``last_index``."""
+        """Returns the term of entry ``index``, which must be between ``base_index`` and ``last_index``."""
         return self._log[index - self._log[0][1]][2]
 
     def first_of_term_at(self, index: int, floor: int) -> int:
-        """Returns the lowest index above ``floor`` from which on all entries up to ``index`` are of one term."""
+        """Returns the index of the first entry above ``floor`` that has the same term as entry ``index``."""
         term = self.term_at(index)
         while index - 1 > floor and self.term_at(index - 1) == term:
             index -= 1
         return index
 
     def trailing_start(self, index: int, entries: int, size_bytes: int) -> int:
-        """Returns the entry below ``index`` from which on neither limit is exceeded."""
+        """Returns the index at which the in-memory log should start, to keep some entries below a snapshot at
+        ``index``.
+
+        It goes back until it has passed ``entries`` entries or ``size_bytes`` bytes, or has reached the log's
+        start.
+        """
         while index > self.base_index and entries > 0 and size_bytes > 0:
             size_bytes -= len(self._log[index - self.base_index][0])
             entries -= 1
@@ -306,7 +340,11 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         return self._log[position:end]
 
     def sync(self) -> bool:
-        """Makes term, vote and all added entries durable, with one write and one fdatasync for the entries."""
+        """Makes the term, the vote and all added entries durable. Returns whether there were any entries to write.
+
+        The entries take one write and one fdatasync. Raises StorageFullError, after which the call can be
+        repeated, and RaftStorageError.
+        """
         self._hard_state.save()
         if not self._pending:
             return False
@@ -330,7 +368,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         return True
 
     def _roll(self, first: Sequence[JournalItem] = ()) -> None:
-        """Begins a segment, with these records."""
+        """Starts a new segment file that begins with the records ``first``. Later writes go to that file."""
         number = self._segments[-1].number + 1 if self._segments else 1
         key_id, header, cipher = records.new_segment(number, self._keys)
         segment = _Segment(number, self._folder / f"journal-{number:010d}.log", key_id)
@@ -348,7 +386,8 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         try:
             self._disk.sync_dir(self._folder)
         except OSError as exc:
-            # The new segment may count after a restart, or not, so neither it nor the old one can be continued.
+            # It is unknown whether the new segment will exist after a restart, so neither it nor the old segment
+            # can be continued.
             raise RaftStorageError(f"cannot write to {self._folder}: {exc.strerror}") from exc
         if self._fd >= 0:
             self._disk.close(self._fd)
@@ -357,7 +396,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         self._segments.append(segment)
 
     def _reset_to(self, index: int) -> None:
-        """Puts the entries after ``index`` into one new segment, and removes all others."""
+        """Rewrites the entries after ``index`` into one new segment, and removes all older segments."""
         later = self._log[index - self.base_index + 1 :]
         reset = (records.RESET, index, self.term_at(index), b"")
         try:
@@ -376,10 +415,11 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
             del self._configs[0]
 
     def shorten(self, index: int) -> None:
-        """Removes all entries up to ``index``, which a durable snapshot covers, from the disk. All others must be
-        durable.
+        """Removes the entries up to ``index``, which a durable snapshot covers, from the disk. All later entries
+        must be durable.
 
-        What was removed from the cluster's state before the snapshot, such as a secret, is then in no file.
+        Afterwards no segment has anything that was removed from the cluster's state before the snapshot, such as a
+        secret. If the disk is full, the rewrite is left to the next snapshot.
         """
         self._drop_segments(index)
         try:
@@ -388,14 +428,21 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
             log.warning("no space to compact the journal; retrying at the next snapshot", reason=str(exc))
 
     def _drop_segments(self, index: int | None) -> None:
-        """Removes the segments that have only entries up to ``index``, or, for None, all but the last one."""
+        """Removes the oldest segments as long as they have no entry above ``index``; with None, regardless of
+        their entries.
+
+        The last segment always stays.
+        """
         while len(self._segments) > 1 and (index is None or self._segments[0].max_index <= index):
             self._disk.unlink(self._segments.pop(0).path)
-            # One after the other: a power cut may undo changes of names in any order, and a gap means damage.
+            # Each removal is synced before the next. A power cut may undo unsynced removals in any order, and a
+            # gap between segments would count as damage.
             self._disk.sync_dir(self._folder)
 
     def install(self, snapshot: SnapshotInfo) -> None:
-        """Takes over a durable snapshot of the leader. Keeps the log's tail if it continues the snapshot."""
+        """Restarts the log at a durable snapshot received from the leader. Later entries are kept if they continue
+        the snapshot.
+        """
         if self.base_index <= snapshot.index <= self.last_index and self.term_at(snapshot.index) == snapshot.term:
             self.compact(snapshot.index)
             self._drop_segments(snapshot.index)

@@ -1,8 +1,8 @@
 """The keys with which a manager encrypts what it writes, in the file ``keys`` of its data directory.
 
 Journal and snapshots are encrypted with a *data key*. The file with the data keys is itself encrypted, with the
-*unlock key*. Unless the swarm locks its managers, the unlock key stands in the same file, so that a manager starts
-unattended. Otherwise, it lies on no disk: an operator gives it after each start.
+*unlock key*. Without autolock, the unlock key is stored in the same file, so that a manager starts unattended.
+With autolock it is on no disk, and an operator enters it after each start.
 """
 
 import os
@@ -32,8 +32,11 @@ class _DataKey(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _KeysFile(msgspec.Struct, frozen=True, array_like=True):
-    """``unlock_key`` is empty if an operator has to give it. ``as_of`` is the version of the settings that say
-    so."""
+    """The content of the file ``keys``: the encrypted data keys, and without autolock the unlock key that decrypts
+    them.
+
+    ``as_of`` is the version of the cluster's settings that the file reflects.
+    """
 
     salt: bytes
     keys: bytes
@@ -41,7 +44,7 @@ class _KeysFile(msgspec.Struct, frozen=True, array_like=True):
     as_of: int = 0
 
     def opened(self, unlock_key: bytes) -> tuple[_DataKey, ...]:
-        """The data keys; none if this is not the unlock key."""
+        """Returns the data keys, decrypted with ``unlock_key``, or an empty tuple if that key is wrong."""
         try:
             keys = FileCipher(unlock_key, self.salt, _PURPOSE).decrypt(self.keys, b"")
         except WrongKeyError:
@@ -53,9 +56,9 @@ class _KeysFile(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Keyring:
-    """The data keys of one folder. New files are encrypted with the newest.
+    """Holds the data keys that encrypt one Raft data folder, and stores them in its file ``keys``.
 
-    ``given`` are the unlock keys that an operator gave.
+    New files are encrypted with the newest key. ``given`` holds the unlock keys that an operator has entered.
     """
 
     def __init__(self, folder: Path, disk: Disk, given: UnlockKeys | None = None) -> None:
@@ -67,16 +70,17 @@ class Keyring:
         self._unlock_key = b""
         self._locks = False
         self._as_of = 0
-        #: Whether the first release has made the folder. Until ``protect`` nothing is encrypted, so that it can
-        #: still read what is there.
+        #: Whether the folder is an unencrypted folder of the first release. Nothing is encrypted until ``protect``
+        #: is called, so that the first release can still read the folder.
         self._is_plain = False
         #: Held while the file changes: snapshots are written by another thread than the journal.
         self._changing = threading.Lock()
 
     def load(self) -> None:
-        """Reads the file. Without one, a new folder gets keys when they are needed.
+        """Reads and decrypts the data keys. If there is no key file, a new folder gets its keys when they are
+        first needed.
 
-        Raises SwarmLocked if the unlock key has to be given first, and RaftStorageError for a damaged file.
+        Raises SwarmLocked if the unlock key has to be entered first, and RaftStorageError for a damaged file.
         """
         if not self._disk.exists(self._path):
             self._is_plain = is_set_up(self._folder, self._disk)
@@ -93,7 +97,9 @@ class Keyring:
         raise SwarmLocked
 
     def opens(self, key: bytes) -> bool:
-        """Whether this is the unlock key. Raises RaftStorageError for a damaged file."""
+        """Returns whether ``key`` is the unlock key of the key file. Raises RaftStorageError for a damaged
+        file.
+        """
         return self._disk.exists(self._path) and bool(self._read().opened(key))
 
     def _read(self) -> "_KeysFile":
@@ -101,7 +107,9 @@ class Keyring:
 
     @property
     def newest_id(self) -> bytes:
-        """The id of the data key for new files; empty if they are not encrypted yet."""
+        """The ID of the data key for new files; empty while the folder is unencrypted. Creates the first key of a
+        new folder.
+        """
         with self._changing:
             if self._is_plain:
                 return b""
@@ -122,12 +130,14 @@ class Keyring:
         return key_id, salt, self.cipher(key_id, salt, purpose)
 
     def encrypted(self, data: bytes, purpose: str) -> bytes:
-        """Returns the content of a small file that is read and written whole."""
+        """Encrypts ``data`` with the newest data key, and returns the content for a small file: key ID, salt and
+        ciphertext.
+        """
         key_id, salt, cipher = self.new_cipher(purpose)
         return key_id + salt + cipher.encrypt(data, b"")
 
     def decrypted(self, content: bytes, purpose: str) -> bytes:
-        """Returns what ``encrypted`` was given. Raises WrongKeyError."""
+        """Returns the plaintext of ``content``, which ``encrypted`` has made. Raises WrongKeyError."""
         salt_at, data_at = KEY_ID_BYTES, KEY_ID_BYTES + SALT_BYTES
         return self.cipher(content[:salt_at], content[salt_at:data_at], purpose).decrypt(content[data_at:], b"")
 
@@ -138,17 +148,18 @@ class Keyring:
 
     @property
     def is_plain(self) -> bool:
-        """Whether nothing is encrypted yet."""
+        """Whether the folder is still unencrypted, as the first release wrote it."""
         return self._is_plain
 
     def protect(self, unlock_key: bytes, as_of: int) -> bool:
-        """Has the file opened by this unlock key, which no disk holds from now on; empty: by one that it holds.
+        """Encrypts the key file with ``unlock_key``, which is not stored. An empty key turns autolock off: a
+        random unlock key is then stored in the file.
 
-        ``as_of`` is the version of the settings that ask for this. Earlier ones change nothing: a manager that
-        starts goes through them again.
+        ``as_of`` is the version of the cluster's settings that ask for this. Older versions are ignored, because a
+        manager that starts replays them.
 
-        Whoever read the disk while it held the unlock key also has the data key. So there is a new one then.
-        Returns True if there is, and everything has to be encrypted with it.
+        Turning autolock on adds a new data key, because whoever read the disk before has the old data key. Returns
+        True if a data key was added, in which case all files have to be encrypted again.
         """
         with self._changing:
             if as_of < self._as_of or (as_of == self._as_of and unlock_key == self.unlock_key and self._keys):
@@ -166,16 +177,16 @@ class Keyring:
 
     @property
     def as_of(self) -> int:
-        """The version of the settings that the file follows."""
+        """The version of the cluster's settings from which the current unlock key was taken."""
         return self._as_of
 
     @property
     def has_old(self) -> bool:
-        """Whether there are data keys that new files are not encrypted with."""
+        """Whether the keyring still holds data keys other than the newest."""
         return len(self._keys) > 1
 
     def forget_old(self) -> None:
-        """Removes all data keys but the newest. No file may need them any more."""
+        """Removes all data keys but the newest. Call it only when no file needs the old keys."""
         with self._changing:
             self._save(self._keys[-1:], self._unlock_key, locks=self._locks)
 

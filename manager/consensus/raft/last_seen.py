@@ -1,6 +1,6 @@
-"""Exchanges the last-seen term and index with the other members, to detect a rolled-back disk.
+"""Exchanges the last-seen term and index of each member with the other members, to detect a rolled-back disk.
 
-``witness`` explains why, and stores this. This module decides what to note, tell and ask, and when.
+``witness`` explains the method and stores the data. This module decides what to record, send and ask, and when.
 """
 
 from collections.abc import Callable
@@ -13,7 +13,11 @@ _TELL_EVERY_S = 1.0
 
 
 class LastSeenExchange:
-    """Keeps one engine's witness and standing up to date."""
+    """Handles one node's messages for detecting rolled-back disks.
+
+    It records how far the other members have come in the ``Witness``, and passes what they know about this node to
+    ``VotingEligibility``.
+    """
 
     def __init__(self, engine: StockEngine, storage: RaftStorage, send: Callable[[str, Message], None]) -> None:
         self._engine = engine
@@ -26,7 +30,9 @@ class LastSeenExchange:
     # -- asking ----------------------------------------------------------------------------------------------
 
     def ask(self, now: float) -> None:
-        """Asks the others what they know of this node, when it is time to."""
+        """Asks the other members for the newest term and entry that they have seen this node with, if such a
+        request is due.
+        """
         if now < self._standing.ask_at:
             return
         engine, others = self._engine, self._others()
@@ -37,7 +43,9 @@ class LastSeenExchange:
             self._send(node_id, request)
 
     def answered(self, sender: str, reply: LastSeenReply) -> None:
-        """Takes an answer. Raises RaftStorageError if it knows of more than this node's disk holds."""
+        """Checks a member's reply against this node's term and log. Raises RaftStorageError if it shows that the
+        disk was rolled back.
+        """
         engine = self._engine
         self._standing.answer(engine.monotonic(), sender, reply, engine.term, engine.journal, self._others())
 
@@ -47,20 +55,28 @@ class LastSeenExchange:
     # -- seeing ----------------------------------------------------------------------------------------------
 
     def saw(self, sender: str, message: Message) -> None:
-        """Notes the term of a message, which was durable before the message was sent. A pre-vote's is not."""
+        """Records that ``sender`` has the message's term on its disk, and notes whether this node was asked for a
+        vote.
+
+        The term of a pre-vote request is not recorded, because the sender has not stored it.
+        """
         self._was_asked_to_vote |= isinstance(message, Vote)
         if not (isinstance(message, Vote) and message.pre):
             self._witness.note(sender, message.term)
 
     def saw_commit(self, leader: str, message: Append) -> None:
-        """Notes the entry up to which a leader says the log is committed, as it has that itself. Called after its
-        entries were taken."""
+        """Records that the leader's disk holds the log up to the commit index in its message. Call it after the
+        message's entries were appended.
+        """
         index, engine = message.commit, self._engine
         sure = engine.journal.base_index <= index <= engine.commit_index
         self._witness.note(leader, 0, index, engine.journal.term_at(index) if sure else 0)
 
     def _note_matches(self) -> None:
-        """Notes which committed entries the members have. A later leader may replace the others."""
+        """Records for each member the newest committed entry that it has acknowledged.
+
+        Uncommitted entries are left out, because a later leader may replace them.
+        """
         engine = self._engine
         for node, match in engine.match_index.items():
             index = min(match, engine.commit_index)
@@ -70,7 +86,9 @@ class LastSeenExchange:
     # -- telling -----------------------------------------------------------------------------------------------
 
     def tell(self, now: float) -> None:
-        """As leader: tells the others what is known here, when it is time to, so that they remember it."""
+        """Sends the leader's last-seen records to the other members, at most once a second, so that the records
+        outlive its leadership.
+        """
         if now < self._tell_at:
             return
         self._tell_at = now + _TELL_EVERY_S
@@ -81,7 +99,9 @@ class LastSeenExchange:
             self._send(node_id, Marks(self._engine.config.addr, self._engine.term, known))
 
     def told(self, sender: str, message: Marks) -> None:
-        """Takes over what the leader knows of the other members. What this node had is on its own disk."""
+        """Merges the current leader's last-seen records into this node's own, except for the records about this
+        node.
+        """
         engine = self._engine
         if message.term == engine.term and sender == engine.leader_id:
             self._witness.learn([k for k in message.known if k.node_id != engine.config.node_id])
@@ -93,10 +113,11 @@ class LastSeenExchange:
             self._witness.trim({member.node_id for member in engine.members})
 
     def asked(self, sender: str, request: LastSeenRequest) -> None:
-        """Answers what is known of the sender, and remembers on which folder it runs.
+        """Replies with the newest term and entry that the sender was seen with, and records which data folder the
+        sender uses.
 
-        The sender may not be a member here yet, as the entry that makes it one may still be on its way. It asks
-        only until it is answered.
+        The sender may not be a member here yet, as the entry that makes it one may still be on its way. It is
+        answered anyway, and asks only until it has an answer.
         """
         if self._engine.state == LEADER:
             self._note_matches()

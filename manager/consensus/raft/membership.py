@@ -1,4 +1,12 @@
-"""Changes of membership on the leader: one at a time, and a new member catches up before it counts."""
+"""Adds and removes members of the Raft group, on the leader.
+
+- Only one change is in progress at a time. It waits until the previous change, and an entry of the current
+  leadership, are committed.
+- A membership entry holds the whole new list, and is in effect as soon as it is in a node's log.
+- A new member first receives the log as a learner, which does not vote. It is added once it has nearly caught up.
+- A removed member goes on receiving the log until it knows of its removal, for two seconds at most.
+- The leader never removes itself. It has to transfer the leadership first.
+"""
 
 from collections.abc import Callable
 from typing import Any, Protocol
@@ -12,7 +20,8 @@ from pyswarm.manager.consensus.raft.waiters import MemberChange, Waiter
 
 log = get_logger("raft")
 
-#: How many entries a new member may be behind when it starts to count, while writes go on.
+#: How many entries a learner may still lack when it is made a voter. It may never have all of them while writes go
+#: on.
 _CLOSE_ENOUGH_ENTRIES = 256
 #: How long a removed member still receives the log, so that it learns of its removal.
 _FAREWELL_S = 2.0
@@ -23,7 +32,9 @@ class _AwaitEntry(Protocol):
 
 
 class _DepartingMember:
-    """Replicates to a removed member until it knows that its removal is committed, or for a while."""
+    """Tracks a removed member, which still receives the log until it knows that its removal is committed or a
+    deadline passes.
+    """
 
     def __init__(self, node_id: str, index: int, deadline: float) -> None:
         self.node_id = node_id
@@ -32,7 +43,12 @@ class _DepartingMember:
         self._seq: int | None = None
 
     def is_over(self, engine: RaftEngine, now: float) -> bool:
-        """Whether nothing more needs to be sent."""
+        """Returns whether the removed member has learned that its removal is committed, or the deadline has
+        passed.
+
+        Once the removal is committed and the member has the entry, this requests the heartbeat that tells the
+        member.
+        """
         if self._seq is None and engine.commit_index >= self._index <= engine.match_of(self.node_id):
             self._seq = engine.want_answers()
             engine.send_soon(beat=True)
@@ -41,7 +57,7 @@ class _DepartingMember:
 
 
 class MembershipChanges:
-    """Carries out one change of the members at a time."""
+    """Carries out the leader's changes of the Raft membership, one at a time."""
 
     def __init__(
         self,
@@ -61,28 +77,34 @@ class MembershipChanges:
 
     @property
     def busy(self) -> bool:
-        """Whether a change needs ``advance``."""
+        """Whether a change or a member's departure is in progress, so that ``advance`` has to be called
+        regularly.
+        """
         return self._change is not None or self._farewell is not None
 
     @property
     def departing(self) -> str | None:
-        """The removed member that is still replicated to."""
+        """The ID of the removed member that still receives the log, or None."""
         return self._farewell.node_id if self._farewell is not None else None
 
     @property
     def learner(self) -> Member | None:
-        """The new member that is catching up."""
+        """The new member that is catching up with the log, or None."""
         return self._change.member if self._change is not None and self._change.learning else None
 
     def begin(self, change: MemberChange) -> None:
-        """Starts a change, unless one is under way."""
+        """Accepts a membership change for ``advance`` to carry out. Fails it with Unavailable if another change is
+        in progress.
+        """
         if self._change is not None:
             self._fail(change, Unavailable("another change of the managers is in progress; try again"))
             return
         self._change = change
 
     def abandon(self, error: Exception) -> None:
-        """Ends a change that has no entry yet, because the leadership is over."""
+        """Fails a change that has no log entry yet with ``error``, and stops replicating to a removed member. Call
+        it when the leadership ends.
+        """
         self._end_farewell()
         if self._change is not None:
             self._fail(self._change, error)
@@ -100,7 +122,9 @@ class MembershipChanges:
             self._forget(node_id)
 
     def advance(self, now: float) -> None:
-        """Does what can be done now for the change under way."""
+        """Takes the next step of the membership change in progress, or fails the change if its deadline has
+        passed.
+        """
         change, engine = self._change, self._engine
         if self._farewell is not None and self._farewell.is_over(engine, now):
             self._end_farewell()
@@ -122,6 +146,10 @@ class MembershipChanges:
             self._remove(change, now)
 
     def _advance_add(self, change: MemberChange) -> None:
+        """Takes the next step in adding a member: makes it a learner, and a voter once it has caught up.
+
+        For an existing member, only the address is updated.
+        """
         engine, member = self._engine, change.member
         if change.learning:
             match = engine.match_of(member.node_id)
@@ -157,6 +185,9 @@ class MembershipChanges:
             engine.add_learner(change.member.node_id)
 
     def _append(self, change: MemberChange, members: tuple[Member, ...]) -> None:
+        """Appends the entry with the new membership, which takes effect at once. The caller is answered when the
+        entry is applied.
+        """
         engine = self._engine
         index, term = engine.append(encode_members(members))
         log.info("changing raft membership", index=index, members=[m.node_id for m in members])

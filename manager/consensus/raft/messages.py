@@ -13,25 +13,28 @@ VERSION = b"\x01"
 
 
 class Append(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """Leader to member: entries following (prev_index, prev_term); without entries, a heartbeat."""
+    """The leader's message with the entries that follow (``prev_index``, ``prev_term``). Without entries it is a
+    heartbeat.
+    """
 
     addr: str
     term: int
-    #: Rises with every message of this leader; answers repeat it.
+    #: A sequence number that rises with every ``Append`` of this leader. The acknowledgement repeats it.
     seq: int
     prev_index: int
     prev_term: int
     commit: int
     entries: list[tuple[int, bytes]]
-    #: The leader needs no answer but a refusal: the member has everything, and answered a moment ago.
+    #: Whether the member should answer only to refuse. It is set when the member has all entries and answered
+    #: recently.
     quiet: bool = False
 
 
 class AppendAck(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
     """A member's answer to ``Append``.
 
-    If ``ok``, its log equals the leader's up to ``match``. If not, its log ends there, and the leader sends again
-    from ``hint``.
+    If ``ok`` is set, the member's log equals the leader's up to ``match``. Otherwise the member's log ends at
+    ``match``, and the leader resends from ``hint``.
     """
 
     term: int
@@ -42,19 +45,23 @@ class AppendAck(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
 
 
 class Vote(msgspec.Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """A candidate asks for a vote; with ``pre``, only whether it would get one."""
+    """A candidate's request for a vote. With ``pre`` it is a pre-vote, which only asks whether the vote would be
+    granted.
+    """
 
     addr: str
     term: int
     last_index: int
     last_term: int
     pre: bool
-    #: The leader itself asked for this election.
+    #: Whether the leader asked for this election, to transfer its leadership.
     transfer: bool
 
 
 class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=False):
-    """Granted: ``term`` is the request's. Refused: it is the voter's own."""
+    """The answer to a request for a vote or pre-vote. ``term`` is the request's term if granted, and otherwise the
+    voter's own term.
+    """
 
     term: int
     granted: bool
@@ -62,7 +69,9 @@ class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=4, gc=False):
 
 
 class SnapshotChunk(msgspec.Struct, frozen=True, array_like=True, tag=5, gc=False):
-    """A piece of the snapshot (index, snapshot_term), which is ``size`` bytes long."""
+    """A piece of a snapshot that the leader sends to a member. ``index`` and ``snapshot_term`` identify the
+    snapshot, and ``size`` is its total length.
+    """
 
     addr: str
     term: int
@@ -74,7 +83,9 @@ class SnapshotChunk(msgspec.Struct, frozen=True, array_like=True, tag=5, gc=Fals
 
 
 class SnapshotAck(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):
-    """The member has the snapshot up to ``offset``; ``done``: it installed it, or no longer needs it."""
+    """A member's answer to ``SnapshotChunk``: it has the snapshot up to byte ``offset``. ``done`` means that it
+    has installed the snapshot, or no longer needs it.
+    """
 
     term: int
     index: int
@@ -83,24 +94,31 @@ class SnapshotAck(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False)
 
 
 class TimeoutNow(msgspec.Struct, frozen=True, array_like=True, tag=7, gc=False):
-    """The leader hands over: the member that receives this starts an election at once."""
+    """The leader's request that a member start an election at once, to take over the leadership."""
 
     addr: str
     term: int
 
 
 class LastSeenRequest(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=False):
-    """A member that was started asks how far the others have seen it with the data folder it runs on."""
+    """A member's request for the newest term and entry that it was seen with while it used the data folder
+    ``folder_id``.
+
+    A member sends it after a start, to detect that its disk was rolled back.
+    """
 
     addr: str
     term: int
-    #: A random number for the process that asks: answers meant for an earlier one are ignored.
+    #: A random number that identifies the asking process, so that replies meant for an earlier process are
+    #: ignored.
     run: int
     folder_id: str
 
 
 class LastSeenReply(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=False):
-    """The newest term and the newest committed entry that the sender of a ``LastSeenRequest`` was seen with."""
+    """The reply to a ``LastSeenRequest``: the newest term and the newest committed entry that the asking member
+    was seen with.
+    """
 
     term: int
     run: int
@@ -111,7 +129,9 @@ class LastSeenReply(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=Fals
 
 
 class MemberMark(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """How far one member was seen with one data folder."""
+    """The newest term and the newest committed entry that one member was seen with while it used one data
+    folder.
+    """
 
     node_id: str
     folder_id: str
@@ -122,7 +142,9 @@ class MemberMark(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Marks(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=False):
-    """The leader tells what it knows of the members, so that others remember it when the leader is gone."""
+    """The leader's message with the last-seen term and entry of each member, so that the followers still know them
+    when the leader is gone.
+    """
 
     addr: str
     term: int

@@ -1,4 +1,6 @@
-"""Two small checksummed files: whose data this is, and the term and vote that must never be forgotten."""
+"""Two small checksummed files: ``meta`` says which node and cluster a Raft folder belongs to, and ``vote`` holds
+the current term and vote.
+"""
 
 from pathlib import Path
 
@@ -13,19 +15,21 @@ _VOTE_MAGIC = b"PSWVOTE1"
 
 
 class Meta(msgspec.Struct, frozen=True):
-    """Whose data a folder holds.
+    """The content of the file ``meta``: the node, cluster and Raft generation that a data folder belongs to.
 
-    Written last when the folder is set up: without it the folder counts as empty. A rescue replaces it.
+    The file is written last when the folder is set up, so a folder without it is not set up.
+    ``--force-new-cluster`` replaces the file.
     """
 
     node_id: str
     cluster_id: str
     #: The membership before the first entry of the log.
     members: tuple[Member, ...]
-    #: Chosen at random when the folder is set up: by it the other members remember what this one had.
+    #: A random ID that is chosen when the folder is set up. The other members keep their last-seen records under
+    #: it.
     folder_id: str = ""
     generation: RaftGeneration = RaftGeneration()
-    #: The newest rescue of this folder, if there was one.
+    #: The membership entry of the latest ``--force-new-cluster`` on this folder, if there was one.
     forced: ForcedMembership | None = None
 
 
@@ -35,12 +39,12 @@ class _Vote(msgspec.Struct, frozen=True):
 
 
 def is_set_up(folder: Path, disk: Disk) -> bool:
-    """Whether the folder holds a node's data."""
+    """Returns whether the folder has been set up for Raft, which is so once it has a meta file."""
     return disk.exists(_path(folder))
 
 
 def load_meta(folder: Path, disk: Disk) -> Meta | None:
-    """The folder's meta file, None when the folder was never set up."""
+    """Returns the content of the folder's meta file, or None if the folder was never set up."""
     if not is_set_up(folder, disk):
         return None
     path = _path(folder)
@@ -58,7 +62,9 @@ def _path(folder: Path) -> Path:
 
 
 class HardState:
-    """The current term and vote. ``set`` changes memory; ``save`` makes it durable before anything is sent."""
+    """Holds the current term and vote. ``set`` changes them in memory, and ``save`` must make them durable before
+    anything is sent.
+    """
 
     def __init__(self, folder: Path, disk: Disk) -> None:
         self._path = folder / "vote"
@@ -72,7 +78,9 @@ class HardState:
         self.save()
 
     def load(self) -> None:
-        """Reads the file. If it is missing or damaged the node must stop, because it may have voted."""
+        """Reads the term and vote. Raises RaftStorageError if the file is missing or damaged, because the node may
+        have voted.
+        """
         if not self._disk.exists(self._path):
             raise RaftStorageError(f"{self._path} is missing: {REMEDY}")
         body = unseal(_VOTE_MAGIC, self._disk.read(self._path), self._path)
@@ -85,16 +93,16 @@ class HardState:
 
     @property
     def voted_for(self) -> str | None:
-        """The node this one voted for in that term."""
+        """The ID of the node that this node voted for in the current term, or None."""
         return self._value.voted_for
 
     @property
     def dirty(self) -> bool:
-        """Whether there is something to save."""
+        """Whether the term or vote has changed since the last ``save``."""
         return self._dirty
 
     def set(self, term: int, voted_for: str | None) -> None:
-        """Changes the term, or the vote in it."""
+        """Sets the term and the vote in memory. They are durable after the next ``save``."""
         if term != self.term or voted_for != self.voted_for:
             self._value = _Vote(term, voted_for)
             self._dirty = True

@@ -8,7 +8,9 @@ _FSYNC_BUCKETS = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5,
 
 
 class RaftMetrics:
-    """``pyswarm_raft_*``; without ``collectors`` nobody can read them."""
+    """The Prometheus metrics ``pyswarm_raft_*``. If ``collectors`` is None, they go to a private registry and are
+    not exported.
+    """
 
     def __init__(self, collectors: CollectorRegistry | None) -> None:
         collectors = collectors if collectors is not None else CollectorRegistry()
@@ -35,7 +37,9 @@ class RaftMetrics:
         self._shown: RaftStatus | None = None
 
     def update(self, status: RaftStatus) -> None:
-        """Shows a status, unless it is shown already: an idle manager has the same for hours."""
+        """Sets the metrics from ``status``. Skips the object that was passed last time, because an idle manager
+        keeps its status for hours.
+        """
         if status is self._shown:
             return
         self._shown = status

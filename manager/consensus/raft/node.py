@@ -1,4 +1,6 @@
-"""``RaftNode``: what the rest of pyswarm uses. It runs on the caller's loop, and long work on a thread."""
+"""``RaftNode``, the interface to Raft for the rest of pyswarm. It runs on the caller's event loop, and does long
+work on a thread.
+"""
 
 import asyncio
 import time
@@ -40,11 +42,11 @@ _DISK_TIMEOUT_S = 2.0
 
 
 class RaftNode:
-    """One member of the replicated log.
+    """This manager's member of the Raft group: proposes commands, confirms reads and changes the membership.
 
-    ``initial_members`` are given once: exactly this node to begin a new cluster, the leader's list to join
-    one. A folder that already holds data goes on from there whatever is given. ``on_failure`` is called on
-    the loop if the node had to stop by itself; after that every call fails.
+    ``initial_members`` is needed only for the first start: this node alone to begin a new cluster, or the leader's
+    list to join one. A folder that already holds data ignores it. ``on_failure`` is called on the event loop if
+    the node had to stop by itself; after that every request fails.
     """
 
     def __init__(
@@ -89,7 +91,7 @@ class RaftNode:
         self._outstanding = 0
         self._replay_until_index = 0
         self._limits: set[asyncio.Timeout] = set()
-        #: Why nothing can be stored here at the moment, or empty.
+        #: Why this node cannot write its log at the moment (the disk is full or hangs), or an empty string.
         self.trouble = ""
         self.failure: Exception | None = None
         #: The Raft group that this node belongs to; valid once started.
@@ -98,9 +100,10 @@ class RaftNode:
     # -- life -----------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Opens the data folder, restores the state machine and begins.
+        """Opens the data folder, restores the state machine from the snapshot, and starts to take part in Raft.
 
-        Raises RaftStorageError if the data is damaged, missing, in use or somebody else's, and SwarmLocked.
+        Raises RaftStorageError if the data is damaged, missing, in use or another node's, SwarmLocked if the
+        unlock key is needed, and Unavailable if the disk is full.
         """
         self._calls.bind()
         try:
@@ -163,17 +166,21 @@ class RaftNode:
             self._storage = None
 
     async def protect(self, unlock_key: bytes, as_of: int) -> None:
-        """Has this node's data opened by this unlock key from now on; empty: by one that lies beside it.
+        """Locks this node's data with ``unlock_key``. An empty key turns autolock off, so that the node starts
+        unattended.
 
-        ``as_of`` is the version of the settings that ask for this.
+        ``as_of`` is the version of the cluster's settings that ask for this. If files may still use an old data
+        key, a snapshot is requested, which rewrites them.
         """
         is_new = await asyncio.to_thread(self._keys.protect, unlock_key, as_of)
         if (is_new or self._keys.has_old) and self._applier is not None:
-            # It is written with the new data key, and the journal after it.
+            # The snapshot is written with the new data key, and so is the journal that follows it.
             self._applier.want_snapshot()
 
     def _work(self, core: RaftCore) -> Iterator[Next]:
-        """The node's work, for a driver: yields what comes next before doing it."""
+        """Runs Raft steps until the node stops, as a generator for the driver. It yields a description of each
+        piece of work before doing it.
+        """
         try:
             while not self._stopping:
                 yield Pause(core.idle_for(), until_woken=True)
@@ -193,6 +200,9 @@ class RaftNode:
         self._calls.soon(self._failed, exc)
 
     def _finish(self, core: RaftCore) -> Iterator[Next]:
+        """Finishes a step, and updates the metrics. While the disk is full, it withholds the leadership and
+        retries.
+        """
         while True:
             yield FinishStep(core.finish_writes)
             try:
@@ -226,9 +236,11 @@ class RaftNode:
             return
 
     def _watch_disk(self, core: RaftCore) -> None:
-        """Gives up the leadership while the disk hangs, because such a leader does not hear of a newer one.
+        """Gives up the leadership if the disk hangs, because such a leader would not hear of a newer leader.
+        Reschedules itself.
 
-        It takes two calls without a step in between: after a pause of this whole process, one proves nothing.
+        The disk counts as hanging after two intervals without a step. One interval proves nothing, as the whole
+        process may have been paused. The only member of a group keeps its leadership.
         """
         before, last = self._steps_seen
         if core.steps == before and self.is_leader and len(self.members) > 1:
@@ -244,12 +256,17 @@ class RaftNode:
         )
 
     def _lead_nobody(self, core: RaftCore, trouble: str) -> None:
+        """Records ``trouble`` with the disk, reports the leadership as lost, and shortens the timeouts of waiting
+        callers.
+        """
         self.trouble = trouble
         core.withhold_leadership()
         self._calls.soon(self._hurry)
 
     def _hurry(self) -> None:
-        """Shortens the time limits of waiting callers, as the disk accepts nothing."""
+        """Shortens the timeouts of all waiting callers to ``_DISK_TIMEOUT_S``, because the disk accepts no
+        writes.
+        """
         soon = asyncio.get_running_loop().time() + _DISK_TIMEOUT_S
         for limit in self._limits:
             when = limit.when()
@@ -282,7 +299,9 @@ class RaftNode:
     # -- the network's side; any thread ----------------------------------------------------------------------
 
     def deliver(self, from_node_id: str, payload: bytes) -> None:
-        """Takes a message of a peer whose certificate says ``from_node_id``."""
+        """Queues a Raft message from the peer whose certificate names ``from_node_id``. May be called from any
+        thread.
+        """
         core = self._core
         if core is not None and not self._stopping:
             core.deliver(from_node_id, payload)
@@ -296,7 +315,7 @@ class RaftNode:
             self._driver.wake()
 
     def peer_ended(self, node_id: str) -> None:
-        """Notes that the process of that peer has ended."""
+        """Tells Raft that a peer's process has ended. If the peer was the leader, the election starts sooner."""
         core = self._core
         if core is not None:
             core.ended(node_id)
@@ -305,9 +324,10 @@ class RaftNode:
     # -- callers on the loop ---------------------------------------------------------------------------------
 
     async def propose(self, command: bytes, *, timeout_s: float = 10.0) -> bytes:
-        """Commits a command on a majority; returns what ``apply`` answered.
+        """Replicates a command to a majority, and returns the state machine's result of applying it.
 
-        Raises NotLeader (nothing happened), Unavailable (nothing happened), OutcomeUnknown (it may be stored).
+        Raises NotLeader, Unavailable or InvalidArgument if nothing was stored, and OutcomeUnknown if the command
+        may be stored.
         """
         if len(command) > self._config.max_command_bytes:
             raise InvalidArgument(
@@ -323,7 +343,10 @@ class RaftNode:
             self._outstanding -= 1
 
     async def read_barrier(self, *, timeout_s: float = 5.0) -> int:
-        """Returns once everything committed before the call is applied here; raises NotLeader elsewhere."""
+        """Waits until every entry committed before the call is applied here, and returns the applied index.
+
+        Raises NotLeader on a follower, and Unavailable if no majority confirms the leadership in time.
+        """
         waiter = Barrier(self._future())
         try:
             return cast(int, await self._ask(waiter, timeout_s, "confirm the leadership"))
@@ -335,7 +358,9 @@ class RaftNode:
         return await self._change(member, True, timeout_s)
 
     async def remove_member(self, node_id: str, timeout_s: float) -> tuple[Member, ...]:
-        """Removes a member. A leader asked to remove itself hands over first and answers NotLeader."""
+        """Removes a member and returns the new membership. A leader that is asked to remove itself transfers the
+        leadership and raises NotLeader.
+        """
         if node_id == self._config.node_id and len(self.members) > 1 and self.is_leader:
             await self.transfer_leadership(timeout_s)
         return await self._change(Member(node_id, ""), False, timeout_s)
@@ -356,7 +381,10 @@ class RaftNode:
             self._changing.release()
 
     async def transfer_leadership(self, timeout_s: float) -> None:
-        """Hands the leadership to the member that is most up to date. Returns once this node does not lead."""
+        """Transfers the leadership to a member that has the whole log, and waits until this node no longer leads.
+
+        Raises NotLeader on a follower, and Unavailable if no member takes over in time.
+        """
         deadline = self._monotonic() + timeout_s
         await self._ask(HandOver(self._future(), deadline), timeout_s + 0.5, "hand over the leadership")
 
@@ -364,6 +392,10 @@ class RaftNode:
         return asyncio.get_running_loop().create_future()
 
     async def _ask(self, waiter: Waiter, timeout_s: float, what: str) -> Any:
+        """Submits a request to Raft and returns its result. ``what`` describes the request in errors.
+
+        On a timeout it raises Unavailable if Raft has not begun the request, and otherwise OutcomeUnknown.
+        """
         core = self._core
         if core is None or self._stopping:
             raise Unavailable(
@@ -385,6 +417,9 @@ class RaftNode:
             raise OutcomeUnknown(f"could not {what}{within}; it may still happen: {self._reach()}") from exc
 
     def _reach(self) -> str:
+        """Returns a hint for timeout errors: the disk's trouble, the leader's address, or that there is no
+        leader.
+        """
         if self.trouble:
             return self.trouble
         leader = self.leader
@@ -403,7 +438,7 @@ class RaftNode:
 
     @property
     def is_leader(self) -> bool:
-        """Whether this node leads and its state holds everything committed before."""
+        """Whether this node leads and has applied all entries of earlier leaders."""
         return self._applier is not None and self._applier.leads_in is not None
 
     @property
@@ -418,7 +453,9 @@ class RaftNode:
 
     @property
     def hears_leader(self) -> bool:
-        """Whether there is a leader now. A follower that is cut off goes on naming its last ``leader``."""
+        """Whether this node leads or has recently heard its leader. ``leader`` does not tell that, as a follower
+        that is cut off keeps its last value.
+        """
         return self._core is not None and self._core.engine.hears_leader
 
     @property
@@ -428,26 +465,33 @@ class RaftNode:
 
     @property
     def commit_index(self) -> int:
-        """The newest entry this node knows to be committed."""
+        """The index of the newest entry that this node knows to be committed."""
         return self._status.commit_index
 
     @property
     def applied_index(self) -> int:
-        """The newest entry the state machine has applied."""
+        """The index of the newest entry that the state machine has applied."""
         return self._applier.applied_index if self._applier is not None else 0
 
     @property
     def has_replayed(self) -> bool:
-        """Whether the state is as new as before this node's start. It begins as that of the last snapshot, as only
-        a leader can tell which of the later entries are committed."""
+        """Whether this node has applied the log as far as it reached when the node started.
+
+        A node starts from its last snapshot, because only a leader can tell which of the later entries are
+        committed.
+        """
         return self.applied_index >= self._replay_until_index
 
     def on_leader(self, callback: Callable[[], None]) -> None:
-        """Has ``callback()`` called on the loop when ``leader`` has become another, or none."""
+        """Sets the callback that runs on the event loop whenever ``leader`` changes, also to None."""
         self._on_leader = callback
 
     def on_leadership(self, callback: Callable[[bool, int], None]) -> None:
-        """Has ``callback(leads, term)`` called on the loop: True once the state is current, False when it ends."""
+        """Registers ``callback(leads, term)``, which runs on the event loop when this node gains or loses the
+        leadership.
+
+        A gain is reported only once all entries of earlier leaders are applied.
+        """
         self._callbacks.append(callback)
         if self._applier is not None:
             self._applier.on_leadership(callback)

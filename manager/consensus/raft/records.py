@@ -1,17 +1,18 @@
-"""The journal's format, and how a segment is read back.
+"""The format of the journal's segment files, and how a segment is read back.
 
     segment = header, block*
     block   = magic, crc32, length, durable, encrypted record*
     record  = length, index, term, kind, payload
 
-A block holds what one write made durable, or a part of it. ``crc32`` covers everything after itself. ``durable``
-is how much of this segment was known to be on disk when the block was written. That tells a torn tail from damage:
-one write may reach the disk in any order, so an unreadable block followed by readable ones is still an unfinished
-write, *unless* a later block says that the offset was durable before it. The first is cut, the second stops the
-node.
+A block holds what one write made durable, or a part of it. ``crc32`` covers the rest of the block. ``durable`` is
+how many bytes of the segment were known to be on disk when the block was written.
 
-In format 1, that of the first release, blocks are single records that are not encrypted. It is written as long as
-a manager may go back to that release.
+``durable`` tells an unfinished write from damage. The pieces of one write may reach the disk in any order, so an
+unreadable block is an unfinished write even if readable blocks follow, and is cut off. But if a later block says
+that the unreadable offset was already durable, the segment is damaged and the node stops.
+
+In format 1, that of the first release, blocks are single records that are not encrypted. Format 1 is written as
+long as a manager may go back to that release.
 """
 
 import struct
@@ -27,7 +28,7 @@ from pyswarm.manager.consensus.raft.keys import KEY_ID_BYTES, Keyring
 from pyswarm.manager.consensus.raft.types import RaftStorageError
 
 ENTRY = 0
-#: The log starts over after (index, term), which a snapshot covers.
+#: The kind of record that restarts the log after (index, term), up to which a snapshot covers the log.
 RESET = 1
 
 FORMAT_VERSION = 2
@@ -43,12 +44,12 @@ _RECORD = struct.Struct("<IQQB")  # length, index, term, kind
 SEGMENT_HEADER_BYTES = _SEGMENT.size
 BLOCK_HEADER_BYTES = _BLOCK.size
 MAX_BLOCK_BYTES = 256 * 1024 * 1024
-#: A block ends once it has this much.
+#: A block is closed once its payloads have reached this size.
 _BLOCK_BYTES = 1024 * 1024
 
 
 class JournalRecord(msgspec.Struct, frozen=True, gc=False):
-    """One record of a segment."""
+    """One record of a journal segment: a log entry, or a reset of the log after a snapshot."""
 
     kind: int
     index: int
@@ -57,7 +58,7 @@ class JournalRecord(msgspec.Struct, frozen=True, gc=False):
 
 
 class SegmentHeader(msgspec.Struct, frozen=True):
-    """The beginning of a segment. ``key_id`` is empty if it is not encrypted."""
+    """The decoded header of a journal segment. ``key_id`` is empty if the segment is not encrypted."""
 
     number: int
     key_id: bytes
@@ -65,13 +66,16 @@ class SegmentHeader(msgspec.Struct, frozen=True):
     size_bytes: int
 
     def cipher(self, keys: Keyring) -> FileCipher:
-        """Returns what the segment's blocks are encrypted with. Raises WrongKeyError."""
+        """Returns the cipher of the segment's blocks. Raises WrongKeyError if ``keys`` lacks the segment's data
+        key.
+        """
         return keys.cipher(self.key_id, self.salt, _purpose(self.number))
 
 
 def new_segment(number: int, keys: Keyring) -> tuple[bytes, bytes, FileCipher | None]:
-    """Returns the key id and the first bytes of segment ``number``, and what encrypts its blocks, if they are
-    encrypted."""
+    """Returns the data key's ID, the encoded header and the cipher for a new segment. An unencrypted segment has
+    an empty ID and no cipher.
+    """
     if not keys.newest_id:
         plain = _PLAIN_SEGMENT.pack(SEGMENT_MAGIC, 1, number, 0)[:-4]
         return b"", plain + zlib.crc32(plain).to_bytes(4, "little"), None
@@ -85,7 +89,9 @@ def _purpose(number: int) -> str:
 
 
 def decode_segment_header(data: bytes, number: int, path: Path) -> SegmentHeader:
-    """Reads the first bytes of segment ``number``. Raises RaftStorageError for any other file."""
+    """Decodes the header at the start of ``data``. Raises RaftStorageError if it is damaged, has a newer format,
+    or is not that of segment ``number``.
+    """
     if len(data) < _PLAIN_SEGMENT.size:
         raise RaftStorageError(f"journal segment {path} is corrupt (offset {len(data)}): {REMEDY}")
     magic, version, found, _ = _PLAIN_SEGMENT.unpack_from(data)
@@ -105,7 +111,9 @@ def decode_segment_header(data: bytes, number: int, path: Path) -> SegmentHeader
 
 
 def encode_blocks(records: Iterable[tuple[int, int, int, bytes]], end: int, cipher: FileCipher | None) -> bytes:
-    """Returns records (kind, index, term, payload) as they are appended to a segment of ``end`` bytes."""
+    """Encodes records (kind, index, term, payload) into the blocks to append to a segment that is ``end`` bytes
+    long.
+    """
     if cipher is None:
         return b"".join(
             _block(len(payload), end, _PLAIN_RECORD.pack(index, term, kind) + payload)
@@ -142,7 +150,12 @@ def _decode_records(block: bytes) -> Iterator[JournalRecord]:
 
 
 class SegmentScan:
-    """Iterates over the readable records of a segment; afterwards ``end`` is where they end."""
+    """Iterates over the records of a journal segment. Afterwards ``end`` is the offset at which the readable
+    blocks end.
+
+    An unfinished write at the end of the last segment ends the iteration. Any other unreadable block raises
+    RaftStorageError.
+    """
 
     def __init__(self, data: bytes, header: SegmentHeader, keys: Keyring, path: Path, *, is_last: bool) -> None:
         self._data = data
@@ -171,7 +184,9 @@ class SegmentScan:
             self.end = end
 
     def _block(self, offset: int) -> tuple[int, int] | None:
-        """Returns the ``durable`` of the block at ``offset`` and the offset after it; None when there is none."""
+        """Returns the ``durable`` field and the end offset of the block at ``offset``, or None if no intact block
+        is there.
+        """
         start = offset + BLOCK_HEADER_BYTES
         if start > len(self._data):
             return None
@@ -184,7 +199,9 @@ class SegmentScan:
         return durable, end
 
     def _proves_damage(self, bad: int) -> bool:
-        """Whether there is a readable block that was written when ``bad`` was already durable."""
+        """Returns whether a later block shows that offset ``bad`` had been synced, so that the unreadable data
+        there is damage and no unfinished write.
+        """
         at = self._data.find(BLOCK_MAGIC, bad + 1)
         while at >= 0:
             found = self._block(at)

@@ -1,11 +1,14 @@
-"""The leader's side of replication: what each member has, what is in flight, what to send next.
+"""The leader's side of replication: what each member has, what is in flight, and what to send next.
 
-Every message carries a sequence number and every answer repeats it. So a rejection belonging to messages sent
-before the last correction is known to be stale (several batches in flight are all rejected, and the last such
-answer must not undo the first), and an answer proves leadership at the time its message was sent.
+Every ``Append`` carries a sequence number, which the answer repeats. That has two uses:
 
-Most heartbeats of an idle cluster are quiet: they ask for no answer, and the leader treats the missing one as
-lost.
+- A rejection of a message that was sent before the leader last corrected its position is recognized as stale.
+  Several batches in flight are all rejected, and the last rejection must not undo the correction made for the
+  first.
+- An answer proves that this node was the leader when it sent the message.
+
+Most heartbeats of an idle cluster are quiet: they ask for no answer. To the leader, that is the same as a lost
+answer.
 """
 
 from collections import deque
@@ -20,12 +23,14 @@ from pyswarm.manager.consensus.raft.types import RaftConfig
 
 log = get_logger("raft")
 
-#: A member has to answer every heartbeat once it was silent for this part of ``quorum_timeout_s``.
+#: The fraction of ``quorum_timeout_s`` after which a silent member is asked to answer every heartbeat.
 _UNHEARD = 1 / 3
 
 
 class Transfer:
-    """One snapshot on its way to one member: a window of pieces, sent again when nothing moves."""
+    """The progress of sending one snapshot to one member: the bytes sent and acknowledged, and when it last
+    advanced.
+    """
 
     def __init__(self, reader: SnapshotReader, now: float) -> None:
         self.reader = reader
@@ -34,39 +39,44 @@ class Transfer:
         self.moved_at = now
 
     def close(self) -> None:
-        """Closes the file."""
+        """Closes the snapshot file."""
         self.reader.close()
 
 
 class FollowerProgress:
-    """What the leader knows of one member."""
+    """The leader's replication state for one member: messages in flight, the last acknowledgement, and any
+    snapshot transfer.
+    """
 
     def __init__(self, since: int) -> None:
-        #: The newest message when the member was added: answers to it and older ones belong to an earlier
-        #: membership of that node.
+        #: The last sequence number used before this record was created. Acknowledgements up to it belong to an
+        #: earlier membership of the node.
         self.since = since
         self.loss_told = False
-        #: One message at a time until the first success: where the logs agree is not known yet.
+        #: Whether it is still unknown where the two logs agree. Until the first success, one batch is in flight at
+        #: a time.
         self.probing = True
         self.inflight: deque[tuple[int, int]] = deque()
         self.inflight_bytes = 0
-        #: Rejections of messages sent before the last correction say nothing; a 0 belongs to another leadership.
+        #: Rejections with a lower sequence number are ignored, because they answer messages sent before the last
+        #: correction. A rejection with number 0 belongs to another leadership.
         self.ignore_before = 1
-        #: The newest message sent at the time when ``match_index`` last rose.
+        #: The last sequence number that was used when ``match_index`` last rose.
         self.matched_at = 0
         self.acked_seq = 0
         self.transfer: Transfer | None = None
 
     def clear_inflight(self) -> None:
-        """Forgets what was on its way, because it is lost or pointless."""
+        """Forgets the unacknowledged messages, because they are lost or no longer matter."""
         self.inflight.clear()
         self.inflight_bytes = 0
 
 
 class LogReplicator:
-    """Sends the log to all members.
+    """Sends the leader's log, or a snapshot, to members and learners, and tracks their acknowledgements.
 
-    ``next_index``, ``match_index`` and ``answered_at`` are the engine's own tables, by its node objects.
+    ``next_index``, ``match_index`` and ``answered_at`` are the engine's own tables, keyed by PySyncObj's node
+    objects.
     """
 
     def __init__(
@@ -87,39 +97,46 @@ class LogReplicator:
         self.next_index = next_index
         self.match_index = match_index
         self._answered_at = answered_at
-        #: Rises over the life of the process, also across leaderships.
+        #: The sequence number of the last ``Append``. It rises over the life of the process, also across
+        #: leaderships.
         self.seq = 0
         self._wanted_after = 0
 
     def reset(self) -> None:
-        """Forgets all progress, as a leadership begins or ends."""
+        """Forgets the replication progress of all members. Call it when a leadership begins or ends."""
         for node_id in list(self._progress):
             self.drop(node_id)
 
     def drop(self, node_id: str) -> None:
-        """Forgets a member."""
+        """Forgets a member's replication progress, and ends a snapshot transfer to the member."""
         progress = self._progress.pop(node_id, None)
         if progress is not None and progress.transfer is not None:
             progress.transfer.close()
 
     def reconnected(self, node_id: str) -> None:
-        """Takes messages on their way for lost; the next heartbeat finds out whether they are."""
+        """Treats the unacknowledged messages to a member as lost. The next heartbeat finds out whether they
+        were.
+        """
         progress = self._progress.get(node_id)
         if progress is not None:
             progress.clear_inflight()
 
     def want_answers(self) -> int:
-        """Has the members answer later messages; returns the number of the newest one so far."""
+        """Makes the next messages to each member ask for an acknowledgement. Returns the sequence number of the
+        last message sent so far.
+        """
         self._wanted_after = self.seq
         return self.seq
 
     def answered_since(self, node_id: str, seq: int) -> bool:
-        """Whether the member answered a message sent after ``seq``."""
+        """Returns whether the member has answered a message with a sequence number above ``seq``."""
         progress = self._progress.get(node_id)
         return progress is not None and progress.acked_seq > seq
 
     def lowest_transfer(self) -> int | None:
-        """Returns the index of the oldest snapshot on its way, if any: the entries after it are needed."""
+        """Returns the index of the oldest snapshot that is being sent, or None. The entries after that index must
+        stay in the log.
+        """
         return min((p.transfer.reader.snapshot.index for p in self._progress.values() if p.transfer), default=None)
 
     def _progress_of(self, node_id: str) -> FollowerProgress:
@@ -129,7 +146,11 @@ class LogReplicator:
         return progress
 
     def feed(self, node: Any, term: int, commit: int, now: float, beat: bool) -> None:
-        """Sends what the member lacks, within its window; on a heartbeat at least an empty message."""
+        """Sends a member the entries that it lacks, as far as its window allows, or a snapshot if the log no
+        longer has them.
+
+        With ``beat``, a member that gets no entries gets a heartbeat.
+        """
         progress = self._progress_of(node.id)
         if progress.transfer is not None:
             self._pump(node.id, progress.transfer, term, now)
@@ -159,7 +180,11 @@ class LogReplicator:
                 self._append(node.id, progress, term, commit, GENESIS_INDEX, GENESIS_TERM, [])
 
     def _needs_answer(self, node: Any, progress: FollowerProgress, now: float) -> bool:
-        """Whether the leader needs an answer of this member, which has the whole log."""
+        """Returns whether a heartbeat must ask this member for an acknowledgement.
+
+        It must if the member has not acknowledged the whole log, if ``want_answers`` asked for an answer, or if
+        the member has been silent for a while.
+        """
         return (
             self.match_index[node] < self._journal.last_index
             or progress.acked_seq <= self._wanted_after
@@ -186,7 +211,9 @@ class LogReplicator:
         self._send(node_id, Append(self._config.addr, term, self.seq, prev, prev_term, commit, entries, quiet))
 
     def acknowledged(self, node: Any, ack: AppendAck) -> bool:
-        """Takes an answer of the leader's own term. Returns True if there may be something to send now."""
+        """Updates a member's progress from its answer to an ``Append`` of the current term. Returns True if there
+        may be something to send now.
+        """
         progress = self._progress_of(node.id)
         if ack.seq > self.seq or (ack.ok and ack.seq <= progress.since):
             return False
@@ -195,7 +222,7 @@ class LogReplicator:
             return self._rejected(node, progress, ack)
         while progress.inflight and progress.inflight[0][0] <= ack.seq:
             progress.inflight_bytes -= progress.inflight.popleft()[1]
-        # Limited, because a member cannot have what the leader has not.
+        # The index is capped, because a member cannot match entries that the leader does not have.
         match = min(ack.match, self._journal.last_index)
         if match > self.match_index[node]:
             self.match_index[node] = match
@@ -206,6 +233,9 @@ class LogReplicator:
         return self.next_index[node] <= self._journal.last_index
 
     def _rejected(self, node: Any, progress: FollowerProgress, ack: AppendAck) -> bool:
+        """Sets the next index to send according to a member's rejection. Returns False if the rejection is stale
+        or a snapshot is being sent.
+        """
         if progress.transfer is not None or ack.seq < progress.ignore_before:
             return False
         match = self.match_index[node]
@@ -233,6 +263,9 @@ class LogReplicator:
         self._pump(node_id, progress.transfer, term, now)
 
     def _pump(self, node_id: str, transfer: Transfer, term: int, now: float) -> None:
+        """Sends the snapshot's next chunks as far as the window allows. Resends the unacknowledged chunks after a
+        time without progress.
+        """
         if transfer.sent > transfer.acked and now - transfer.moved_at > self._config.snapshot_resend_s:
             transfer.sent, transfer.moved_at = transfer.acked, now
         size = self._config.snapshot_chunk_bytes
@@ -250,7 +283,10 @@ class LogReplicator:
             transfer.sent += len(data)
 
     def snapshot_acknowledged(self, node: Any, ack: SnapshotAck, term: int, now: float) -> bool:
-        """Notes how much of a snapshot arrived. Returns True if there may be something to send now."""
+        """Records how much of a snapshot a member has received, and sends further chunks.
+
+        Returns True if the transfer is complete, so that entries can be sent again.
+        """
         progress = self._progress.get(node.id)
         if progress is None or progress.transfer is None:
             return False

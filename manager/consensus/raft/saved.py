@@ -16,8 +16,11 @@ from pyswarm.manager.consensus.raft.unlocking import UnlockKeys
 
 
 class SavedLog(NamedTuple):
-    """A log as it stands on disk. ``state`` is the state machine's at ``base``, None without a snapshot;
-    ``commands`` came after it."""
+    """The content of a Raft data folder, as read from disk.
+
+    ``state`` is the snapshot of the state machine at index ``base``, or None without a snapshot. ``commands`` are
+    the later commands, each with its index.
+    """
 
     cluster_id: str
     generation: RaftGeneration
@@ -29,9 +32,10 @@ class SavedLog(NamedTuple):
 
 
 def read_log(folder: Path, given: UnlockKeys | None = None) -> SavedLog:
-    """Reads a whole log, including entries that its node never knew to be committed: nobody else is left to ask.
+    """Returns the snapshot and all later commands in a Raft data folder.
 
-    ``given`` are the unlock keys that an operator gave. Raises RaftStorageError, and SwarmLocked.
+    Entries that the node never knew to be committed are included, because no other member is left to ask.
+    ``given`` holds the unlock keys that an operator has entered. Raises RaftStorageError and SwarmLocked.
     """
     disk = Disk()
     meta = load_meta(folder, disk)
@@ -66,9 +70,10 @@ def found_log(
     state: bytes,
     keys: Keyring,
 ) -> None:
-    """Sets up the data folder of a node that begins with the state of ``at``, as the only member.
+    """Creates a Raft data folder with ``me`` as the only member, and ``state`` as its snapshot at the index and
+    term of ``at``.
 
-    Raises RaftStorageError, and OSError for a disk that is full.
+    Raises RaftStorageError, and StorageFullError or OSError for a disk that is full.
     """
     config = RaftConfig(str(folder), me.node_id, me.addr, cluster_id=cluster_id, generation=generation)
     storage = open_storage(config, (me,), Disk(), keys=keys)

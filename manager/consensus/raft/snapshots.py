@@ -1,7 +1,8 @@
-"""Snapshot files: written under another name, synced, renamed, and checked in full before they are used.
+"""Stores, sends and receives Raft snapshots. A file is written under a temporary name, synced and renamed, and is
+checked in full before it is restored.
 
-Managers send each other what ``encode_snapshot`` returns. On the disk it is encrypted (``encryptedfile``), unless
-the manager may go back to the first release, which stores it as it is.
+Managers send each other what ``encode_snapshot`` returns. On disk that is encrypted (``encryptedfile``), unless
+the manager may still go back to the first release, which stores it unencrypted.
 """
 
 import re
@@ -27,7 +28,7 @@ _SYNC_EVERY_BYTES = 8 * 1024 * 1024
 
 
 def _key_id_of(stored: bytes) -> bytes:
-    """The data key that a file needs; empty if it is not encrypted."""
+    """Returns the ID of the data key in a snapshot file's header, or empty bytes if the file is not encrypted."""
     return b"" if stored.startswith(_MAGIC) else encryptedfile.key_id_of(stored)
 
 
@@ -36,15 +37,19 @@ def _purpose(index: int, term: int) -> str:
 
 
 def encode_snapshot(snapshot: SnapshotInfo, data: bytes) -> bytes:
-    """Returns a snapshot as managers send it to each other."""
+    """Returns a snapshot in the unencrypted form that managers send each other: a header with checksums, the
+    description and the data.
+    """
     described = msgspec.msgpack.encode(snapshot)
     head = _HEAD.pack(_MAGIC, len(described), zlib.crc32(described), len(data), zlib.crc32(data))
-    # Joining large pieces releases the interpreter, adding them does not.
+    # ``join`` releases the GIL for large pieces, and ``+`` does not.
     return b"".join((head, described, data))
 
 
 def decode_snapshot(content: bytes, path: Path) -> tuple[SnapshotInfo, bytes]:
-    """Checks and reads a whole snapshot; raises RaftStorageError with the place of the damage."""
+    """Verifies an unencrypted snapshot, and returns its description and data. Raises RaftStorageError with the
+    offset of any damage.
+    """
     if len(content) < _HEAD.size or content[:8] != _MAGIC:
         raise RaftStorageError(f"snapshot {path} is corrupt or of another format (offset 0): {REMEDY}")
     _, length, crc, data_length, data_crc = _HEAD.unpack_from(content)
@@ -58,7 +63,9 @@ def decode_snapshot(content: bytes, path: Path) -> tuple[SnapshotInfo, bytes]:
 
 
 class SnapshotReader:
-    """An open snapshot that is being sent; it stays readable when a newer one replaces it."""
+    """Reads a snapshot file in decrypted pieces, for sending it to a member. The file stays readable when a newer
+    snapshot replaces it.
+    """
 
     def __init__(self, snapshot: SnapshotInfo, path: Path, disk: Disk, keys: Keyring) -> None:
         self.snapshot = snapshot
@@ -70,7 +77,7 @@ class SnapshotReader:
         self.size = disk.size(path) if self._is_plain else encryptedfile.plain_size(disk.size(path))
 
     def read(self, offset: int, size: int) -> bytes:
-        """Reads a piece of the snapshot."""
+        """Returns up to ``size`` bytes of the decrypted snapshot, from ``offset`` on."""
         if self._is_plain:
             return self._disk.read_at(self._fd, offset, size)
         end = min(offset + size, self.size)
@@ -79,6 +86,7 @@ class SnapshotReader:
         return parts[offset - first * PART_BYTES : end - first * PART_BYTES]
 
     def _part(self, number: int) -> bytes:
+        """Returns the plaintext of one encrypted part, or zeros if the part cannot be decrypted."""
         start = part_offset(number)
         stored = self._disk.read_at(self._fd, start, part_offset(number + 1) - start)
         purpose = _purpose(self.snapshot.index, self.snapshot.term)
@@ -94,7 +102,9 @@ class SnapshotReader:
 
 
 class SnapshotStore:
-    """The snapshots of one node. Saving runs in a worker thread, receiving wherever Raft's steps do."""
+    """Saves, loads and receives the snapshot files of one node. Saving runs on a worker thread, and receiving
+    within Raft's steps.
+    """
 
     def __init__(self, folder: Path, disk: Disk, keys: Keyring) -> None:
         self._folder = folder
@@ -108,7 +118,11 @@ class SnapshotStore:
         return sorted((int(m.group(1)), int(m.group(2)), p) for m, p in found if m)
 
     def load(self) -> tuple[SnapshotInfo, bytes] | None:
-        """Returns the newest snapshot, verified. An older one never stands in for a damaged newer one."""
+        """Returns the description and data of the newest snapshot, or None if there is no snapshot.
+
+        Also removes unfinished and older files, and encrypts the snapshot again if it lacks the newest data key.
+        Raises RaftStorageError if the snapshot is damaged: an older snapshot is never used instead.
+        """
         for path in self._disk.files(self._folder):
             if path.suffix in (".tmp", ".part"):
                 self._disk.unlink(path)
@@ -129,7 +143,9 @@ class SnapshotStore:
 
     @property
     def key_ids(self) -> set[bytes]:
-        """The data keys that the snapshots on the disk need."""
+        """The IDs of the data keys with which the snapshots on disk are encrypted. An unencrypted snapshot has an
+        empty ID.
+        """
         return {_key_id_of(self._head_of(path)) for _, _, path in self._files()}
 
     def _head_of(self, path: Path) -> bytes:
@@ -165,7 +181,9 @@ class SnapshotStore:
         self._write(self.path_of(snapshot), snapshot.index, snapshot.term, encode_snapshot(snapshot, data))
 
     def adopt(self, snapshot: SnapshotInfo) -> bool:
-        """Makes a saved snapshot the current one; returns False if a newer one came meanwhile."""
+        """Makes a saved snapshot the current snapshot, and removes older files. Returns False if the current
+        snapshot is at least as new.
+        """
         newer = self.current is None or snapshot.index > self.current.index
         if newer:
             self.current = snapshot
@@ -179,12 +197,15 @@ class SnapshotStore:
                 self._disk.unlink(path)
 
     def open_current(self) -> SnapshotReader | None:
-        """Opens the current snapshot, for sending."""
+        """Opens the current snapshot for sending to a member. Returns None if there is no snapshot."""
         current = self.current
         return SnapshotReader(current, self.path_of(current), self._disk, self._keys) if current else None
 
     def receive(self, index: int, term: int, size: int) -> "IncomingSnapshot":
-        """Returns the file that receives that snapshot. An unfinished other one is dropped."""
+        """Returns the ``IncomingSnapshot`` that collects the chunks of this snapshot, and creates it if necessary.
+
+        An unfinished transfer of another snapshot is discarded.
+        """
         incoming = self._incoming
         if incoming is None or (incoming.index, incoming.term, incoming.size) != (index, term, size):
             self.drop_incoming()
@@ -194,7 +215,10 @@ class SnapshotStore:
         return incoming
 
     def finish(self, incoming: "IncomingSnapshot") -> tuple[SnapshotInfo, bytes] | None:
-        """Verifies a received snapshot and makes it current. Returns None for a damaged one, to be sent again."""
+        """Verifies a completely received snapshot, makes it current, and returns its description and data.
+
+        Returns None if the snapshot is damaged or cannot be synced, so that it has to be sent again.
+        """
         try:
             incoming.sync()
             stored = self._disk.read(incoming.path)
@@ -217,11 +241,11 @@ class SnapshotStore:
 
     @property
     def receiving(self) -> bool:
-        """Whether a snapshot of the leader is coming in."""
+        """Whether a snapshot from the leader is being received."""
         return self._incoming is not None
 
     def drop_incoming(self) -> None:
-        """Removes what was received so far."""
+        """Closes and deletes the temporary file of the snapshot that is being received, if there is one."""
         if self._incoming is not None:
             self._incoming.close()
             self._disk.unlink(self._incoming.path)
@@ -229,14 +253,16 @@ class SnapshotStore:
 
 
 class IncomingSnapshot:
-    """A snapshot that arrives in pieces, in order. It is encrypted as it arrives, if it is to be."""
+    """Writes the chunks of a snapshot from the leader to a temporary file, in order. Encrypts them if the data
+    folder is encrypted.
+    """
 
     def __init__(self, path: Path, index: int, term: int, size: int, disk: Disk, keys: Keyring) -> None:
         self.path, self.index, self.term, self.size = path, index, term, size
         self.received = 0
         self._disk = disk
         self._encryptor = Encryptor(keys, _purpose(index, term)) if keys.newest_id else None
-        #: What does not fill a part yet.
+        #: The received bytes that do not fill a whole part yet, and so are not written.
         self._rest = b""
         self._unsynced = 0
         try:
@@ -247,7 +273,9 @@ class IncomingSnapshot:
             raise storage_error(exc, path) from exc
 
     def add(self, offset: int, data: bytes) -> None:
-        """Takes a piece if it is the next one; any other is ignored and asked for again."""
+        """Appends a chunk if ``offset`` is the next expected offset. Any other chunk is ignored, and the leader
+        resends what is missing.
+        """
         if offset != self.received or offset + len(data) > self.size:
             return
         waiting, number = self._rest + data, self.received // PART_BYTES
@@ -270,7 +298,7 @@ class IncomingSnapshot:
             self.sync()
 
     def sync(self) -> None:
-        """Makes what has arrived durable."""
+        """Syncs the parts written so far to disk."""
         try:
             self._disk.sync(self._fd)
         except OSError as exc:
@@ -279,7 +307,7 @@ class IncomingSnapshot:
 
     @property
     def complete(self) -> bool:
-        """Whether every piece is here."""
+        """Whether all bytes of the snapshot have been received."""
         return self.received == self.size
 
     def close(self) -> None:

@@ -1,7 +1,7 @@
-"""The only module that touches private names of PySyncObj.
+"""Wraps PySyncObj, the "stock" Raft implementation. This is the only module that touches its private names.
 
-``StockEngine`` gives the engine's state typed names, disables what must never run, and offers PySyncObj's own
-handlers for votes and entries. ``engine`` decides what may reach them.
+``StockEngine`` gives PySyncObj's state typed names, disables what must never run, and exposes its handlers for
+votes and entries. ``engine`` decides which messages reach those handlers.
 """
 
 import _socket
@@ -42,7 +42,9 @@ class _NoPoller:
 
 
 class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
-    """PySyncObj with our journal and nothing that sends, forks, unpickles or waits."""
+    """PySyncObj's Raft engine with pyswarm's journal, and without its own networking, forking, unpickling and
+    waiting.
+    """
 
     _SyncObj__raftCommitIndex: int
     _SyncObj__raftLastApplied: int
@@ -58,14 +60,14 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
         send: Callable[[str, dict[str, Any]], None],
         monotonic: Callable[[], float],
     ) -> None:
-        # Set before the base class runs: it looks at every attribute.
+        # These are set before the base class's constructor runs, because it inspects every attribute.
         self.config = config
         self.journal = journal
         self.monotonic = monotonic
         self._committed: list[LogEntry] = []
-        # PySyncObj reads CLOCK_MONOTONIC_RAW, which drifts from the clock everybody else reads: deadlines of
-        # one, compared with the time of the other, let a follower give up its leader early or never. One
-        # clock for the whole process.
+        # PySyncObj reads CLOCK_MONOTONIC_RAW, which drifts from the clock that the rest of pyswarm reads.
+        # Comparing deadlines of one clock with the other would make a follower give up its leader early or never.
+        # So the whole process uses one clock.
         pysyncobj.syncobj.monotonicTime = monotonic
         super().__init__(
             Node(config.node_id),
@@ -105,17 +107,17 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
 
     @property
     def commit_index(self) -> int:
-        """The newest entry known to be committed."""
+        """The index of the newest entry known to be committed."""
         return int(self._SyncObj__raftCommitIndex)
 
     @property
     def noop_index(self) -> int:
-        """As leader: the index of the first entry of this leadership."""
+        """The index of the no-op entry with which this node's leadership began. Meaningful only on the leader."""
         return int(self._SyncObj__noopIDx or 0)
 
     @property
     def leader_id(self) -> str | None:
-        """The node that this one follows; its own id if it leads."""
+        """The leader's node ID, which is this node's own if it leads; None if no leader is known."""
         leader = self._SyncObj__raftLeader
         return None if leader is None else str(leader.id)
 
@@ -130,7 +132,7 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
         return self.is_member(self.config.node_id)
 
     def is_member(self, node_id: str) -> bool:
-        """Whether that node is in the newest membership."""
+        """Returns whether the node is in the newest membership in the log, committed or not."""
         return any(m.node_id == node_id for m in self.members)
 
     @property
@@ -145,46 +147,54 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
 
     @property
     def next_index(self) -> dict[Any, int]:
-        """As leader, per node: what to send next."""
+        """The leader's table of the next entry's index to send to each node."""
         table: dict[Any, int] = self._SyncObj__raftNextIndex
         return table
 
     @property
     def match_index(self) -> dict[Any, int]:
-        """As leader, per node: how far its log is known to match. The commit rule reads it."""
+        """The leader's table of the index up to which each node's log is known to match. PySyncObj's commit rule
+        reads it.
+        """
         table: dict[Any, int] = self._SyncObj__raftMatchIndex
         return table
 
     @property
     def answered_at(self) -> dict[Any, float]:
-        """As leader, per node: when it last answered. The check for a quorum reads it."""
+        """The leader's table of when each node last answered. PySyncObj's check for a quorum reads it."""
         table: dict[Any, float] = self._SyncObj__lastResponseTime
         return table
 
     @property
     def election_deadline(self) -> float:
-        """When a follower stops waiting for its leader."""
+        """The monotonic time at which a follower's election timeout expires."""
         return self._SyncObj__raftElectionDeadline
 
     def campaign_at_once(self) -> None:
-        """Has the next tick start an election."""
+        """Expires the election timeout, so that the next tick starts an election if ``may_campaign`` allows it."""
         self._SyncObj__raftElectionDeadline = 0
 
     def wait_for_leader(self, now: float) -> None:
-        """Waits another election timeout for the leader, from now on."""
+        """Postpones the election deadline to a random election timeout after ``now``, unless it is later
+        already.
+        """
         deadline = now + self._SyncObj__generateRaftTimeout()
         self._SyncObj__raftElectionDeadline = max(self._SyncObj__raftElectionDeadline, deadline)
 
     def wait_no_longer_than(self, when: float) -> None:
-        """Stops waiting for the leader at that time, unless it is heard before."""
+        """Brings the election deadline forward to ``when``, unless it is earlier already. A message from the
+        leader resets it.
+        """
         self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, when)
 
     def feed_at(self, when: float) -> None:
-        """As leader: sets when the next tick must feed the members."""
+        """Sets the time from which the leader's tick calls ``on_feed`` to send entries or heartbeats."""
         self._SyncObj__newAppendEntriesTime = when
 
     def set_nodes(self, voters: set[Any], learners: set[Any]) -> None:
-        """Sets who votes and who only receives the log. All count as connected, whatever the network does."""
+        """Sets the other voters and the learners, and updates the leader's tables for them. PySyncObj treats them
+        all as connected.
+        """
         known = voters | learners
         for table in (self.next_index, self.match_index, self.answered_at):
             for node in [n for n in table if n not in known]:
@@ -198,12 +208,14 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
         self._SyncObj__connectedNodes = known
 
     def set_installed(self, index: int) -> None:
-        """Notes that everything up to ``index`` is committed, and restored from a snapshot."""
+        """Marks all entries up to ``index`` as committed and applied, after a snapshot at that index was
+        installed.
+        """
         self._SyncObj__raftLastApplied = index
         self._SyncObj__raftCommitIndex = index
 
     def become_follower(self, term: int) -> None:
-        """Follows a newer term, whose leader is not known yet."""
+        """Moves this node to the newer ``term``, as a follower that has not voted and knows no leader yet."""
         with self._noticing_the_end():
             self._SyncObj__setCurrentTerm(term, None)
             self._SyncObj__setState(FOLLOWER)
@@ -218,19 +230,23 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
 
     @contextmanager
     def _noticing_the_end(self) -> Iterator[None]:
-        """Tells ``on_leadership_end`` if what is done meanwhile ends this node's leadership."""
+        """Calls ``on_leadership_end`` if the code in the ``with`` block ends this node's leadership."""
         was_leading = self.state == LEADER
         yield
         if was_leading and self.state != LEADER:
             self.on_leadership_end()
 
     def stock_tick(self) -> None:
-        """Runs one tick: election, commit rule, check for a quorum."""
+        """Runs one tick of PySyncObj, which starts elections, advances the commit index and checks for a
+        quorum.
+        """
         with self._noticing_the_end():
             super().doTick(0)
 
     def follow(self, leader: str, term: int, prev: int, new: list[LogEntry], commit: int) -> None:
-        """Follows a leader and takes over entries that follow ``prev``."""
+        """Makes this node follow ``leader`` in ``term``, appends the entries ``new`` after index ``prev``, and
+        commits up to ``commit``.
+        """
         message = {
             "type": "append_entries",
             "term": term,
@@ -243,13 +259,17 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
             self._SyncObj__onMessageReceived(Node(leader), message)
 
     def consider(self, candidate: str, term: int, last_index: int, last_term: int) -> None:
-        """Votes if the candidate's log is good enough and the vote of that term is still free."""
+        """Grants the candidate this node's vote if its log is at least as up to date, and this node has not voted
+        in ``term``.
+        """
         message = {"type": "request_vote", "term": term, "last_log_index": last_index, "last_log_term": last_term}
         with self._noticing_the_end():
             self._SyncObj__onMessageReceived(Node(candidate), message)
 
     def count_vote(self, voter: str, term: int) -> None:
-        """Counts a vote."""
+        """Counts a vote for this candidate, which becomes the leader with a majority. The caller must filter out
+        duplicate votes.
+        """
         self._SyncObj__onMessageReceived(Node(voter), {"type": "response_vote", "term": term})
 
     # -- called by PySyncObj; overridden -------------------------------------------------------------------------
@@ -264,28 +284,34 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
         """Called when this node no longer leads."""
 
     def on_feed(self) -> None:
-        """Called when the members are to be fed."""
+        """Called on the leader when it is time to send entries or heartbeats to the members."""
 
     def may_campaign(self) -> bool:
-        """Whether an election may start now."""
+        """Returns whether an election may start now. Subclasses override it; this default forbids elections."""
         return False
 
     # -- overrides -----------------------------------------------------------------------------------------------
 
     def _SyncObj__setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        """Tells ``on_new_term``, because votes are counted per voter and term."""
+        """Sets the term and vote, and calls ``on_new_term`` if the term changed, because votes are counted per
+        term.
+        """
         changed = term != self.term
         super()._SyncObj__setCurrentTerm(term, votedForNodeId)
         if changed:
             self.on_new_term()
 
     def _SyncObj__onBecomeLeader(self) -> None:
-        """Tells ``on_leading``, because each leadership finds out the members' progress again."""
+        """Calls ``on_leading`` before PySyncObj begins the leadership, so that the members' progress is reset
+        first.
+        """
         self.on_leading()
         super()._SyncObj__onBecomeLeader()
 
     def _SyncObj__applyLogEntries(self) -> bool:
-        """Only hands committed entries over: applying may raise, and runs elsewhere."""
+        """Collects newly committed entries for ``take_committed`` instead of applying them. Applying may raise,
+        and is left to the applier.
+        """
         first, last = self._SyncObj__raftLastApplied + 1, self._SyncObj__raftCommitIndex
         if last >= first:
             base = self.journal.base_index
@@ -294,21 +320,27 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
         return False
 
     def _SyncObj__sendAppendEntries(self) -> None:
-        """Leaves sending to ``on_feed``: bounded pipelines, sequence numbers, nothing pickled."""
+        """Calls ``on_feed`` instead of PySyncObj's replication. pyswarm's own has bounded pipelines and sequence
+        numbers, and pickles nothing.
+        """
         self.on_feed()
 
     def _SyncObj__connectedToAnyone(self) -> bool:
-        """Has an election depend on a pre-vote and the membership, not on connections."""
+        """Returns ``may_campaign()``. PySyncObj asks this before an election, which so depends on membership and
+        pre-vote instead of connections.
+        """
         return self.may_campaign()
 
     def _SyncObj__parseChangeClusterRequest(self, _command: bytes) -> None:
-        """Does nothing: it would unpickle the entry. The journal reads membership entries."""
+        """Does nothing, because PySyncObj's version would unpickle the entry. The journal decodes membership
+        entries instead.
+        """
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """Does nothing: snapshots are ours, without a fork or a file rewritten in place."""
+        """Does nothing. pyswarm takes its own snapshots, without forking or rewriting a file in place."""
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:
-        """Never called: PySyncObj has no dump file here."""
+        """Raises NotImplementedError. It is never called, because PySyncObj is given no dump file."""
         raise NotImplementedError
 
     def _checkCommandsToApply(self) -> None:

@@ -1,4 +1,6 @@
-"""Opens everything a node keeps on disk, in the one order that is safe after any crash."""
+"""Opens or sets up a Raft data folder, in an order that is safe after any crash, and applies
+``--force-new-cluster`` to it.
+"""
 
 import random
 from collections.abc import Callable
@@ -23,7 +25,10 @@ log = get_logger("raft")
 
 
 class RaftStorage:
-    """The opened data folder. ``restored`` is the snapshot the state machine starts from, if there is one."""
+    """An open, locked Raft data folder with its keys, journal, snapshots and last-seen records.
+
+    ``restored`` is the snapshot that the state machine starts from, if there is one.
+    """
 
     def __init__(
         self,
@@ -46,12 +51,12 @@ class RaftStorage:
         self.restored = restored
 
     def forget_old_keys(self) -> None:
-        """Removes the data keys that no file needs any more, if there are any."""
+        """Removes the old data keys once all journal segments and snapshots are encrypted with the newest key."""
         if self.keys.has_old and self.journal.key_ids | self.snapshots.key_ids <= {self.keys.newest_id}:
             self.keys.forget_old()
 
     def close(self) -> None:
-        """Closes all files, then lets another process in."""
+        """Closes all files, and then releases the folder's lock."""
         self.witness.close()
         self.snapshots.drop_incoming()
         self.journal.close()
@@ -126,7 +131,7 @@ def _open(
     journal.load(meta.members, restored[0] if restored else None)
     meta = rescue(config, meta, hard_state, journal, disk)
     if keys.has_old:
-        # Loading has encrypted again what needed them.
+        # Loading has encrypted again, with the newest key, all files that needed an old key.
         keys.forget_old()
     witness.load()
     standing = VotingEligibility(folder, meta.folder_id, disk, fresh=False)
@@ -134,7 +139,10 @@ def _open(
 
 
 def _clear_unfinished(folder: Path, disk: Disk) -> None:
-    """Removes what a crash during the setup left without a meta file. Refuses if there are any entries."""
+    """Removes the empty segments that an interrupted setup left in a folder without a meta file.
+
+    Raises RaftStorageError if the folder has entries or snapshots.
+    """
     files = RaftJournal.segment_files(folder, disk)
     snapshots = [path for path in disk.files(folder) if path.suffix == ".snap"]
     if snapshots or any(disk.size(path) > SEGMENT_HEADER_BYTES for _, path in files):
@@ -146,20 +154,18 @@ def _clear_unfinished(folder: Path, disk: Disk) -> None:
 
 
 def rescue(config: RaftConfig, meta: Meta, hard_state: HardState, journal: RaftJournal, disk: Disk) -> Meta:
-    """``--force-new-cluster`` on disk: this node becomes the only member of a new generation of its Raft group.
+    """Applies ``--force-new-cluster`` on disk: makes this node the only member of a new generation of its Raft
+    group.
 
-    Carries out the rescue that ``config`` asks for, or finishes an interrupted one; returns the present meta
-    file.
+    Starts the rescue that ``config`` asks for, if any, or finishes an interrupted rescue. Returns the current
+    content of the meta file.
 
-    Asking for the same rescue again changes nothing.
-
-    The moment of the rescue is the replacement of the meta file, in one step: before it the directory is the
-    old group's, after it the new one's, whatever else was written. The membership entry which the meta file
-    announces is appended after that, by this start of the node or, had it been interrupted, by the next.
-
-    All entries of the local log are kept and count as committed, also those of which this node never heard
-    whether a majority had them: an acknowledged change that this node has must not be lost, and nobody else is
-    left to ask.
+    - Asking for the same rescue again changes nothing.
+    - The rescue takes effect when the meta file is replaced, which is atomic. Before that the folder belongs to
+      the old group, and afterwards to the new group, whatever else was written.
+    - The membership entry that the meta file announces is appended next, or by the next start after a crash.
+    - All entries of the local log are kept and count as committed, even if this node never learned that a majority
+      had them. An acknowledged change must not be lost, and no other member is left to ask.
     """
     if config.force_new_cluster and meta.generation.id != config.force_new_cluster:
         meta = msgspec.structs.replace(
@@ -174,7 +180,7 @@ def rescue(config: RaftConfig, meta: Meta, hard_state: HardState, journal: RaftJ
         )
     forced = meta.forced
     if forced is not None and journal.last_index < forced.index:
-        # A term of its own: entries of the old group with this index never pass for this one.
+        # The entry has a new term, so that an entry of the old group with the same index is never mistaken for it.
         hard_state.set(max(forced.term, hard_state.term), config.node_id)
         journal.add(encode_members((Member(config.node_id, config.addr),)), forced.index, forced.term)
         journal.sync()

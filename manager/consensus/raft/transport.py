@@ -10,7 +10,7 @@ import pysyncobj.transport
 
 
 class EngineTransport(pysyncobj.transport.Transport):  # type: ignore[misc]  # untyped base
-    """Hands the engine's messages on as they are."""
+    """A PySyncObj transport without sockets, which passes each outgoing message to the callback ``send``."""
 
     def __init__(self, send: Callable[[str, dict[str, Any]], None]) -> None:
         super().__init__(None, None, [])
@@ -22,7 +22,7 @@ class EngineTransport(pysyncobj.transport.Transport):  # type: ignore[misc]  # u
         return True
 
     def waitReady(self) -> None:
-        """Returns at once."""
+        """Returns at once, because the transport is always ready."""
 
     def addNode(self, node: Any) -> None:
         """Does nothing: the engine keeps the membership."""
@@ -31,7 +31,7 @@ class EngineTransport(pysyncobj.transport.Transport):  # type: ignore[misc]  # u
         """Does nothing: the engine keeps the membership."""
 
     def send(self, node: Any, message: dict[str, Any]) -> bool:
-        """Accepts every message; the network may lose it."""
+        """Passes a message to the callback and returns True, although the network may still lose the message."""
         self._send(str(node.id), message)
         return True
 

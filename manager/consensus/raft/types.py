@@ -10,14 +10,16 @@ from pyswarm.manager.consensus.raft.generation import RaftGeneration
 
 
 class Member(msgspec.Struct, frozen=True):
-    """One voting manager. Its identity is ``node_id``; the address is data and may change."""
+    """One voting manager. ``node_id`` identifies it; its address may change."""
 
     node_id: str
     addr: str
 
 
 class StateMachine(Protocol):
-    """What is replicated. Raft calls it on the loop that started the node, in commit order, never concurrently."""
+    """The state that Raft replicates. Raft calls it on the event loop that started the node, in commit order, and
+    never concurrently.
+    """
 
     def apply(self, index: int, command: bytes) -> bytes:
         """Applies one committed command; the result goes to whoever proposed it.
@@ -51,10 +53,11 @@ class PeerSender(Protocol):
 
 
 class LogPace(msgspec.Struct, frozen=True):
-    """How often the log is compacted, as the users of a cluster choose it.
+    """The user's settings for log compaction.
 
-    ``snapshot_every_entries`` is the number of entries between snapshots, 0 for ``RaftConfig``'s own.
-    ``trailing_entries`` stay in the log below a snapshot, if that is more than ``RaftConfig`` says.
+    ``snapshot_every_entries`` is the number of entries between snapshots; 0 selects the value of ``RaftConfig``.
+    ``trailing_entries`` is how many entries stay in the log below a snapshot, and counts only if it exceeds the
+    value of ``RaftConfig``.
     """
 
     snapshot_every_entries: int = 0
@@ -62,7 +65,7 @@ class LogPace(msgspec.Struct, frozen=True):
 
 
 class RaftConfig(msgspec.Struct, frozen=True):
-    """Where a node keeps its log, who it is, and its timing."""
+    """The settings of a Raft node: its data folder, identity, timeouts and size limits."""
 
     data_dir: str
     node_id: str
@@ -71,12 +74,14 @@ class RaftConfig(msgspec.Struct, frozen=True):
     cluster_id: str = ""
     #: The Raft group that a new data folder joins; a folder with data keeps its own.
     generation: RaftGeneration = RaftGeneration()
-    #: The id of a rescue that makes this node the only member, once for each id. Empty: none.
+    #: The ID of a ``--force-new-cluster`` that makes this node the only member; empty for none. Repeating an ID
+    #: changes nothing.
     force_new_cluster: str = ""
     #: The longest pause while members change or the leadership is handed over. An idle node sleeps until something
     #: is due.
     tick_s: float = 0.02
-    #: Three fit into the shortest election timeout, also when TCP has to send one of them again (after 0.2 s).
+    #: The time between heartbeats. Three fit into the shortest election timeout, even if TCP has to resend one
+    #: (after 0.2 s).
     heartbeat_s: float = 0.15
     election_min_s: float = 0.5
     election_max_s: float = 1.0
@@ -98,7 +103,9 @@ class RaftConfig(msgspec.Struct, frozen=True):
 
 
 class RaftStorageError(PyswarmError):
-    """The data on disk cannot be trusted or used. The message names the file, the offset and the remedy."""
+    """The Raft data on disk cannot be trusted or used. Where they are known, the message names the file, the
+    offset and the remedy.
+    """
 
     code = "raft_storage"
 

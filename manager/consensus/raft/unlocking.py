@@ -1,26 +1,26 @@
-"""The unlock keys that this host was given since its daemon started. They are on no disk."""
+"""Keeps in memory, and never on disk, the unlock keys that this host has received since its daemon started."""
 
 import os
 
 import msgspec
 
-#: The last two are kept: while the unlock key changes, the file that it opens may have either.
+#: How many keys are kept. While the unlock key is being changed, the key file may need the old key or the new key.
 _KEPT = 2
 _MAX_BYTES = 4096
 
 
 class UnlockKeys:
-    """Holds keys in a file in memory, which the daemon hands to each manager process that it starts.
+    """Holds unlock keys in an in-memory file, which the daemon passes to each manager process that it starts.
 
-    So a manager that was started again opens its files although the process before it changed the key. Without
-    ``fd`` only this process knows the keys.
+    So a restarted manager can open its files even if the previous process changed the key. Without ``fd``, a new
+    empty file is created.
     """
 
     def __init__(self, fd: int | None = None) -> None:
         self._fd = os.memfd_create("pyswarm-unlock-keys") if fd is None else fd
 
     def fileno(self) -> int:
-        """The file, to be inherited by a child."""
+        """Returns the descriptor of the in-memory file, for a child process to inherit."""
         return self._fd
 
     def read(self) -> tuple[bytes, ...]:
@@ -29,7 +29,7 @@ class UnlockKeys:
         return msgspec.msgpack.decode(data, type=tuple[bytes, ...]) if data else ()
 
     def add(self, key: bytes) -> None:
-        """Takes one more key."""
+        """Stores ``key`` as the newest unlock key. Only the two newest keys are kept."""
         keys = (key, *(known for known in self.read() if known != key))[:_KEPT]
         # All keys have the same length, so the file never becomes shorter.
         os.pwrite(self._fd, msgspec.msgpack.encode(keys), 0)

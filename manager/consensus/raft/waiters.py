@@ -1,4 +1,4 @@
-"""Callers that wait for Raft."""
+"""Requests that local callers submit to Raft, each with a future for its result."""
 
 import asyncio
 from typing import Any
@@ -7,7 +7,7 @@ from pyswarm.manager.consensus.raft.types import Member
 
 
 class Waiter:
-    """One caller. The future belongs to the loop; only the loop resolves it."""
+    """A request to Raft, with the future on which its caller waits. Only the event loop may resolve the future."""
 
     __slots__ = ("_token", "future")
 
@@ -16,11 +16,11 @@ class Waiter:
         self._token = [None]
 
     def claim(self) -> bool:
-        """Decides who acts first: Raft claims before it acts, the caller when its time is up. One of them gets
-        True.
+        """Claims the request, and returns True for the first claim only. Thread-safe.
 
-        After Raft has claimed, the outcome of a call that runs out of time is unknown; before, nothing happened
-        and nothing will.
+        Raft claims a request before it acts on it, and the caller claims it on a timeout. If Raft was first, the
+        outcome of a call that times out is unknown. If the caller was first, nothing has happened and nothing
+        will.
         """
         try:
             self._token.pop()  # atomic
@@ -30,7 +30,7 @@ class Waiter:
 
 
 class Proposal(Waiter):
-    """A command to commit."""
+    """A request to append a command to the log and commit it."""
 
     __slots__ = ("command",)
 
@@ -40,19 +40,22 @@ class Proposal(Waiter):
 
 
 class Barrier(Waiter):
-    """A reader that must see everything committed before it asked."""
+    """A request to wait until all entries committed before the request are applied, for an up-to-date read."""
 
     __slots__ = ("index", "seq")
 
     def __init__(self, future: "asyncio.Future[Any]") -> None:
         super().__init__(future)
-        #: Answers to later messages prove that this node still leads.
+        #: The last sequence number used before the request. Answers to later messages prove that this node still
+        #: leads.
         self.seq = 0
         self.index = 0
 
 
 class MemberChange(Waiter):
-    """A change of membership: adds ``member`` or changes its address if ``add``, else removes it."""
+    """A request to change the membership. With ``add`` it adds ``member`` or updates its address, and otherwise
+    removes it.
+    """
 
     __slots__ = ("add", "catch_up_to", "deadline", "learning", "member")
 
@@ -66,7 +69,7 @@ class MemberChange(Waiter):
 
 
 class HandOver(Waiter):
-    """The leader wants another member to lead."""
+    """A request that the leader transfer its leadership to another member before ``deadline``."""
 
     __slots__ = ("asked_at", "deadline")
 

@@ -1,14 +1,17 @@
 """Records each member's last-seen state, to detect a disk that was rolled back.
 
-Raft rests on every voter remembering its votes and the entries it acknowledged. A disk restored from an old backup
-has forgotten some of both, and nothing on it says so. The others can: each notes how far every other member has
-been seen (``Witness``). A member that starts asks them, and neither votes nor campaigns before they have answered
-(``VotingEligibility``). If one of them knows of more than the disk holds, or of another entry at that index, the
-member stops.
+Raft relies on every voter remembering its votes and the entries that it acknowledged. A disk that was restored
+from an old backup has lost some of both, and nothing on the disk shows that. The other members can tell:
 
-A member counts by the data directory it runs on: one that rejoins with an empty directory has nothing to remember.
-What is known of a directory stays true for ever, and is kept also when the member is removed, since a removal that
-is not committed may be undone. How much is kept is limited, because the leader sends all of it every second.
+- Each member records the newest term and committed entry that it has seen every other member with (``Witness``).
+- A member that restarts asks the others for these records. It neither votes nor campaigns until all have answered,
+  or a majority has after a short wait (``VotingEligibility``).
+- If an answer names a newer term or entry than the disk holds, or another entry at that index, the member stops,
+  and refuses to start again.
+- Records are kept per data folder, so a member that rejoins with an empty folder has nothing to remember.
+- A record stays true for ever. It is kept when the member is removed, because a removal that is not committed may
+  be undone.
+- The number of records is limited, because the leader sends all of them every second.
 """
 
 import contextlib
@@ -28,25 +31,27 @@ log = get_logger("raft")
 _MAGIC = b"PSWPEER2"
 #: The file that says why this data folder may not be used any more.
 REFUSAL = "refused"
-#: What is known of the others changes with every entry; the file may be this much older.
+#: The time between writes of the file. The records change with every entry, so the file may lag this much behind.
 _SAVE_EVERY_S = 10.0
 _ASK_EVERY_S = 0.2
-#: After this time a majority of answers is enough: whoever runs has answered by then.
+#: The time after which answers from a majority are enough. Every running member has answered by then.
 _REPLY_TIMEOUT_S = 0.5
-#: How often members are asked that had not answered by then: they still have to learn of this folder.
+#: How often a node that may already vote asks the remaining members, which still have to learn its folder's ID.
 _REMIND_EVERY_S = 1.0
 
-#: How many folders of each member are remembered: those with the newest marks, and the one it runs on.
+#: How many data folders with the newest marks are remembered for each member. Its current folder is always
+#: remembered.
 MAX_FOLDERS = 4
-#: How many nodes are remembered that are no members: those with the newest marks, and as many that asked last.
+#: How many non-members with the newest marks are remembered. Just as many of those that asked last are remembered
+#: too.
 MAX_STRANGERS = 32
 
 
 class Mark(msgspec.Struct):
-    """How far a member was seen to be: its term, and the committed entry it is known to have had on its disk.
+    """The newest term, and the newest committed entry, that a member is known to have had on its disk.
 
-    An index alone does not name an entry: a log may be long enough with entries that never became committed. Where
-    the entry's own term is not known it is 0.
+    An index alone does not identify an entry, because a log may reach that index with entries that were never
+    committed. So ``entry_term`` holds the entry's term, or 0 if that is unknown.
     """
 
     term: int = 0
@@ -55,14 +60,16 @@ class Mark(msgspec.Struct):
 
     @property
     def rank(self) -> tuple[int, int]:
-        """Orders marks by how new they are, in the same way on every member."""
+        """A sort key that orders marks from old to new, in the same way on every member."""
         return self.term, self.index
 
     def rise(self, term: int, index: int, entry_term: int) -> bool:
-        """Takes over what is newer; returns whether anything was."""
+        """Advances the mark to the given term and entry, where they are newer. Returns whether the mark
+        changed.
+        """
         newer = term > self.term
         self.term = max(self.term, term)
-        # A committed entry has one term for ever, so of one index there is only "not known" and the term.
+        # The term of a committed entry never changes, so for one index ``entry_term`` is either 0 or that term.
         if (index, entry_term) > (self.index, self.entry_term):
             self.index, self.entry_term = index, entry_term
             newer = True
@@ -75,7 +82,10 @@ class _PeersFile(msgspec.Struct, array_like=True):
 
 
 class Witness:
-    """This node's memory of the others. ``save`` may lag behind, because Raft does not rely on it."""
+    """Remembers the newest term and committed entry that each other member was seen with, per data folder.
+
+    The records are saved in the file ``peers``. The file may lag behind, because Raft does not rely on it.
+    """
 
     def __init__(self, folder: Path, disk: Disk) -> None:
         self._path = folder / "peers"
@@ -87,7 +97,7 @@ class Witness:
         self._save_at = 0.0
 
     def load(self) -> None:
-        """Reads the file, if there is one. Raises RaftStorageError for a damaged one."""
+        """Reads the saved records, if the file exists. Raises RaftStorageError if it is damaged."""
         if not self._disk.exists(self._path):
             return
         read = msgspec.msgpack.decode(unseal(_MAGIC, self._disk.read(self._path), self._path), type=_PeersFile)
@@ -102,42 +112,48 @@ class Witness:
         self._current[node_id] = self._marks.setdefault((node_id, folder_id), Mark())
 
     def runs_on(self, node_id: str, folder_id: str) -> None:
-        """Notes that what is seen of that member from now on belongs to that data folder."""
+        """Records which data folder a member uses. Later calls of ``note`` for the member apply to that folder."""
         if self._running.get(node_id) != folder_id:
             self._run_on(node_id, folder_id)
             self._dirty = True
             self._save_at = 0.0
 
     def note(self, node_id: str, term: int, index: int = 0, entry_term: int = 0) -> None:
-        """Notes that a member's disk holds this term, and this committed entry. Unknown members are not noted."""
+        """Records that a member's disk holds this term and this committed entry. Does nothing if the member's data
+        folder is unknown.
+        """
         mark = self._current.get(node_id)
         if mark is not None and mark.rise(term, index, entry_term):
             self._dirty = True
 
     def recall(self, node_id: str, folder_id: str) -> Mark:
-        """Returns how far that member was seen with that folder."""
+        """Returns the newest term and entry that the member was seen with while it used that data folder; zeros if
+        it was never seen.
+        """
         return self._marks.get((node_id, folder_id), Mark())
 
     def known(self) -> list[MemberMark]:
-        """Returns everything, to be told to others."""
+        """Returns the last-seen records of all members and data folders, for sending or saving."""
         return [
             MemberMark(node_id, folder_id, mark.term, mark.index, mark.entry_term)
             for (node_id, folder_id), mark in self._marks.items()
         ]
 
     def learn(self, known: list[MemberMark]) -> None:
-        """Takes over what another member has seen."""
+        """Merges another member's last-seen records into this node's, keeping the newer values."""
         for one in known:
             mark = self._marks.setdefault((one.node_id, one.folder_id), Mark())
             if mark.rise(one.term, one.index, one.entry_term):
                 self._dirty = True
 
     def save_is_due(self, now: float) -> bool:
-        """Whether ``save`` would write."""
+        """Returns whether there are unsaved changes and it is time to write them."""
         return self._dirty and now >= self._save_at
 
     def trim(self, members: set[str]) -> None:
-        """Forgets the oldest of what there is too much of. ``members`` are those of a committed membership."""
+        """Drops the oldest records beyond the limits on data folders per node and on non-members. ``members`` must
+        be a committed membership.
+        """
         folders: dict[str, list[str]] = {}
         for node_id, folder_id in self._marks:
             folders.setdefault(node_id, []).append(folder_id)
@@ -152,6 +168,9 @@ class Witness:
                     del self._marks[node_id, folder_id]
 
     def _too_many(self, members: set[str], folders: dict[str, list[str]]) -> set[str]:
+        """Returns the non-members whose records should be dropped: those with neither the newest marks nor the
+        latest requests.
+        """
         strangers = set(folders) - members
         if len(strangers) <= MAX_STRANGERS:
             return set()
@@ -160,7 +179,11 @@ class Witness:
         return strangers - set(asked[-MAX_STRANGERS:]) - set(newest[-MAX_STRANGERS:])
 
     def save(self, now: float) -> None:
-        """Writes what changed: now and then, and at once when a member shows up with another folder."""
+        """Writes changed records to disk, at most every ``_SAVE_EVERY_S``, but at once after a member has reported
+        a new data folder.
+
+        A full disk only postpones the write.
+        """
         if not self.save_is_due(now):
             return
         self._save_at = now + _SAVE_EVERY_S
@@ -172,7 +195,9 @@ class Witness:
         self._dirty = False
 
     def close(self) -> None:
-        """Writes what is not written yet, if that works: the disk may be why the node stops."""
+        """Saves unsaved records. A failure is not raised, because the disk may be the reason why the node
+        stops.
+        """
         try:
             self.save(float("inf"))
         except RaftStorageError as exc:
@@ -180,7 +205,10 @@ class Witness:
 
 
 class VotingEligibility:
-    """Whether this node may vote and stand for election: not before the others said that it forgot nothing."""
+    """Decides whether this node may vote and campaign.
+
+    After a restart it may not, until the other members have confirmed that its disk was not rolled back.
+    """
 
     def __init__(self, folder: Path, folder_id: str, disk: Disk, *, fresh: bool) -> None:
         self._folder = folder
@@ -188,26 +216,31 @@ class VotingEligibility:
         self._folder_id = folder_id
         self._run = random.getrandbits(63)
         self._answered: set[str] = set()
-        #: Members that know on which folder this node runs: they answered, and were not started again since.
+        #: The members that know this node's data folder: they have answered, and have not restarted since.
         self._informed: set[str] = set()
         self._runs: dict[str, int] = {}
         self._asked_at: float | None = None
         self.ask_at = 0.0
-        #: A folder made in this process has nothing to forget; the others only have to learn of it.
+        #: Whether this node may vote. A folder that this process has created cannot have lost anything, so it
+        #: needs no confirmation; the other members only have to learn its ID.
         self.confirmed = fresh
         self._no_vote_up_to = -1
 
     def may_vote(self, term: int) -> bool:
-        """Whether this node cannot have voted in that term before.
+        """Returns whether this node may vote in ``term``, which requires that it cannot have a forgotten vote in
+        that term.
 
-        If its disk was put back, only the others know how it voted before. While it waits for their answers it
-        takes over newer terms, and then the answers no longer show that it forgot one of them. So it does not vote
-        in any term up to the one that it was in when they had answered.
+        If its disk was rolled back, only the other members know which terms it took part in. While it waits for
+        their answers it adopts newer terms, and then the answers no longer show that it had forgotten one of those
+        terms. So it does not vote in any term up to the term that it had when it was confirmed.
         """
         return self.confirmed and term > self._no_vote_up_to
 
     def requests(self, now: float, addr: str, term: int, others: list[str]) -> dict[str, LastSeenRequest]:
-        """Returns the members to ask now, each with its question; ``ask_at`` says when to call this again."""
+        """Returns a last-seen request, by node ID, for each member that does not know this node's data folder yet.
+
+        Also confirms this node if enough members have answered, and sets ``ask_at`` to the time for the next call.
+        """
         if self._asked_at is None:
             self._asked_at = now
         self._count(now, term, others)
@@ -216,7 +249,10 @@ class VotingEligibility:
         return {node_id: LastSeenRequest(addr, term, self._run, self._folder_id) for node_id in missing}
 
     def met(self, sender: str, run: int) -> None:
-        """Notes that a member asked in turn. After a restart it may not know this folder, so it is told again."""
+        """Records which process of ``sender`` has sent a last-seen request.
+
+        A new process may not know this node's data folder, so the member is sent a request again.
+        """
         if self._runs.get(sender) != run:
             self._runs[sender] = run
             self._informed.discard(sender)
@@ -224,7 +260,12 @@ class VotingEligibility:
     def answer(
         self, now: float, sender: str, reply: LastSeenReply, term: int, journal: RaftJournal, others: list[str]
     ) -> None:
-        """Takes one answer. Raises RaftStorageError if it knows of more than this node's disk holds."""
+        """Checks a member's last-seen reply against this node's term and log, and counts it towards this node's
+        confirmation.
+
+        If the reply shows that the disk was rolled back, it writes a file that prevents later starts, and raises
+        RaftStorageError.
+        """
         if reply.run != self._run or sender in self._informed:
             return
         what = _forgotten(reply, term, journal)
@@ -233,7 +274,8 @@ class VotingEligibility:
                 f"the raft data in {self._folder} was rolled back to an earlier state: {what} "
                 f"(known by {sender}). It must not vote with an incomplete log: {REJOIN_HINT}"
             )
-            # Stored, because at the next start perhaps only members answer that do not know this.
+            # The refusal is stored, because at the next start only members that do not know of the rollback may
+            # answer.
             with contextlib.suppress(StorageFullError):
                 self._disk.write_beside(self._folder / REFUSAL, problem.encode())
             raise RaftStorageError(problem)
@@ -242,7 +284,9 @@ class VotingEligibility:
         self._count(now, term, others)
 
     def _count(self, now: float, term: int, others: list[str]) -> None:
-        """Confirms this node once all have answered, or a majority has and the rest had the time to."""
+        """Allows this node to vote once all other members have answered, or once a majority has and the reply
+        timeout has passed.
+        """
         if self.confirmed:
             return
         answers = len(self._answered & set(others))
@@ -253,7 +297,9 @@ class VotingEligibility:
 
 
 def _forgotten(reply: LastSeenReply, term: int, journal: RaftJournal) -> str:
-    """Says what the answer knows that this node's disk does not hold; empty when there is nothing."""
+    """Returns a description of the term or entry that ``reply`` knows of and this node's disk lacks, or an empty
+    string if nothing is lacking.
+    """
     index, entry_term = reply.known_index, reply.known_entry_term
     if index > journal.last_index:
         return f"it ends at entry {journal.last_index}, and this manager had acknowledged {index}"

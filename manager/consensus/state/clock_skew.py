@@ -1,4 +1,4 @@
-"""When the clocks of nodes count as different, and which of them is taken to be right. Pure."""
+"""How far the nodes' clocks may differ, and which clock is taken to be right. Pure."""
 
 from collections.abc import Collection
 from statistics import median_high, median_low
@@ -7,5 +7,8 @@ MAX_SKEW_S = 60.0
 
 
 def usual_offset_s(offsets_s: Collection[float]) -> float:
-    """By how much most clocks are ahead of the leader's, given that of each node. In a tie the leader's counts."""
+    """Returns the median of the nodes' clock offsets from the leader's clock; positive means ahead.
+
+    Of two middle values, the one closer to the leader's clock counts. Returns 0 without any offsets.
+    """
     return min(median_low(offsets_s), median_high(offsets_s), key=abs) if offsets_s else 0.0

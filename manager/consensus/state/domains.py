@@ -9,14 +9,16 @@ from pyswarm.manager.consensus.state.view import View
 
 
 def taken_domains(view: View, service: Service) -> Iterator[tuple[Domain, Service]]:
-    """The service's domains that another service has too, each with that one."""
+    """Yields each domain of ``service`` that another service has too, together with that other service."""
     wanted = frozenset(service.endpoint.domains)
     for other in _others(view, service) if wanted else ():
         yield from ((domain, other) for domain in other.endpoint.domains if domain in wanted)
 
 
 def sharing_names(view: View, service_id: str, names: Iterable[str]) -> Iterator[tuple[str, Service]]:
-    """The other services that have one of these names, with whichever path."""
+    """Yields (name, service) for each domain of another service whose host name is in ``names``, whatever the
+    domain's path.
+    """
     wanted = frozenset(names)
     for other in view.services.values() if wanted else ():
         if other.id != service_id:
@@ -24,7 +26,9 @@ def sharing_names(view: View, service_id: str, names: Iterable[str]) -> Iterator
 
 
 def proxy_ports(service: Service, mode: str) -> list[PortConfig]:
-    """The proxy's ports that a service publishes in this mode."""
+    """Returns the service's TCP ports that are published in ``mode`` under a port number that the HTTP proxy
+    needs.
+    """
     return [
         port
         for port in service.endpoint.ports
@@ -33,8 +37,12 @@ def proxy_ports(service: Service, mode: str) -> list[PortConfig]:
 
 
 def port_conflicts(view: View, service: Service, mode: str) -> Iterator[tuple[PortConfig, Service, Service]]:
-    """Each of the proxy's ports that is published in this mode, with the service that publishes it and one that
-    has a domain. At least one of the two is ``service``, of which ``view`` may hold an older state."""
+    """Yields each conflict between a port published in ``mode`` and the HTTP proxy, which needs that port for a
+    domain.
+
+    A conflict is (port, the service that publishes it, a service that has a domain). At least one of the two
+    services is ``service``, of which ``view`` may hold an older version.
+    """
     own = proxy_ports(service, mode)
     if not own and not service.endpoint.domains:
         return
@@ -46,9 +54,10 @@ def port_conflicts(view: View, service: Service, mode: str) -> Iterator[tuple[Po
 
 
 def domain_clash(view: View, service: Service) -> TransactionOutcome | None:
-    """Says why a service cannot be stored with its domains; None when it can.
+    """Returns a conflict if the service cannot be stored with its domains, or None if it can.
 
-    At the same moment another service got the domain or a port of the proxy, or the secret was removed.
+    A conflict means that, at the same moment, another service got the domain or a port of the proxy, or that a
+    secret of the domains was removed.
     """
     for secret_id in (service.endpoint.domain_certificate, service.endpoint.domain_options.auth):
         if secret_id and secret_id not in view.secrets:

@@ -1,15 +1,16 @@
 """The format of log entries, results and snapshots. Pure.
 
-An entry holds whole new objects and the versions they replace, never an operation to evaluate again, so that every
-manager that applies it comes to the same state whatever its own clock, settings or code say. Several transactions
+An entry holds whole new objects and the versions that they replace, never an operation to evaluate again. So every
+manager that applies it reaches the same state, whatever its own clock, settings or code say. Several transactions
 share one entry; each is checked, applied and answered on its own.
 
-The structs are encoded as arrays: a later version may append fields with defaults, and old entries still decode.
-Anything else needs a new ``SCHEMA``.
+The structs are encoded as arrays. A later version may append fields with defaults, and old entries still decode.
+Any other change needs a new ``SCHEMA``.
 
-So does a new field, kind or value in ``common.types``, although old entries decode: a manager drops the fields
-that it does not know, and would store something else than the others. Only entries with something new get the new
-number, and only once all managers read it: docs/design/raft.md, "Managers of two releases".
+A new field, kind or value in ``common.types`` needs a new ``SCHEMA`` too, although old entries decode. A manager
+drops the fields that it does not know, and so would store other objects than the other managers. Only entries with
+something new get the new number, and only once all managers can read it: see docs/design/raft.md, "Managers of two
+releases".
 """
 
 import itertools
@@ -53,20 +54,24 @@ KINDS: dict[str, type[Stored]] = {
     "deployment-file": DeploymentFile,
     "project-lock": ProjectLock,
 }
-#: The kinds that every release knows. It cannot read a snapshot that names any other, even without objects.
+#: The kinds that every release knows. An earlier release cannot read a snapshot that names a kind unknown to it,
+#: even if there are no objects of that kind.
 FIRST_KINDS = frozenset({"cluster", "node", "network", "secret", "config", "service", "task", "volume"})
 _KIND_OF: dict[type[object], str] = {cls: kind for kind, cls in KINDS.items()}
 _NIL = msgspec.Raw(b"\xc0")
 #: MessagePack's header for an array of two.
 _SHORT_HEADER = 0x92
-#: MessagePack's first bytes of a map: with a length of up to 15 in it, and with two more bytes for that.
+#: MessagePack's first byte of a map. The short form has a length of up to 15 in the same byte, and the long form
+#: has the length in the next two bytes.
 _SHORT_MAP, _LONG_MAP = 0x80, 0xDE
 #: The most objects that one piece of a snapshot holds.
 SNAPSHOT_SLICE = 64
 
 
 class ObjectChange(msgspec.Struct, frozen=True, array_like=True):
-    """One object created, updated or deleted. ``replaces`` is the version the proposer saw, 0 on create."""
+    """The creation, update or deletion of one object. ``replaces`` is the version that the proposer saw, or 0 for
+    a creation.
+    """
 
     op: str
     kind: str
@@ -76,12 +81,12 @@ class ObjectChange(msgspec.Struct, frozen=True, array_like=True):
 
 
 class TransactionRecord(msgspec.Struct, frozen=True, array_like=True):
-    """Changes that take effect together or not at all.
+    """One transaction in a log entry: changes that take effect together or not at all.
 
-    A record whose request id was applied before is answered with the outcome it had then.
+    A record whose request ID was applied before is answered with the outcome that it had then.
 
-    ``notes`` are kept when the changes took effect: who asked for them (``manager.access.audit``). No decision
-    depends on notes, so managers of the first release may skip them, and they raise no format.
+    ``notes`` are audit entries (``manager.access.audit``), which are kept if the changes take effect. No decision
+    depends on them, so managers of the first release may skip them, and they need no newer format.
     """
 
     request_id: str
@@ -90,14 +95,18 @@ class TransactionRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Envelope(msgspec.Struct, frozen=True, array_like=True):
-    """A whole log entry or snapshot: the body is read only when the schema is known."""
+    """Wraps a log entry or snapshot with its format number, ``schema``. The body is decoded only if this release
+    knows that format.
+    """
 
     schema: int
     body: msgspec.Raw
 
 
 class TransactionOutcome(msgspec.Struct, frozen=True, array_like=True):
-    """What became of a transaction: ``ok`` (index), ``error`` (code, message) or ``conflict`` (message)."""
+    """The result of applying a transaction. ``status`` is ``ok`` (with ``index``), ``error`` (with ``code`` and
+    ``message``) or ``conflict`` (with ``message``).
+    """
 
     status: str
     index: int = 0
@@ -106,8 +115,10 @@ class TransactionOutcome(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SnapshotBody(msgspec.Struct, frozen=True, array_like=True):
-    """The whole state at ``index``; ``recent`` is the window of answered request ids, oldest first, as are the
-    ``notes`` of changes."""
+    """The content of a snapshot: all objects at log index ``index``, by kind.
+
+    ``recent`` has the latest request IDs with their outcomes, and ``notes`` the audit entries, both oldest first.
+    """
 
     index: int
     objects: dict[str, list[msgspec.Raw]]
@@ -124,16 +135,16 @@ _snapshot = msgspec.msgpack.Decoder(SnapshotBody)
 
 
 def kind_of(obj: Stored) -> str:
-    """Returns ``task`` for a Task, and so on."""
+    """Returns the name of the object's kind in the store, such as ``task`` for a Task."""
     return _KIND_OF[type(obj)]
 
 
 def encode_object(obj: Stored) -> msgspec.Raw:
-    """Encodes an object as it stands in entries and snapshots."""
+    """Returns the object's MessagePack encoding, as log entries and snapshots contain it."""
     data = _encoder.encode(obj)
     if isinstance(obj, Cluster | Service) and data[0] == _LONG_MAP and data[1:3] < b"\x00\x10":
         # msgspec chooses the header by the number of fields that the type has, which was smaller in the first
-        # release. What has the same content has the same bytes.
+        # release. The short header is restored so that the same content has the same bytes in both releases.
         data = bytes([_SHORT_MAP | data[2]]) + data[3:]
     return msgspec.Raw(data)
 
@@ -144,12 +155,16 @@ def decode_object(kind: str, raw: msgspec.Raw) -> Stored:
 
 
 def encode_record(record: TransactionRecord) -> bytes:
-    """Encodes one transaction, to be put into an entry. Without notes it is what the first release writes."""
+    """Encodes one transaction for a log entry. Without notes, the bytes are the same as those of the first
+    release.
+    """
     return _encoder.encode(record if record.notes else (record.request_id, record.changes))
 
 
 def encode_entry(records: Sequence[bytes], schema: int = 1) -> bytes:
-    """Makes a log entry of encoded transactions; ``schema`` is the newest of theirs."""
+    """Returns a log entry with the encoded transactions ``records``. ``schema`` must be the newest format among
+    them.
+    """
     body = _encoder.encode([msgspec.Raw(record) for record in records])
     return _encoder.encode(Envelope(schema=schema, body=msgspec.Raw(body)))
 
@@ -160,9 +175,9 @@ def decode_entry(data: bytes) -> tuple[TransactionRecord, ...]:
 
 
 def schema_of(data: bytes) -> int:
-    """Returns the format of an entry or a snapshot that could be read, without decoding it.
+    """Returns the format number of an entry or snapshot that is known to be well-formed, without decoding it.
 
-    The number follows the envelope's header, which is a short one in entries and that of ``_array_header`` in
+    The number follows the envelope's array header, which is short in entries and long (``_array_header``) in
     snapshots.
     """
     return data[1] if data[0] == _SHORT_HEADER else data[len(_array_header(2))]
@@ -174,7 +189,7 @@ def encode_outcomes(outcomes: Sequence[TransactionOutcome]) -> bytes:
 
 
 def decode_outcomes(data: bytes) -> tuple[TransactionOutcome, ...]:
-    """Reverses ``encode_outcomes``."""
+    """Decodes the result of applying a log entry, which has one outcome for each transaction."""
     return _outcomes.decode(data)
 
 
@@ -185,10 +200,11 @@ def snapshot_pieces(
     schema: int = 1,
     notes: Sequence[bytes] = (),
 ) -> Iterator[bytes]:
-    """Yields a snapshot: an ``Envelope`` with a ``SnapshotBody``, in pieces of a bounded number of objects.
+    """Yields the bytes of a snapshot, an ``Envelope`` with a ``SnapshotBody``, in pieces of a bounded number of
+    objects.
 
-    ``schema`` is the newest format of an object in it. Encoding everything in one call would hold the interpreter
-    for as long as that takes, and with it the manager's loop, whichever thread encodes.
+    ``schema`` is the newest format of any object in it. Encoding everything in one call would hold the GIL for
+    that long, and so block the manager's event loop, whichever thread encodes.
     """
     yield _array_header(2) + _encoder.encode(schema)
     yield _array_header(4 if notes else 3) + _encoder.encode(index) + _map_header(len(tables))
@@ -221,6 +237,9 @@ def decode_snapshot(data: bytes) -> SnapshotBody:
 
 
 def _open(data: bytes) -> msgspec.Raw:
+    """Returns the body of an entry or snapshot. Raises NewerRelease if its format is newer than this release can
+    read.
+    """
     envelope = _envelope.decode(data)
     if envelope.schema > SCHEMA:
         raise NewerRelease(f"format {envelope.schema}")

@@ -1,4 +1,4 @@
-"""What watchers of the store receive. Pure."""
+"""The event that watchers of the store receive for each changed object. Pure."""
 
 from typing import Literal
 
@@ -8,7 +8,9 @@ from pyswarm.manager.consensus.state.entry import Stored
 
 
 class Event(msgspec.Struct, frozen=True):
-    """One object changed: ``old`` is None on create, ``new`` on remove."""
+    """The creation, update or removal of one stored object. ``old`` is None for a creation, and ``new`` is None
+    for a removal.
+    """
 
     action: Literal["create", "update", "remove"]
     old: Stored | None
@@ -16,7 +18,7 @@ class Event(msgspec.Struct, frozen=True):
 
     @property
     def obj(self) -> Stored:
-        """The object as it is now, or as it last was."""
+        """The object after the change, or its last state if it was removed."""
         found = self.new if self.new is not None else self.old
         assert found is not None  # noqa: S101 - one of them is always set
         return found

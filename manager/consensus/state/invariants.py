@@ -1,4 +1,8 @@
-"""What must hold in every state: checked for each new object at apply, and for all objects by tests. Pure."""
+"""The invariants of the store. Pure.
+
+``clash_of`` and ``removal_clash_of`` check each change when it is applied. ``problems_of`` checks the whole state,
+for tests.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -25,10 +29,11 @@ from pyswarm.manager.consensus.state.view import LiveView, View
 
 
 def clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
-    """Says why ``obj`` cannot be stored beside the others; None when it can.
+    """Returns the outcome that refuses ``obj`` if storing it would break an invariant, or None if it can be
+    stored.
 
-    A taken name is the caller's error. If two proposers chose the same address, subnet, VNI, port or domain at
-    the same moment, neither made an error: the second gets a conflict, and chooses again.
+    A name that is taken is the caller's error. If two proposers chose the same address, subnet, VNI, port or
+    domain at the same moment, neither made an error: the second gets a conflict, and chooses again.
     """
     if has_unique_name(obj) and any(
         holder.id != obj.id for holder in view.tables[kind_of(obj)].named(name_of(obj))
@@ -52,7 +57,11 @@ def clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
 
 
 def _version_clash(view: LiveView, file: Secret | Config) -> TransactionOutcome | None:
-    """A later version needs its secret or config, and the first one is kept while a service has it."""
+    """Returns a conflict if this version of a secret or config cannot be stored, or None if it can.
+
+    A later version needs its secret or config to exist. The first version's content cannot be dropped, which sets
+    ``number`` to 0, while a service uses it.
+    """
     if file.number > 1 and file_object(view, key_of(file)[0], file_of(file.id)) is None:
         return TransactionOutcome("conflict", message=f"{kind_of(file)} {file_of(file.id)} is gone")
     if not file.number:
@@ -61,6 +70,7 @@ def _version_clash(view: LiveView, file: Secret | Config) -> TransactionOutcome 
 
 
 def _in_use(file: Secret | Config, users: Iterable[Service]) -> TransactionOutcome | None:
+    """Returns a conflict that names the first of ``users``, or None if there are no users."""
     for service in users:
         return TransactionOutcome(
             "conflict", message=f"{kind_of(file)} {file.id} is in use by service {service.id}"
@@ -79,9 +89,10 @@ def _service_clash(view: LiveView, service: Service) -> TransactionOutcome | Non
 
 
 def removal_clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
-    """Says why ``obj`` cannot be removed; None when it can.
+    """Returns a conflict if ``obj`` cannot be removed, or None if it can.
 
-    A service that began to use it at the same moment wins, and volumes are removed or marked before their node.
+    A secret or config stays if a service has begun to use it at the same moment, or if it has later versions. A
+    node stays until its volumes are removed, or marked as volumes of a removed node.
     """
     if isinstance(obj, (Secret, Config)):
         if obj.number > 1:
@@ -97,6 +108,9 @@ def removal_clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
 
 
 def _address_clash(view: LiveView, object_id: str, wanted: Iterable[AddressKey]) -> TransactionOutcome | None:
+    """Returns a conflict if a task or service other than ``object_id`` holds one of the ``wanted`` addresses, or
+    else None.
+    """
     for network_id, addr in wanted:
         for holder in (view.tasks.by_address(network_id, addr), view.services.by_vip(network_id, addr)):
             if holder is not None and holder.id != object_id:
@@ -106,6 +120,7 @@ def _address_clash(view: LiveView, object_id: str, wanted: Iterable[AddressKey])
 
 
 def _network_clash(view: View, network: Network) -> TransactionOutcome | None:
+    """Returns a conflict if another network has the same VNI or an overlapping subnet, or else None."""
     subnet = _subnet(network)
     for other in view.networks.values():
         if other.id == network.id:
@@ -127,7 +142,7 @@ def _subnet(network: Network) -> IPv4Network | None:
 
 
 def problems_of(view: LiveView) -> Iterator[str]:
-    """Yields a sentence for each invariant that does not hold."""
+    """Yields a sentence for each violation of the store's invariants."""
     for table in view.tables.values():
         yield from table.problems()
         for obj in table.values():
@@ -167,8 +182,11 @@ def _version_problems(view: LiveView) -> Iterator[str]:
 
 
 def _mode_problems(view: LiveView) -> Iterator[str]:
-    """Checks that a global service has at most two tasks on a node, while one replaces the other, and that no task
-    belongs to a run of a job that is still to come."""
+    """Yields a sentence for each task of a job's run that has not begun, and for each node with more than two
+    current tasks of a global service.
+
+    Two tasks are allowed, because one may be replacing the other.
+    """
     on_node: Counter[tuple[str, str]] = Counter()
     for task in view.tasks.values():
         if not task.slot and task.node_id and task.is_wanted and not task.status.state.ended:
@@ -224,6 +242,7 @@ def _volume_problems(view: View) -> Iterator[str]:
 
 
 def _holder_problems(view: LiveView, network_id: str, addr: str, holder: str) -> Iterator[str]:
+    """Yields a sentence if ``holder``'s address is outside the network's subnet or is the network's gateway."""
     network = view.networks.get(network_id)
     if network is None:
         return

@@ -1,7 +1,9 @@
-"""What the leader's loops have in common: read everything once, then follow the changes.
+"""The base of the leader's loops, which read the whole store once and then follow its changes.
 
-snapshot -> subscribe -> reconcile all -> handle(event) -> tick. A gap in the subscription starts it over. The loss
-of leadership ends it without an error, because whoever runs the loop learns of it, too, and stops the loop anyway.
+A loop subscribes to the store, and calls ``begin`` and ``tick``. For each batch of changes it then calls
+``handle`` for every event, and ``tick`` once. A gap in the subscription starts the loop over. The loss of
+leadership ends it without an error, because whoever runs the loop learns of the loss too, and stops the loop
+anyway.
 """
 
 import asyncio
@@ -21,14 +23,14 @@ from pyswarm.manager.consensus.state.watch import Watch
 log = get_logger("loop")
 
 RETRY_DELAY_S = 0.2
-#: How long a planner may keep the loop to itself.
+#: How long a computation may run before it yields to the event loop.
 SLICE_S = 0.01
 
 
 class Slices:
-    """Makes a planner give way to the event loop every 10 ms.
+    """Lets a long computation yield to the event loop every 10 ms, if it calls ``pause`` often.
 
-    It reads the machine's own clock on purpose: this is about the event loop, not about the cluster's time.
+    It reads the machine's real clock on purpose: this is about the event loop, not about the cluster's time.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -36,14 +38,14 @@ class Slices:
         self._began_s = time.monotonic()
 
     async def pause(self) -> None:
-        """Lets others run, if this slice is used up."""
+        """Yields to the event loop if ``SLICE_S`` has passed since the last time that this method yielded."""
         if time.monotonic() - self._began_s >= SLICE_S:
             await self._clock.sleep(0)
             self._began_s = time.monotonic()
 
 
 class WakeTimer:
-    """Calls ``wake`` once at the earliest time it was set to."""
+    """A one-shot timer that calls ``wake`` at the earliest of the times that it was set to."""
 
     def __init__(self, name: str, clock: Clock, wake: Callable[[], None]) -> None:
         self._clock = clock
@@ -53,7 +55,7 @@ class WakeTimer:
         self._sleeping: asyncio.Task[None] | None = None
 
     def set_in(self, delay_s: float) -> None:
-        """Has ``wake`` called in ``delay_s`` seconds, unless it will be called earlier anyway."""
+        """Schedules ``wake`` in ``delay_s`` seconds, unless it is scheduled for an earlier time already."""
         due_s = self._clock.monotonic() + max(delay_s, 0.0)
         if self._due_s is not None and self._due_s <= due_s:
             return
@@ -73,7 +75,9 @@ class WakeTimer:
 
 
 class StoreLoop(ABC):
-    """A component that runs on the leader. This class follows the store; subclasses decide what to do."""
+    """The base class of the leader's reconciliation loops. It follows the store's changes, and calls the
+    subclass's ``begin``, ``handle`` and ``tick``.
+    """
 
     name = "loop"
 
@@ -109,22 +113,27 @@ class StoreLoop(ABC):
             await timer.stop()
 
     def wake_in(self, delay_s: float) -> None:
-        """Has ``tick`` called again after this time, even if nothing changes."""
+        """Schedules a call of ``tick`` in ``delay_s`` seconds at the latest, even if the store does not change."""
         if self._timer is not None:
             self._timer.set_in(delay_s)
 
     @abstractmethod
     async def begin(self, view: View) -> None:
-        """Forgets everything and takes in the present state.
+        """Resets the loop's own state and rebuilds it from ``view``. Called whenever a subscription to the store
+        starts.
 
-        ``view`` shows the state at the start of the subscription only until the first ``await``: copy what is
-        needed before.
+        ``view`` shows the state at the start of the subscription only until the first ``await``, so copy what is
+        needed before that.
         """
 
     @abstractmethod
     def handle(self, event: Event) -> None:
-        """Takes in one change."""
+        """Updates the loop's own state for one change in the store. ``tick`` is called after each batch of
+        changes.
+        """
 
     @abstractmethod
     async def tick(self) -> None:
-        """Does what is to be done now."""
+        """Does the loop's pending work. Called after ``begin``, after each batch of changes, and when ``wake_in``
+        asked for it.
+        """

@@ -1,7 +1,8 @@
-"""The replicated state machine: applies entries, writes and reads snapshots, checks itself.
+"""The replicated state machine: applies entries, writes and reads snapshots, and validates the state.
 
-``apply`` raises nothing but NewerRelease. Any other exception would stop all managers at the same entry, and again
-at each start. A manager that is too old for an entry would apply it otherwise than the others, and has to stop.
+``apply`` raises nothing but NewerRelease. Any other exception would hit all managers at the same entry, and again
+at each start. NewerRelease is needed because a manager that is too old for an entry would apply it differently
+from the other managers, and so has to stop.
 """
 
 import time
@@ -26,7 +27,7 @@ DEDUPE_WINDOW = 4096
 
 
 class CorruptStateError(PyswarmError):
-    """A snapshot cannot be read. The manager must not go on with half a state."""
+    """A snapshot of the store cannot be decoded. The manager must not go on with an incomplete state."""
 
     code = "state_damaged"
 
@@ -37,19 +38,26 @@ class _EntryRefused(Exception):
 
 
 class Machine:
-    """The state, and the outcomes of the last requests. Both depend on the log entries alone."""
+    """Holds the cluster's objects and the outcomes of recent requests, and applies log entries to them.
+
+    Both depend on the log entries alone, so they are the same on every manager.
+    """
 
     def __init__(self) -> None:
         self.view = LiveView()
         #: The newest format of what was restored and applied: a manager that receives this log has to read it.
         self.read = 1
-        #: Who changed what, encoded by ``manager.access.audit``; the oldest first.
+        #: The audit entries, as ``manager.access.audit`` has encoded them, oldest first.
         self.notes = Notes()
         self._recent: OrderedDict[str, TransactionOutcome] = OrderedDict()
         self._shared = SharedParts()
 
     def apply(self, index: int, command: bytes) -> tuple[bytes, tuple[Event, ...]]:
-        """Applies one entry; returns the encoded outcomes and what changed. Changes nothing if it raises."""
+        """Applies one log entry. Returns the encoded outcome of each transaction, and an event for each changed
+        object.
+
+        Raises NewerRelease, without changing anything, for an entry of a newer format.
+        """
         try:
             records, schema = fmt.decode_entry(command), fmt.schema_of(command)
         except (*UNREADABLE_DATA, IndexError) as exc:
@@ -65,6 +73,11 @@ class Machine:
     def _apply_record(
         self, version: Version, record: TransactionRecord, events: list[Event]
     ) -> TransactionOutcome:
+        """Applies one transaction completely or not at all, adds its changes to ``events``, and returns its
+        outcome.
+
+        A request ID that was applied recently gets its earlier outcome, and changes nothing.
+        """
         index = version.index
         known = self._recent.get(record.request_id)
         if known is not None:
@@ -89,6 +102,9 @@ class Machine:
         return outcome
 
     def _perform(self, version: Version, change: ObjectChange) -> Event:
+        """Applies one object's change and returns its event. Raises _EntryRefused for an outdated version or a
+        broken invariant.
+        """
         index = version.index
         table = self.view.tables[change.kind]
         old = table.get(change.id)
@@ -169,10 +185,10 @@ class Machine:
 
 
 def _yielding(pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Yields ``pieces`` and lets other threads run after each.
+    """Yields ``pieces``, and releases the GIL after each piece so that other threads can run.
 
-    Otherwise a loop that wakes up would wait for the interpreter's whole switch interval, each time. No call into
-    C lasts longer than one piece.
+    Otherwise the event loop would wait for the interpreter's whole switch interval each time that it wakes up. No
+    call into C lasts longer than one piece.
     """
     for piece in pieces:
         yield piece

@@ -8,9 +8,10 @@ from pyswarm.manager.consensus.state.view import View
 
 
 def port_clash(view: View, service: Service) -> TransactionOutcome | None:
-    """Says why a service cannot be published as it is to be; None when it can.
+    """Returns a conflict if the service's ports cannot be published, or None if they can.
 
-    Two services were given one port at the same moment, or the service's network went away.
+    A conflict means that another service got one of the ports at the same moment, or that the service's mesh
+    network was removed.
     """
     network_id = service.endpoint.mesh_network_id
     if network_id and network_id not in view.networks:
@@ -33,7 +34,9 @@ def port_clash(view: View, service: Service) -> TransactionOutcome | None:
 
 
 def mesh_index_clash(view: View, node: Node) -> TransactionOutcome | None:
-    """Says why a node cannot have its number in the mesh: another node has it. None when it can."""
+    """Returns a conflict if the node is being given a number in the routing mesh that another node has, or else
+    None.
+    """
     before = view.nodes.get(node.id)
     if not node.mesh_index or (before is not None and before.mesh_index == node.mesh_index):
         return None
@@ -46,7 +49,9 @@ def mesh_index_clash(view: View, node: Node) -> TransactionOutcome | None:
 
 
 def mesh_problems(view: View) -> Iterator[str]:
-    """Yields a sentence for each of these invariants that does not hold."""
+    """Yields a sentence for each service whose published ports clash, and for each mesh number that two nodes
+    share.
+    """
     for service in view.services.values():
         clash = port_clash(view, service)
         if clash is not None:

@@ -12,9 +12,10 @@ from pyswarm.manager.consensus.state.store import Store
 
 
 class StoreMetrics(Collector):
-    """Objects by kind, tasks by state, and how far the log is applied.
+    """A Prometheus collector for the number of objects by kind, the number of tasks by state, and the applied log
+    index.
 
-    Prometheus may ask on another thread, so this works on a copy of the tables' contents.
+    Prometheus may ask on another thread, so the tasks are copied before they are counted.
     """
 
     def __init__(self, store: Store, collectors: CollectorRegistry) -> None:
@@ -22,7 +23,7 @@ class StoreMetrics(Collector):
         collectors.register(self)
 
     def collect(self) -> Iterable[GaugeMetricFamily]:
-        """Counts everything once."""
+        """Yields the store's metrics, counted from its current state."""
         view = self._store.view
         objects = GaugeMetricFamily("pyswarm_store_objects", "Objects in the store", labels=["kind"])
         for table in (

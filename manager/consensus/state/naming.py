@@ -1,4 +1,4 @@
-"""What objects are called, and which names must be unique. Pure."""
+"""The names of stored objects, and which names must be unique. Pure."""
 
 from collections.abc import Iterable
 
@@ -11,7 +11,9 @@ from pyswarm.manager.consensus.state.entry import Stored
 
 
 def name_of(obj: Stored) -> str:
-    """Returns the name people use; empty when the kind has none. A node is called by its hostname."""
+    """Returns the object's user-visible name, or an empty string for a kind that has none. A node's name is its
+    hostname.
+    """
     if isinstance(obj, (Service, Network, Secret, Config, Volume, Operation, Backup, Deployment)):
         return obj.spec.name
     if isinstance(obj, Node):
@@ -20,24 +22,27 @@ def name_of(obj: Stored) -> str:
 
 
 def node_ref(node: Node, nodes: Iterable[Node]) -> str:
-    """Returns what a suggested command calls a node: its name, or its id if another of the ``nodes`` has that name
-    too, as when a host has joined again."""
+    """Returns the name or ID by which a suggested command should refer to a node.
+
+    That is the ID if the node has no name, or if another of ``nodes`` has the same name, as when a host has joined
+    again.
+    """
     name = name_of(node)
     is_shared = any(other.id != node.id and name_of(other).casefold() == name.casefold() for other in nodes)
     return name if name and not is_shared else node.id
 
 
 def has_unique_name(obj: Stored) -> bool:
-    """Whether no other object of this kind may have the same name.
+    """Returns whether the store requires the object's name to be unique within its kind.
 
-    That is so for everything users name, except volumes: their names are unique on one node only, and differ by
-    case there. Hosts are named by their owners, and two may share a hostname.
+    That is so for services, networks, secrets and configs. Volume names are unique on one node only, where they
+    are case-sensitive. Two nodes may share a hostname.
     """
     return isinstance(obj, (Service, Network, Secret, Config))
 
 
 def taken_message(obj: Stored) -> str:
-    """Returns Docker's words for a name that is in use."""
+    """Returns Docker's error message for an object whose name is already in use."""
     if isinstance(obj, Network):
         return f"network with name {obj.spec.name} already exists"
     if isinstance(obj, (Secret, Config)):

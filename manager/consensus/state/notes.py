@@ -17,12 +17,16 @@ _decoder = msgspec.msgpack.Decoder(ClusterEvent)
 
 
 def is_refusal(event: ClusterEvent) -> bool:
-    """Whether an entry of the audit trail is about a request that failed."""
+    """Returns whether an entry of the audit trail records a request that was denied or failed."""
     return event.attributes.get("result", "ok") != "ok"
 
 
 class Notes:
-    """Encoded ``ClusterEvent``s, iterated in the order in which they were added."""
+    """Holds the newest entries of the audit trail, as encoded ``ClusterEvent``s, and iterates over them oldest
+    first.
+
+    Changes and refusals have separate limits.
+    """
 
     def __init__(self, notes: Iterable[bytes] = ()) -> None:
         self._positions = count()
@@ -31,7 +35,9 @@ class Notes:
         self.extend(notes)
 
     def extend(self, notes: Iterable[bytes]) -> None:
-        """Adds notes, and drops the oldest of the same class beyond the limit. Raises nothing."""
+        """Adds audit entries. Beyond the limit, a change evicts the oldest change and a refusal the oldest
+        refusal. Never raises.
+        """
         for note in notes:
             kept = self._refusals if _notes_refusal(note) else self._changes
             kept.append((next(self._positions), note))

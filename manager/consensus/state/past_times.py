@@ -1,7 +1,7 @@
-"""Finds and replaces the times at which stored objects say that something has happened. Pure.
+"""Finds and replaces the timestamps of past events in stored objects. Pure.
 
-A leader whose clock is ahead stores such times in the future. After the correction they would count as newer than
-all that follows, and whatever waits for an interval after them would wait until that future.
+A leader whose clock is ahead stores such timestamps in the future. After the clock is corrected, they would count
+as newer than all later events, and whatever waits for an interval after them would wait until that future.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -15,20 +15,21 @@ from pyswarm.common.types.domain_certificate import DomainCertificate
 
 T = TypeVar("T")
 
-#: The fields that a leader fills from its clock when something happens. Deadlines are up to those who set them.
+#: The fields that a leader fills from its clock when something happens. Deadlines are not listed: the code that
+#: sets a deadline has to deal with a wrong clock itself.
 PAST_FIELDS = frozenset({
     "at", "checked_at", "completed_at", "copied_at", "created_at", "dependencies_met", "ended_at",
     "failing_since", "last_execution", "last_seen_at", "outdated_at", "previous_dependencies_met", "redated_at",
     "resolved_at", "restored_at", "running_since", "seen_at", "since", "started_at", "unchanged_at",
     "updated_at", "verified_at",
 })  # fmt: skip
-#: These are large, and have no times.
+#: Fields that are not searched, because they are large and have no timestamps.
 _SKIPPED = frozenset({"spec", "previous_spec", "description", "endpoint"})
 _STEP = timedelta(microseconds=1)
 
 
 def past_times(value: object) -> Iterator[datetime]:
-    """All such times in a stored object."""
+    """Yields the timestamps of past events (``PAST_FIELDS``) in a stored object and its nested structs."""
     for name, part in _fields(value):
         if not isinstance(part, datetime):
             for each in part if isinstance(part, tuple) else (part,):
@@ -38,12 +39,17 @@ def past_times(value: object) -> Iterator[datetime]:
 
 
 def corrections(times: Collection[datetime], before: datetime) -> dict[datetime, datetime]:
-    """Maps the times to moments just ``before`` another, in the same order."""
+    """Returns a replacement for each of ``times``. The replacements lie just before ``before``, a microsecond
+    apart, in the original order.
+    """
     return {time: before - rank * _STEP for rank, time in enumerate(sorted(times, reverse=True), 1)}
 
 
 def redated(value: T, corrected: Mapping[datetime, datetime]) -> T:
-    """The object with the corrected times."""
+    """Returns the object with the timestamps of its past events replaced according to ``corrected``.
+
+    A backup keeps its ``started_at``, and gets the corrected time as ``redated_at``.
+    """
     changes: dict[str, Any] = {}
     for name, part in _fields(value):
         if isinstance(part, tuple):
@@ -60,7 +66,11 @@ def redated(value: T, corrected: Mapping[datetime, datetime]) -> T:
 
 
 def _fields(value: object) -> Iterator[tuple[str, Any]]:
-    # A certificate's times belong to its deadlines, and its own plan drops those from the future.
+    """Yields the name and value of each field of a struct that is to be searched for timestamps; nothing for other
+    values.
+    """
+    # Certificates are skipped: their times belong to their deadlines, and their own planner drops times that lie
+    # in the future.
     if isinstance(value, msgspec.Struct) and not isinstance(value, DomainCertificate):
         is_redated = isinstance(value, Backup) and value.redated_at is not None
         for name in value.__struct_fields__:

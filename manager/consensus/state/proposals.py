@@ -9,7 +9,7 @@ from pyswarm.common.errors import OutcomeUnknown, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.manager.consensus.state.entry import TransactionOutcome, decode_outcomes, encode_entry
 
-#: An entry takes no more transactions above this size. One larger record still travels alone.
+#: The most bytes of transactions that are batched into one entry. A larger transaction gets an entry of its own.
 MAX_ENTRY_BYTES = 256_000
 MAX_QUEUED = 10_000
 
@@ -23,7 +23,9 @@ class _QueuedRecord(NamedTuple):
 
 
 class ProposalQueue:
-    """Sends records to Raft, one proposal at a time, and gives each record its own outcome."""
+    """Batches encoded transactions into log entries and proposes one entry at a time. Each caller gets its own
+    transaction's outcome.
+    """
 
     def __init__(self) -> None:
         self._propose: Propose | None = None
@@ -32,11 +34,14 @@ class ProposalQueue:
         self._draining = False
 
     def bind(self, propose: Propose) -> None:
-        """Sets how entries are proposed."""
+        """Sets the function that proposes an entry to Raft. Until then, ``submit`` raises Unavailable."""
         self._propose = propose
 
     async def submit(self, record: bytes, schema: int = 1) -> TransactionOutcome:
-        """Proposes ``record``, which has the format ``schema``. Raises what the proposal raises."""
+        """Queues an encoded transaction of format ``schema``, and returns its outcome once it is applied.
+
+        Raises Unavailable before ``bind`` or if the queue is full, and passes on Raft's errors.
+        """
         if self._propose is None:
             raise Unavailable("the manager is still starting")
         if len(self._queue) >= MAX_QUEUED:
@@ -58,6 +63,9 @@ class ProposalQueue:
             self._draining = False
 
     def _take(self) -> list[_QueuedRecord]:
+        """Removes and returns the queued transactions that fit into the next entry. Those of cancelled callers are
+        dropped.
+        """
         taken: list[_QueuedRecord] = []
         size = 0
         while self._queue and (not taken or size + len(self._queue[0].record) <= MAX_ENTRY_BYTES):
@@ -69,6 +77,7 @@ class ProposalQueue:
         return taken
 
     async def _send(self, propose: Propose, taken: list[_QueuedRecord]) -> None:
+        """Proposes ``taken`` as one log entry, and gives each waiting caller its outcome or the error."""
         if not taken:
             return
         try:

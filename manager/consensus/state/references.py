@@ -1,4 +1,4 @@
-"""Which services need which secrets and configs. Pure."""
+"""Looks up secrets and configs, their versions, and the services that use them. Pure."""
 
 from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.docker.secrets_configs import FileKey, FileKind, FileUse, file_keys, file_uses, key_of
@@ -7,12 +7,14 @@ from pyswarm.manager.consensus.state.view import View
 
 
 def file_object(view: View, kind: FileKind, object_id: str) -> Secret | Config | None:
-    """Returns the secret or config, or the version of one, with exactly this id."""
+    """Returns the secret or config, or the version of one, with exactly this ID; None if there is none."""
     return view.secrets.get(object_id) if kind == "secret" else view.configs.get(object_id)
 
 
 def file_content(view: View, kind: FileKind, version: str) -> Secret | Config | None:
-    """Returns the version of a secret or config with exactly this id, if it is kept."""
+    """Returns the version of a secret or config whose ID is ``version``, or None if its content is not stored any
+    more.
+    """
     found = file_object(view, kind, version)
     return found if found is not None and found.number else None
 
@@ -33,14 +35,17 @@ def missing_files(view: View, spec: ServiceSpec) -> list[FileUse]:
 
 
 def _has(file: Secret | Config, name: str) -> bool:
-    """Whether references with this name can mean this version."""
+    """Returns whether ``name``, with or without a version number, can refer to this version of a secret or
+    config.
+    """
     base, number = split_name(name)
     return number in (0, file.number) and split_name(file.spec.name)[0] == base
 
 
 def users_of(view: View, obj: Secret | Config, *, previous: bool = False) -> list[Service]:
-    """Returns the services whose present spec names a secret or config, in whichever version; with ``previous``
-    also those whose previous spec does."""
+    """Returns the services whose current spec uses any version of the secret or config. With ``previous``, a use
+    in the previous spec counts too.
+    """
     wanted = key_of(obj)[0], file_of(obj.id)
 
     def names(spec: ServiceSpec | None) -> bool:
@@ -50,23 +55,23 @@ def users_of(view: View, obj: Secret | Config, *, previous: bool = False) -> lis
 
 
 def certificate_users(view: View, obj: Secret | Config) -> list[Service]:
-    """Returns the services whose domains have their certificate from a secret, in whichever version."""
+    """Returns the services whose domains take their TLS certificate from any version of this secret."""
     wanted = file_of(obj.id)
     return [s for s in view.services.values() if s.endpoint.domain_certificate == wanted]
 
 
 def protected_by(view: View, obj: Secret | Config) -> list[Service]:
-    """Returns the services whose domains have their passwords from a secret, in whichever version."""
+    """Returns the services whose domains take their passwords from any version of this secret."""
     wanted = file_of(obj.id)
     return [s for s in view.services.values() if s.endpoint.domain_options.auth == wanted]
 
 
 def users_of_version(view: View, obj: Secret | Config) -> list[Service]:
-    """Returns the services whose present spec has the content of exactly this object."""
+    """Returns the services whose current spec uses exactly this version of a secret or config."""
     key = key_of(obj)
     return [s for s in view.services.values() if key in keys_in(s.spec)]
 
 
 def keys_in(spec: ServiceSpec) -> frozenset[FileKey]:
-    """Returns the versions of secrets and configs that a spec has."""
+    """Returns the kind and ID of each version of a secret or config that a service spec uses."""
     return file_keys(spec.task_template.container_spec)

@@ -9,27 +9,29 @@ from pyswarm.manager.consensus.state.transaction import Transaction
 
 
 class Requester(Protocol):
-    """Somebody who asked for a change."""
+    """The caller on whose behalf the store is changed. It authorizes each transaction and supplies its audit
+    entry.
+    """
 
-    #: Set once a change was stored with its note.
+    #: Whether a change was stored together with its audit entry. The store sets it.
     noted: bool
 
     def admit(self, tx: Transaction) -> None:
-        """Raises PermissionDenied if the transaction changes what they may not change."""
+        """Raises PermissionDenied if the transaction changes something that this requester may not change."""
         ...
 
     def note(self, tx: Transaction) -> bytes:
-        """What is kept about the change, as one MessagePack value."""
+        """Returns the audit entry for the transaction, as one MessagePack value."""
         ...
 
 
-#: None for what managers change by themselves.
+#: The current requester; None for changes that managers make on their own.
 REQUESTER: ContextVar[Requester | None] = ContextVar("requester", default=None)
 
 
 @contextmanager
 def acting_for(requester: Requester) -> Iterator[None]:
-    """Makes the changes within for ``requester``."""
+    """Attributes the store changes within the ``with`` block to ``requester``, for authorization and audit."""
     token = REQUESTER.set(requester)
     try:
         yield

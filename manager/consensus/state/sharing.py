@@ -1,8 +1,8 @@
-"""Keeps equal parts of tasks in memory only once: a service may have 100,000 tasks, all in memory.
+"""Keeps equal parts of tasks in memory only once, because a service may have 100,000 tasks.
 
-A task that was just decoded has copies of its own of everything: its spec, the texts and times of its status and
-history, the ids of its service and node. Kept like that it takes far more memory, and equal specs are recognised
-only by comparing them.
+A task that was just decoded has its own copy of everything: its spec, the texts and times of its status and
+history, and the IDs of its service and node. Stored like that it would take far more memory, and equal specs could
+be recognised only by comparing them.
 """
 
 import sys
@@ -15,15 +15,16 @@ from pyswarm.common.types import EPOCH, Service, Task, TaskEvent, TaskStatus, Ve
 from pyswarm.manager.consensus.state.entry import Stored
 from pyswarm.manager.consensus.state.view import View
 
-#: A limit above the number of kinds there are, so that no log entry can make the table grow for ever.
+#: The most kinds of task events that are cached. It exceeds the number of real kinds, and keeps log entries from
+#: growing the cache for ever.
 _MAX_KINDS = 32
 
 
 class SharedParts:
-    """Replaces parts of a task by equal ones that are in memory already. Values stay the same.
+    """Saves memory by replacing parts of a task with equal objects that are in memory already. No value changes.
 
-    It looks at the task's predecessor, its service, its node, and the last task stored, which is often of the same
-    transaction.
+    The equal objects come from the task's previous version, its service, its node, and the last task stored, which
+    is often of the same transaction.
     """
 
     def __init__(self) -> None:
@@ -32,7 +33,9 @@ class SharedParts:
         self._at = EPOCH
 
     def task(self, task: Task, old: Stored | None, view: View, version: Version) -> Task:
-        """Returns the task as it is to be stored, at ``version``; ``old`` is what it replaces."""
+        """Returns ``task`` with its version set to ``version``, and its parts replaced by shared equal objects.
+        ``old`` is the task's previous version.
+        """
         parts: dict[str, Any] = {"version": version, "updated_at": self._time(task.updated_at)}
         if isinstance(old, Task):
             self._as_before(task, old, parts)
@@ -55,6 +58,9 @@ class SharedParts:
         return replace(task, **parts)
 
     def _as_before(self, task: Task, old: Task, parts: dict[str, Any]) -> None:
+        """Adds to ``parts`` the values of ``old`` for fields that have not changed in ``task``, so that they are
+        reused.
+        """
         parts["id"] = old.id
         if task.created_at == old.created_at:
             parts["created_at"] = old.created_at
@@ -76,11 +82,15 @@ class SharedParts:
                 parts["service_labels"] = old.service_labels
 
     def _time(self, at: datetime) -> datetime:
+        """Returns a datetime equal to ``at``, reusing the object from the previous call if that is equal."""
         if at != self._at:
             self._at = at
         return self._at
 
     def _history(self, task: Task, known: tuple[TaskEvent, ...]) -> tuple[TaskEvent, ...]:
+        """Returns the task's history, built from the event objects in ``known`` and from cached events where they
+        are equal.
+        """
         if task.history[: len(known)] != known:
             known = ()
         newer = task.history[len(known) :]
@@ -97,6 +107,9 @@ class SharedParts:
 
 
 def _as_in_service(task: Task, service: Service, parts: dict[str, Any]) -> None:
+    """Adds to ``parts`` the service's own objects for the task's fields that equal them, such as the spec and
+    labels.
+    """
     parts["service_id"] = service.id
     if task.service_name == service.spec.name:
         parts["service_name"] = service.spec.name

@@ -22,7 +22,9 @@ T = TypeVar("T", bound=Stored)
 
 
 class StagedTable(Table[T]):
-    """A live table with a transaction's changes on top. In ``staged``, None stands for a deleted object."""
+    """A view of a live table with a transaction's uncommitted changes on top. In ``staged``, None stands for a
+    deleted object.
+    """
 
     def __init__(self, live: Table[T], make_table: Callable[[str], LiveTable[T]]) -> None:
         """``make_table`` makes an empty table of the same kind."""
@@ -34,7 +36,9 @@ class StagedTable(Table[T]):
         self._indexed: LiveTable[T] | None = None
 
     def stage(self, object_id: str, obj: T | None) -> None:
-        """Changes an object, or deletes it if ``obj`` is None."""
+        """Records ``obj`` as the transaction's new value for ``object_id``, or the object's deletion if ``obj`` is
+        None.
+        """
         self.staged[object_id] = obj
         if self._indexed is not None:
             if obj is None:
@@ -43,7 +47,7 @@ class StagedTable(Table[T]):
                 self._indexed.put(obj)
 
     def unstage(self, object_id: str) -> None:
-        """Forgets a change."""
+        """Discards the transaction's change to an object."""
         del self.staged[object_id]
         if self._indexed is not None:
             self._indexed.remove(object_id)

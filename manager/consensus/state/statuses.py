@@ -7,8 +7,11 @@ from pyswarm.manager.consensus.state.view import View
 
 
 def status_of(view: View, service: Service) -> ServiceStatus:
-    """The numbers of a service's tasks. Only the present run of a job counts. A task that is told to end, is
-    unhealthy or went down with its node does not count as running."""
+    """Returns the numbers of a service's running, desired and completed tasks.
+
+    Of a job, only the current run counts. A task does not count as running if it is told to stop, is unhealthy, or
+    went down with its node.
+    """
     run = None if service.job_status is None else service.job_status.job_iteration.index
     tasks = [task for task in view.tasks.by_service(service.id) if run is None or task.job_iteration == run]
     states = Counter(task.status.state for task in tasks)
@@ -21,7 +24,7 @@ def status_of(view: View, service: Service) -> ServiceStatus:
 
 
 def is_on_live_node(view: View, task: Task) -> bool:
-    """Whether the containers of the task's node run, as far as the managers know."""
+    """Returns whether the task's node exists and its containers still run, as far as the managers know."""
     node = view.nodes.get(task.node_id)
     return node is not None and (node.status.state is not NodeState.DOWN or node.runs_on)
 
@@ -41,10 +44,10 @@ def _desired(view: View, service: Service, tasks: list[Task]) -> int:
 
 
 def _on_each_node(view: View, tasks: list[Task]) -> int:
-    """How many tasks should run of a service that has one on each node.
+    """Returns the desired number of tasks of a global service or job, counted from ``tasks``.
 
-    One that is held, such as a restarted one during its delay, counts unless another runs on its node meanwhile.
-    A task on a node that is away may still run, but it is not counted as one that should run.
+    A task that is held back, such as during its restart delay, counts unless another task is to run on its node
+    meanwhile. A task on a node that is away may still run, but is not counted.
     """
     wanted = [task for task in tasks if task.is_wanted and not _is_away(view, task)]
     running = [task.node_id for task in wanted if task.desired_state is not TaskState.READY]

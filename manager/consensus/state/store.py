@@ -1,8 +1,9 @@
-"""The store: the cluster's objects, replicated by Raft, read in memory, changed by optimistic transactions.
+"""The store: the cluster's objects, replicated by Raft, read in memory, and changed by optimistic transactions.
 
-It belongs to one asyncio loop, on which Raft also calls ``apply`` and ``restore``. Reads cost nothing and see what
-this manager applied. A change is built on the current state, proposed with the versions it read, and checked again
-where it counts, at apply; when someone else was faster, it is built once more on what they left.
+The store belongs to one asyncio loop, on which Raft also calls ``apply`` and ``restore``. Reads cost nothing, and
+see what this manager has applied. A change is built on the current state, and is proposed with the versions of the
+objects that it replaces. The versions are checked when the entry is applied. If another change came first, the
+change is built again on the new state.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -39,7 +40,11 @@ Admit = Callable[[int], AbstractAsyncContextManager[None]]
 
 
 class Store:
-    """The cluster's objects. Also the state machine that Raft drives: ``apply``, ``snapshot``, ``restore``."""
+    """Holds the cluster's objects: ``view`` reads them, ``update`` changes them, and ``watch`` follows their
+    changes.
+
+    It is also the state machine that Raft drives, through ``apply``, ``snapshot`` and ``restore``.
+    """
 
     def __init__(self, clock: Clock, make_request_id: Callable[[], str] = new_id) -> None:
         self._clock = clock
@@ -49,15 +54,16 @@ class Store:
         self._watches: set[Watch] = set()
         self._admit: Admit = lambda _format: nullcontext()
         self._common_format: Callable[[], int] = lambda: NEWEST_FORMAT
-        #: What changes that were too large were about, with their reasons.
+        #: The subject and reason of each change that was skipped as too large, so that it is logged only once.
         self._left_out: set[tuple[str, str]] = set()
 
     def bind(
         self, propose: Propose, admit: Admit | None = None, common_format: Callable[[], int] | None = None
     ) -> None:
-        """Sets how changes are proposed; until then ``update`` raises Unavailable.
+        """Connects the store to Raft's ``propose``. Until then, ``update`` raises Unavailable for any change.
 
-        Without ``admit`` and ``common_format``, all managers are taken to read what this one writes.
+        ``admit`` guards the first change of a newer format, and ``common_format`` returns the newest format that
+        all managers read. Without them, all managers are assumed to read what this manager writes.
         """
         self._proposals.bind(propose)
         self._admit = admit or self._admit
@@ -65,27 +71,32 @@ class Store:
 
     @property
     def format(self) -> int:
-        """The format that a manager must read to have the present state."""
+        """The data format that a manager must be able to read to hold the current state."""
         return self._machine.view.format
 
     @property
     def log_format(self) -> int:
-        """The format that a manager must read to receive this one's log, which still has objects that are gone."""
+        """The data format that a manager must be able to read to receive this manager's log, which may still have
+        removed objects.
+        """
         return self._machine.read
 
     @property
     def view(self) -> View:
-        """The present state; take it again after an ``await``."""
+        """The current state. Read this property again after an ``await``, because a snapshot may have replaced the
+        view.
+        """
         return self._machine.view
 
     async def update(self, build: Callable[[Transaction], T], *, reason: str = "") -> T:
-        """Runs ``build`` on the present state, commits what it changed, and returns what it returned.
+        """Runs ``build`` in a transaction on the current state, commits its changes, and returns its result.
 
-        ``build`` runs at once, without waiting, and may run again: it must have no effect but on its transaction.
-        What it raises is passed on and nothing happens. Raises NotLeader and Unavailable when nothing was changed,
-        FailedPrecondition for what not every manager can read, OutcomeUnknown when the outcome cannot be known.
-        ``reason`` stands in errors and logs. The requester (``REQUESTER``) may deny the change, and audits
-        it.
+        ``build`` is synchronous and is run again after a conflict, so it must affect nothing but its transaction.
+        If it raises, the error is passed on and nothing is stored. The current requester (``REQUESTER``) may deny
+        the change, and supplies its audit entry. ``reason`` appears in errors and logs.
+
+        Raises NotLeader or Unavailable if nothing was changed, FailedPrecondition if not every manager can read
+        the change, and OutcomeUnknown if the change may have been stored.
         """
         requester = REQUESTER.get()
         for _ in range(MAX_ATTEMPTS):
@@ -115,27 +126,35 @@ class Store:
 
     @property
     def notes(self) -> Sequence[bytes]:
-        """The notes of the last changes, the oldest first."""
+        """The encoded entries of the audit trail, oldest first."""
         return tuple(self._machine.notes)
 
     async def note(self, notes: Sequence[bytes]) -> None:
-        """Keeps notes of what changed nothing here. Raises as ``update``."""
+        """Stores audit entries for requests that changed nothing in the store. Raises the same errors as
+        ``update``.
+        """
         record = TransactionRecord(self._make_request_id(), (), tuple(map(msgspec.Raw, notes)))
         await self._proposals.submit(encode_record(record))
 
     def _admitted(self, newest: int) -> AbstractAsyncContextManager[None]:
+        """Returns the context in which to store a change of format ``newest``. It checks the other managers only
+        if that format is new to the store.
+        """
         return self._admit(newest) if newest > 1 and newest > self.format else nullcontext()
 
     def can_store(self, number: int) -> bool:
-        """Whether every manager is known to read this format.
+        """Returns whether data of format ``number`` may be stored: all managers are known to read it, or the store
+        has such data already.
 
-        For fields that nobody asked for by name: during an upgrade they are left out, and the change is stored as
-        the earlier release would store it.
+        Use it for fields that no user has asked for. During an upgrade they are left out, and the change is stored
+        as the earlier release would store it.
         """
         return number <= self._common_format() or number <= self.format
 
     async def require_readers(self, newest: int) -> None:
-        """Raises what ``update`` would for a change of this format, if not every manager reads it."""
+        """Raises FailedPrecondition, as ``update`` would, if a change of format ``newest`` cannot be stored
+        because not every manager reads it.
+        """
         async with self._admitted(newest):
             pass
 
@@ -147,12 +166,15 @@ class Store:
         reason: str,
         instead: Callable[[ItemT], Sequence[ItemT]] = lambda _item: (),
     ) -> list[ItemT]:
-        """Carries out independent changes, as many in one transaction as its size allows.
+        """Makes an independent change for each of ``items``, in one transaction, or in several if that would be
+        too large.
 
-        Returns the items for which ``carry_out`` returned False, because they no longer apply. For one that is too
-        large by itself, ``instead`` returns smaller ones, of which each is carried out only after the one before.
-        If it returns none, the item is logged and left out, so that it does not hold up the others. Raises as
-        ``update``; what was committed stays.
+        Returns the items for which ``carry_out`` returned False, because they no longer apply.
+
+        If one item alone is too large, ``instead`` returns smaller items to replace it. They are committed in
+        order, up to the first that no longer applies. If ``instead`` returns nothing, the item is logged and
+        skipped, so that it does not hold up the other items. Raises the same errors as ``update``; what was
+        committed before an error stays.
         """
 
         def build(tx: Transaction) -> list[ItemT]:
@@ -174,21 +196,27 @@ class Store:
         return void + await self.update_each(items[middle:], carry_out, reason=reason, instead=instead)
 
     def _leave_out(self, error: ChangeTooLarge, reason: str) -> None:
-        """Logs a change that can never be stored, once, as its planner will want it again."""
+        """Logs that a change is skipped as too large. Each change is logged only once, because its planner will
+        try it again.
+        """
         if (error.about, reason) not in self._left_out:
             self._left_out.add((error.about, reason))
             log.error("skipping a change", about=error.about, reason=reason, error=str(error))
 
     def watch(self, max_pending: int = MAX_PENDING_EVENTS) -> Watch:
-        """Subscribes to every change from now on. Without an ``await`` between, ``view`` and ``watch`` fit
-        together."""
+        """Returns a subscription to all changes from now on. It continues exactly from a ``view`` that is read
+        with no ``await`` in between.
+        """
         watch = Watch(self._watches.discard, max_pending)
         self._watches.add(watch)
         return watch
 
     async def follow(self, work: Callable[[Watch], Awaitable[None]]) -> None:
-        """Has ``work`` take in the present state and then the changes, until cancelled. It starts over with a new
-        subscription when it missed some."""
+        """Runs ``work`` with a subscription to the store's changes, until cancelled.
+
+        ``work`` should read the current state and then follow the subscription. It is started again with a new
+        subscription when it has missed changes, or returns.
+        """
         while True:
             watch = self.watch()
             try:
@@ -199,7 +227,10 @@ class Store:
                 watch.close()
 
     def apply(self, index: int, command: bytes) -> bytes:
-        """For Raft: applies a committed entry. If it raises NewerRelease, nothing changed."""
+        """Applies a committed log entry, notifies the watchers, and returns the encoded outcomes. Raft calls it.
+
+        If it raises NewerRelease, nothing has changed.
+        """
         result, events = self._machine.apply(index, command)
         if events:
             for watch in self._watches:
@@ -207,13 +238,15 @@ class Store:
         return result
 
     def snapshot(self) -> Callable[[], bytes]:
-        """For Raft: captures the state cheaply; the returned function serialises it and may run on any thread."""
+        """Captures the state cheaply for Raft, and returns a function that serialises it and may run on any
+        thread.
+        """
         return self._machine.snapshot()
 
     def restore(self, data: bytes, index: int) -> None:
-        """For Raft: replaces the whole state, after which watchers have to start over.
+        """Replaces the whole state with a snapshot, after which watchers have to start over. Raft calls it.
 
-        If it raises CorruptStateError or NewerRelease, nothing changed.
+        If it raises CorruptStateError or NewerRelease, nothing has changed.
         """
         self._machine.restore(data, index)
         for watch in self._watches:

@@ -1,7 +1,7 @@
-"""Objects by ID, with indexes, so that no lookup scans all objects.
+"""The store's tables: objects by ID, with indexes so that frequent lookups do not scan all objects.
 
-``Live...`` tables hold the applied state; those in ``staged`` show it as a transaction would leave it. Both look
-objects up by the same indexes.
+``Live...`` tables hold the applied state. The tables in ``staged`` show that state as a transaction would leave
+it. Both use the same indexes.
 """
 
 from abc import ABC, abstractmethod
@@ -29,19 +29,21 @@ ClaimKey = tuple[str, str, int, str]
 
 
 def virtual_addresses(service: Service) -> list[AddressKey]:
-    """Returns the virtual IPs of a service."""
+    """Returns the network ID and address of each virtual IP of a service."""
     return [(vip.network_id, vip.addr) for vip in service.endpoint.virtual_ips]
 
 
 def held_addresses(task: Task) -> list[AddressKey]:
-    """Returns the addresses that no other task may be given, until this one was seen to have ended."""
+    """Returns the network ID and address of each address that the task reserves. A task that was seen to have
+    ended reserves none.
+    """
     if not task.networks or task.status.state.ended:
         return []
     return [(attached.network_id, attached.addr) for attached in task.networks if attached.addr]
 
 
 def held_networks(task: Task) -> list[str]:
-    """Returns the networks that a task is part of until it was seen to have ended."""
+    """Returns the IDs of the task's networks, or an empty list once the task was seen to have ended."""
     if not task.networks or task.status.state.ended:
         return []
     return [attached.network_id for attached in task.networks]
@@ -57,7 +59,7 @@ def _claim_key(claim: VolumeClaim, volume_name: str) -> ClaimKey:
 
 
 class Index(Generic[IndexedT, K]):
-    """A way to look objects up: ``keys_of`` returns the keys under which an object is found."""
+    """Defines a secondary index of a table. ``keys_of`` returns the keys under which an object is found."""
 
     def __init__(self, name: str, keys_of: Callable[[IndexedT], Collection[K]]) -> None:
         self.name = name
@@ -81,7 +83,7 @@ VOLUMES_BY_CLAIM = Index[Volume, ClaimKey](
 
 
 class Table(ABC, Generic[T]):
-    """All objects of one kind. Reading never copies more than it returns."""
+    """Read access to all stored objects of one kind, by ID, name or index."""
 
     indexes: ClassVar[tuple[Index[Any, Any], ...]] = (BY_NAME,)
 
@@ -90,25 +92,29 @@ class Table(ABC, Generic[T]):
 
     @abstractmethod
     def get(self, object_id: str) -> T | None:
-        """The object with exactly this id."""
+        """Returns the object with exactly this ID, or None."""
 
     @abstractmethod
     def values(self) -> Iterable[T]:
-        """All objects, in no particular order. Valid until the next change."""
+        """Returns all objects, in no particular order. The result is valid only until the table changes."""
 
     @abstractmethod
     def __len__(self) -> int: ...
 
     @abstractmethod
     def look_up(self, index: Index[Any, K], key: K) -> list[T]:
-        """All objects that have this key in one of the table's indexes."""
+        """Returns the objects that have ``key`` in ``index``, which must be one of the table's indexes."""
 
     def named(self, name: str) -> list[T]:
-        """Returns all objects of that name: several only where names need not be unique."""
+        """Returns the objects with this name, ignoring case. There are several only for kinds whose names need not
+        be unique.
+        """
         return self.look_up(BY_NAME, name.casefold())
 
     def by_name(self, name: str) -> T | None:
-        """Returns the object of that name; where several share it, any of them."""
+        """Returns the object with this name, ignoring case, or None. If several share the name, returns any of
+        them.
+        """
         found = self.named(name)
         return found[0] if found else None
 
@@ -137,77 +143,84 @@ class Table(ABC, Generic[T]):
 
 
 class TaskTable(Table[Task]):
-    """Tasks, also by service, node, slot, network and address."""
+    """The table of tasks, with lookups by service, node, slot, network and address."""
 
     indexes = (TASKS_BY_SERVICE, TASKS_BY_NODE, TASKS_BY_SLOT, TASKS_BY_NETWORK, TASKS_BY_ADDRESS)
 
     def named(self, name: str) -> list[Task]:
-        """Returns nothing: tasks have no names of their own."""
+        """Returns an empty list, because tasks have no names of their own."""
         return []
 
     def by_service(self, service_id: str) -> list[Task]:
-        """All tasks of a service, its history included."""
+        """Returns all stored tasks of a service, including those that have ended."""
         return self.look_up(TASKS_BY_SERVICE, service_id)
 
     def by_node(self, node_id: str) -> list[Task]:
-        """All tasks ever assigned to a node and still stored."""
+        """Returns all stored tasks that are assigned to a node, including those that have ended."""
         return self.look_up(TASKS_BY_NODE, node_id)
 
     def by_slot(self, service_id: str, slot: int | str) -> list[Task]:
-        """A slot's tasks: the current one, those before it, and at an update the next."""
+        """Returns all stored tasks of one slot of a service: the current task, earlier tasks, and during an update
+        the next task.
+
+        ``slot`` is the slot's number, or the node ID for a global service.
+        """
         return self.look_up(TASKS_BY_SLOT, (service_id, slot))
 
     def by_network(self, network_id: str) -> list[Task]:
-        """The tasks that are attached to a network and were not seen to have ended."""
+        """Returns the tasks that are attached to a network and were not seen to have ended."""
         return self.look_up(TASKS_BY_NETWORK, network_id)
 
     def by_address(self, network_id: str, addr: str) -> Task | None:
-        """The task that holds an address (with mask) and was not seen to have ended."""
+        """Returns the task that holds ``addr`` (with its prefix length) on a network and was not seen to have
+        ended, or None.
+        """
         found = self.look_up(TASKS_BY_ADDRESS, (network_id, addr))
         return found[-1] if found else None
 
 
 class ServiceTable(Table[Service]):
-    """Services, also by their virtual IPs."""
+    """The table of services, with a lookup by virtual IP."""
 
     indexes = (BY_NAME, SERVICES_BY_VIP)
 
     def by_vip(self, network_id: str, addr: str) -> Service | None:
-        """The service that has an address (with mask) as its virtual IP."""
+        """Returns the service whose virtual IP on a network is ``addr`` (with its prefix length), or None."""
         found = self.look_up(SERVICES_BY_VIP, (network_id, addr))
         return found[-1] if found else None
 
 
 class NodeTable(Table[Node]):
-    """Nodes, also by role."""
+    """The table of nodes, with a lookup of the managers and the names by which messages refer to nodes."""
 
     indexes = (BY_NAME, MANAGERS)
 
     def managers(self) -> list[Node]:
-        """The managers: a few, among any number of workers."""
+        """Returns the nodes that have a manager status, without scanning the workers."""
         return self.look_up(MANAGERS, True)
 
     def display_name(self, node_id: str) -> str:
-        """Returns what messages call the node, which is the ID if the node was removed."""
+        """Returns the node's name for use in messages, or the ID if the node was removed."""
         node = self.get(node_id)
         return node_id if node is None else node.display_name
 
     def ref_of(self, node_id: str) -> str:
-        """Returns what a suggested command calls the node. That is its id if its name is shared, or if the node
-        was removed."""
+        """Returns the name by which a suggested command should refer to the node, or its ID if the name is shared
+        or the node was removed.
+        """
         node = self.get(node_id)
         return node_id if node is None else node_ref(node, self.named(name_of(node)))
 
 
 class VolumeTable(Table[Volume]):
-    """Volumes, also by the slots that keep data in them."""
+    """The table of volumes, with a lookup by the service slots that keep data in them."""
 
     indexes = (BY_NAME, VOLUMES_BY_CLAIM)
 
     def claimed_by(self, claim: VolumeClaim, name: str) -> list[Volume]:
-        """The volumes called ``name`` in which a slot has a claim.
+        """Returns the volumes called ``name`` in which the slot of ``claim`` keeps data.
 
-        The claim may be its own service's, or one that an earlier service of the same name left.
+        Claims that a removed service of the same name has left count too.
         """
         own, left = _claim_key(claim, name), ("", claim.service_name, claim.slot, name)
         found = (*self.look_up(VOLUMES_BY_CLAIM, own), *self.look_up(VOLUMES_BY_CLAIM, left))
@@ -215,22 +228,24 @@ class VolumeTable(Table[Volume]):
 
 
 class FileTable(Table[FileT]):
-    """Secrets or configs, with a further object for each later version of one."""
+    """The table of secrets or of configs. Each later version of a secret or config is an object of its own."""
 
     indexes = (BY_NAME, FILE_VERSIONS)
 
     def versions(self, file_id: str) -> list[FileT]:
-        """The versions of a secret or config that are kept, oldest first."""
+        """Returns the versions of a secret or config whose content is still stored, oldest first."""
         found = [file for file in self.look_up(FILE_VERSIONS, file_id) if file.number]
         return sorted(found, key=lambda file: file.number)
 
     def _beginning_with(self, text: str) -> list[FileT]:
-        """Leaves later versions out, whose ids begin with that of the first one."""
+        """Returns the secrets or configs whose ID begins with ``text``. Later versions are left out, because their
+        IDs begin with the first version's ID.
+        """
         return [file for file in super()._beginning_with(text) if file.number < 2]
 
 
 class LiveTable(Table[T]):
-    """The applied state of one kind."""
+    """A mutable, indexed table with the committed objects of one kind."""
 
     def __init__(self, kind: str) -> None:
         super().__init__(kind)
@@ -260,7 +275,7 @@ class LiveTable(Table[T]):
         return self._objects.copy()
 
     def put(self, obj: T) -> T | None:
-        """Stores ``obj``; returns what it replaced."""
+        """Stores ``obj`` and updates the indexes. Returns the object that it replaced, or None."""
         old = self._objects.get(obj.id)
         self._objects[obj.id] = obj
         if old is None:
@@ -290,6 +305,7 @@ class LiveTable(Table[T]):
         return format_of(obj)
 
     def _note_format(self, obj: T) -> None:
+        """Records the object's data format in ``newer``, if the first release cannot read the object."""
         number = self._format_of(obj)
         if number > 1:
             self.newer[obj.id] = number
@@ -297,7 +313,9 @@ class LiveTable(Table[T]):
             self.newer.pop(obj.id, None)
 
     def problems(self) -> Iterator[str]:
-        """Yields a sentence for each index that does not fit the objects."""
+        """Yields a sentence for each inconsistency between the objects and their IDs, indexes or recorded
+        formats.
+        """
         fresh = type(self)(self.kind)
         for key, obj in self._objects.items():
             if key != obj.id:
@@ -333,14 +351,16 @@ def _remove(ids: dict[K, str | dict[str, None]], keys: Iterable[K], object_id: s
 
 
 class LiveTaskTable(LiveTable[Task], TaskTable):
-    """The applied tasks."""
+    """The table of committed tasks, with shortcuts that make frequent status updates cheap."""
 
     def __init__(self, kind: str = "task") -> None:
         super().__init__(kind)
         self._seen_spec, self._seen_format = TaskSpec(), 1
 
     def _indexes_to_change(self, old: Task, new: Task) -> Iterable[Index[Any, Any]]:
-        """Returns few indexes or none, because most changes of a task concern its status only."""
+        """Returns the indexes whose keys may differ between the two versions of a task. Usually there are none,
+        because most changes concern only the status.
+        """
         found: list[Index[Any, Any]] = []
         if old.service_id != new.service_id or old.slot_key != new.slot_key:
             found += (TASKS_BY_SERVICE, TASKS_BY_SLOT)
@@ -366,16 +386,16 @@ class LiveTaskTable(LiveTable[Task], TaskTable):
 
 
 class LiveServiceTable(LiveTable[Service], ServiceTable):
-    """The applied services."""
+    """The table of committed services."""
 
 
 class LiveNodeTable(LiveTable[Node], NodeTable):
-    """The applied nodes."""
+    """The table of committed nodes."""
 
 
 class LiveVolumeTable(LiveTable[Volume], VolumeTable):
-    """The applied volumes."""
+    """The table of committed volumes."""
 
 
 class LiveFileTable(LiveTable[FileT], FileTable[FileT]):
-    """The applied secrets or configs."""
+    """The table of committed secrets or configs."""

@@ -13,33 +13,42 @@ HELD: Final = "held"
 RELEASED: Final = "released"
 STOPPED: Final = "stopped"
 MAX_EVENTS: Final = 8
-#: Begins the reason for the placement of a successor that fits on no node beside the task that it replaces.
+#: The start of the placement reason of a replacement task that fits on a node only once the task that it replaces
+#: has ended.
 TAKES_ROOM: Final = "it takes the room of task "
 
 
 def held_for(task: Task) -> str:
-    """What a held task waits for, according to its history; empty for one that is not held."""
+    """Returns what a task that is held in the desired state READY waits for, according to its history. Empty if
+    the task is not held.
+    """
     if task.desired_state is not TaskState.READY:
         return ""
     return next((event.why for event in reversed(task.history) if event.event == HELD), "")
 
 
 def takes_room(task: Task) -> bool:
-    """Whether the task fits on its node only once the task that it replaces has ended."""
+    """Returns whether the task was placed on the condition that the task it replaces ends first and frees its room
+    on the node.
+    """
     return any(event.event == PLACED and event.why.startswith(TAKES_ROOM) for event in task.history)
 
 
 def told_to_end_at(task: Task) -> datetime:
-    """When a task was told to end, by the clock of the leader at that time. Without a record of that, when it last
-    changed, which is never too early."""
+    """Returns when the task was told to stop, by the clock of the leader at that time.
+
+    If the history has no such event, returns the time of the task's last change, which is never too early.
+    """
     return next((event.at for event in reversed(task.history) if event.event == STOPPED), task.updated_at)
 
 
 def given_up(task: Task, at: datetime, why: str) -> Task:
-    """The task as ORPHANED, since its node will not report on it any more."""
+    """Returns the task in the state ORPHANED, with ``why`` as its message. Use it when the task's node will not
+    report on it any more.
+    """
     return replace(task, status=replace(task.status, timestamp=at, state=TaskState.ORPHANED, message=why))
 
 
 def noted(task: Task, event: TaskEvent) -> Task:
-    """The task with one more event. Only the newest events are kept."""
+    """Returns the task with ``event`` appended to its history. Only the newest ``MAX_EVENTS`` events are kept."""
     return replace(task, history=(*task.history, event)[-MAX_EVENTS:])

@@ -20,8 +20,10 @@ MAX_RECORD_BYTES = 1_500_000
 
 
 class ChangeTooLarge(FailedPrecondition):
-    """One transaction with all these changes would make too long a log entry. Nothing was changed. ``about`` names
-    a service or another object that it would have changed."""
+    """A transaction exceeds the size limit of a log record, and nothing was changed.
+
+    ``about`` names a service or another object that the transaction would have changed.
+    """
 
     def __init__(self, message: str, about: str = "") -> None:
         super().__init__(message)
@@ -29,10 +31,14 @@ class ChangeTooLarge(FailedPrecondition):
 
 
 class Transaction:
-    """What ``Store.update`` hands to the function that builds a change. Nothing happens unless that returns."""
+    """Collects creations, updates and deletions that are committed together. Its ``view`` includes its own
+    changes.
+
+    ``Store.update`` passes it to the function that builds a change, and commits it only if that function returns.
+    """
 
     def __init__(self, live: View, now: datetime, can_store: Callable[[int], bool] = lambda _: True) -> None:
-        #: As ``Store.can_store``.
+        #: Returns whether data of a format may be stored, as ``Store.can_store`` does.
         self.can_store = can_store
         self._now = now
         self._view = StagedView(live)
@@ -53,26 +59,32 @@ class Transaction:
         return sum(len(table.staged) for table in self._view.tables.values())
 
     def changed(self, kind: str) -> Iterator[tuple[Stored | None, Stored | None]]:
-        """Yields each object of a kind that the transaction changes, as it was and as it will be."""
+        """Yields (old, new) for each object of ``kind`` that the transaction changes. ``old`` is None for a
+        creation, and ``new`` for a deletion.
+        """
         table = self._view.tables[kind]
         for object_id, staged in table.staged.items():
             yield table.live.get(object_id), staged
 
     @property
     def subject(self) -> str:
-        """The service of the tasks that the transaction changes, or else the name of another object."""
+        """A name for the transaction in errors: the service of a task that it stores, or else the name of another
+        object that it stores.
+        """
         staged = [obj for table in self._view.tables.values() for obj in table.staged.values() if obj is not None]
         services = (obj.service_name for obj in staged if isinstance(obj, Task))
         return next(services, "") or next(map(name_of, staged), "")
 
     @property
     def format(self) -> int:
-        """The format that a manager must read to apply this transaction."""
+        """The data format that a manager must be able to read to apply this transaction."""
         staged = (obj for table in self._view.tables.values() for obj in table.staged.values())
         return max((format_of(obj) for obj in staged if obj is not None), default=1)
 
     def create(self, obj: Stored) -> None:
-        """Adds an object and sets its version and times. Raises AlreadyExists for its id or its name."""
+        """Adds a new object, and sets its creation and update times. Raises AlreadyExists if its ID or name is
+        taken.
+        """
         table = self._view.tables[kind_of(obj)]
         if obj.id in table:
             raise AlreadyExists(f"{table.kind} {obj.id} already exists")
@@ -83,10 +95,11 @@ class Transaction:
         table.stage(obj.id, stamped)
 
     def update(self, obj: Stored) -> None:
-        """Replaces an object. ``obj`` carries the version it was read with.
+        """Replaces a stored object with ``obj``, which must carry the version that it was read with. Does nothing
+        if both are equal.
 
-        Raises UpdateOutOfSequence when the stored one is newer, NotFound when there is none, AlreadyExists for its
-        new name.
+        Raises UpdateOutOfSequence if the stored version differs, NotFound if the object is gone, AlreadyExists if
+        its new name is taken, and FailedPrecondition if a task would go back to an earlier state.
         """
         table = self._view.tables[kind_of(obj)]
         current = table.get(obj.id)
@@ -106,11 +119,16 @@ class Transaction:
         table.stage(obj.id, stamped)
 
     def redate(self, obj: Stored) -> None:
-        """Replaces an object that was read in this transaction, with the times that it has."""
+        """Replaces an object without any checks and without setting ``updated_at``, to correct its timestamps.
+
+        The object must have been read in this transaction.
+        """
         self._view.tables[kind_of(obj)].stage(obj.id, obj)
 
     def delete(self, obj: Stored) -> None:
-        """Removes an object, read at any version. Raises NotFound when there is none."""
+        """Removes the object with ``obj``'s ID, whatever version ``obj`` has. Raises NotFound if there is no such
+        object.
+        """
         table = self._view.tables[kind_of(obj)]
         if table.get(obj.id) is None:
             raise NotFound(f"{table.kind} {obj.id} not found")
@@ -120,8 +138,11 @@ class Transaction:
             table.stage(obj.id, None)
 
     def record(self, request_id: str) -> TransactionRecord | None:
-        """Returns what to propose; None when nothing changes. Deletes come first, so that their names are free.
-        Nodes are deleted last, after the volumes that outlast them were marked. Raises ChangeTooLarge."""
+        """Returns the transaction as a record for the log, or None if it changes nothing. Raises ChangeTooLarge.
+
+        Deletions come first, so that their names are free. Only nodes are deleted last, after the volumes that
+        outlast them were marked.
+        """
         deletes: list[ObjectChange] = []
         puts: list[ObjectChange] = []
         size_bytes = 0
@@ -132,7 +153,8 @@ class Transaction:
                     deletes.append(ObjectChange("delete", kind, object_id, replaced or 0))
                     continue
                 data = encode_object(obj)
-                # Checked on the way, as the tasks of a large spec may be a hundred times too much.
+                # The size is checked after each object, because the tasks of a large spec may exceed the limit a
+                # hundredfold.
                 size_bytes += len(data)
                 self.require_fitting(size_bytes)
                 if replaced is None:
@@ -143,7 +165,7 @@ class Transaction:
         return TransactionRecord(request_id, changes) if changes else None
 
     def require_fitting(self, size_bytes: int) -> None:
-        """Raises ChangeTooLarge if the record cannot have this size."""
+        """Raises ChangeTooLarge if ``size_bytes`` exceeds the size limit of a log record."""
         if size_bytes > MAX_RECORD_BYTES:
             raise ChangeTooLarge(
                 f"this change is too large: at most {MAX_RECORD_BYTES} bytes are allowed", self.subject
@@ -166,15 +188,22 @@ def _deletes_node(change: ObjectChange) -> bool:
 
 
 def _is_updated(current: Node | Service, changed: Node | Service) -> bool:
-    """Returns whether a change outdates the versions that clients have read. An update runs a job also with the
-    same spec, and a client that sends the request again after an election must not run the job twice."""
+    """Returns whether a change makes the versions that clients have read outdated, which is so if the spec
+    changes.
+
+    For a job, a new ``spec_version`` counts too. An update runs a job even with the same spec, and a client that
+    repeats its request after an election must not run the job twice.
+    """
     if isinstance(current, Service) and isinstance(changed, Service) and changed.spec.mode.is_job:
         return changed.spec != current.spec or changed.spec_version != current.spec_version
     return changed.spec != current.spec
 
 
 def _check_task(old: Task, new: Task) -> None:
-    """Raises FailedPrecondition for an earlier state: tasks only move forward, so its writer has lost a race."""
+    """Raises FailedPrecondition if the task's state or desired state would go backwards.
+
+    Tasks only move forward, so the writer of such a change has lost a race.
+    """
     if new.status.state.rank < old.status.state.rank:
         raise FailedPrecondition(
             f"task {old.id} cannot go back from {old.status.state.value} to {new.status.state.value}"

@@ -1,4 +1,6 @@
-"""What a reader of the store sees."""
+"""Views, through which readers see the store's tables: the committed state, or that state with a transaction's
+changes.
+"""
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
@@ -38,8 +40,11 @@ from pyswarm.manager.consensus.state.tables import (
 
 
 class View(ABC):
-    """All tables. It costs nothing to take and shows the store as it is: after an ``await`` it may show a later
-    state. The objects in it never change, so they may be kept."""
+    """Read access to all tables of the store.
+
+    A view is not a copy, so after an ``await`` it may show a later state. The objects in it are immutable, and may
+    be kept.
+    """
 
     nodes: NodeTable
     services: ServiceTable
@@ -57,7 +62,7 @@ class View(ABC):
     project_locks: Table[ProjectLock]
     domain_certificates: Table[DomainCertificate]
     zones: Table[Zone]
-    #: All of them, by kind.
+    #: All tables, by the name of their kind.
     tables: Mapping[str, Table[Stored]]
 
     @property
@@ -72,7 +77,7 @@ class View(ABC):
 
 
 class LiveView(View):
-    """The applied state."""
+    """The view of the committed state, which the state machine changes as it applies entries."""
 
     def __init__(self) -> None:
         self.nodes: LiveNodeTable = LiveNodeTable("node")
@@ -111,19 +116,20 @@ class LiveView(View):
 
     @property
     def format(self) -> int:
-        """The format that a manager must read to have all of the state."""
+        """The data format that a manager must be able to read to hold all objects in this state."""
         newest = 1
         for table in self.tables.values():
             for number in table.newer.values():
                 if number >= NEWEST_FORMAT:
-                    # There may be any number of objects, and mostly the first one is of the newest format.
+                    # The search ends early, because there may be very many objects and usually the first has the
+                    # newest format.
                     return number
                 newest = max(newest, number)
         return newest
 
 
 class StagedView(View):
-    """The applied state with one transaction's changes on top."""
+    """A view of the committed state with one transaction's uncommitted changes on top."""
 
     def __init__(self, live: View) -> None:
         self._live = live

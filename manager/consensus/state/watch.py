@@ -22,9 +22,10 @@ class ResyncRequired(PyswarmError):
 
 
 class Watch:
-    """All changes since it was opened, in one batch for each applied entry that changed something.
+    """A subscription to the store's changes, with one batch of events for each log entry that changed something.
 
-    ``async for batch in watch``; a wait may be cancelled without losing a batch. Close it when done.
+    Read it with ``async for batch in watch``, and close it when done. A wait may be cancelled without losing a
+    batch.
     """
 
     def __init__(self, on_close: Callable[["Watch"], None], max_pending: int = MAX_PENDING_EVENTS) -> None:
@@ -51,7 +52,7 @@ class Watch:
             await self._wake.wait()
 
     def drain(self) -> tuple[Event, ...]:
-        """Returns what else has arrived already, without waiting."""
+        """Removes and returns all queued events, without waiting."""
         events: list[Event] = []
         while self._batches and not self._gap:
             events.extend(self._pop())
@@ -59,7 +60,7 @@ class Watch:
 
     @property
     def has_gap(self) -> bool:
-        """Whether the next wait raises ResyncRequired."""
+        """Whether changes were missed, so that the next read raises ResyncRequired."""
         return self._gap
 
     def poke(self) -> None:
@@ -75,7 +76,9 @@ class Watch:
         self._on_close(self)
 
     def push(self, batch: tuple[Event, ...]) -> None:
-        """For the store: adds one batch."""
+        """Queues one batch of the store's events. If that would put the reader too far behind, marks a gap
+        instead.
+        """
         if self._gap or self._closed:
             return
         if self._pending + len(batch) > self._max_pending:
@@ -86,7 +89,7 @@ class Watch:
         self._wake.set()
 
     def break_off(self) -> None:
-        """For the store: marks this subscription as having a gap."""
+        """Drops the queued events and marks a gap, so that the reader gets ResyncRequired."""
         self._gap = True
         self._batches.clear()
         self._wake.set()
