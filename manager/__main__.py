@@ -1,4 +1,4 @@
-"""``python -m pyswarm.manager``."""
+"""The entry point of the manager process, ``python -m pyswarm.manager``."""
 
 from pyswarm.common.runtime.starting import importing
 

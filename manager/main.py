@@ -26,13 +26,13 @@ from pyswarm.manager.manager import Manager, ManagerConfig
 
 log = get_logger("manager")
 
-#: How long the event loop may keep other threads waiting for the interpreter. Each commit needs gRPC's threads and
-#: those of the disk several times. With Python's own 5 ms a busy manager stored about a tenth less.
+#: How long the event loop may keep other threads waiting for the GIL. Each commit needs gRPC's threads and the
+#: disk's thread several times. With Python's default of 5 ms, a busy manager stored about a tenth less.
 SWITCH_INTERVAL_S = 0.0005
 
 
 def parse_args(argv: Sequence[str]) -> argparse.Namespace:
-    """Reads the options that the daemon passes. Nobody else starts a manager."""
+    """Parses the command line that the daemon passes to the manager process. Nothing else starts a manager."""
     parser = argparse.ArgumentParser(prog="python -m pyswarm.manager", description="Started by pyswarmd.")
     parser.add_argument("--data-dir", required=True)
     parser.add_argument("--certs-dir", required=True)
@@ -52,7 +52,9 @@ def parse_args(argv: Sequence[str]) -> argparse.Namespace:
 
 
 def main(argv: Sequence[str] | None = None) -> None:
-    """Entry point."""
+    """Runs the manager process. On a failure it writes the reason into a file for the daemon, and exits with
+    ``exit_code``.
+    """
     args = parse_args(sys.argv[1:] if argv is None else argv)
     configure_logging("manager", args.log_level)
     forbid_core_dumps()
@@ -71,8 +73,12 @@ def main(argv: Sequence[str] | None = None) -> None:
 
 
 def exit_code(failure: PyswarmError) -> int:
-    """The exit code for a failure. The daemon starts the manager again after a failure that passes by itself, such
-    as a swarm without a leader, and after one with an unknown outcome, as joining twice does no harm."""
+    """Returns the process's exit code for a failure: 1 if the daemon should restart the manager, and otherwise
+    ``EXIT_FATAL``.
+
+    A restart follows a failure that passes by itself, such as a swarm without a leader, and a failure with an
+    unknown outcome, because joining twice does no harm.
+    """
     return 1 if failure.retryable or isinstance(failure, OutcomeUnknown) else EXIT_FATAL
 
 
@@ -85,8 +91,11 @@ def _tell(path: str, exc: PyswarmError) -> None:
 
 
 async def run(args: argparse.Namespace) -> None:
-    """Runs until SIGTERM, or until the daemon is gone. A manager that is replaced, as for a new certificate, stays
-    until its users' connections to other nodes have ended."""
+    """Runs the manager until it is signalled to stop, the daemon is gone, or it fails.
+
+    A manager process that is being replaced, such as for a new certificate, stays until its users' connections to
+    other nodes have ended.
+    """
     stop, terminated = asyncio.Event(), asyncio.Event()
 
     def terminate() -> None:

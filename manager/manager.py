@@ -82,9 +82,11 @@ _GRACE_S = 0.2
 
 @dataclass(frozen=True)
 class ManagerConfig:
-    """Addresses are ``ip:port``. ``peers`` are the managers that a new one asks to join. ``run_dir`` is a folder
-    in memory. ``serves_service_metrics``: the collectors get the metrics of services and nodes, which are costly
-    in a large swarm."""
+    """The directories and addresses of a manager process. Addresses are ``ip:port``.
+
+    ``peers`` are the managers that a new manager asks to join. ``run_dir`` is a folder in memory.
+    ``serves_service_metrics`` adds the metrics of services and nodes, which are costly in a large swarm.
+    """
 
     data_dir: Path
     listen: str
@@ -96,7 +98,9 @@ class ManagerConfig:
 
 
 class Manager:
-    """Everything a manager process runs."""
+    """Starts and stops everything that a manager process runs: Raft, the store, the servers, and the leader's
+    loops.
+    """
 
     def __init__(
         self,
@@ -138,7 +142,9 @@ class Manager:
         self._leader: LeaderComponents | None = None
 
     async def start(self) -> None:
-        """Opens the log, listens, and takes part. Raises PyswarmError when that is impossible."""
+        """Opens the Raft log, starts the servers, and joins the Raft group if this manager is new. Raises
+        PyswarmError if that fails.
+        """
         self._peers.start()
         await asyncio.to_thread(self._layer_cache.clear)
         self._owner.spawn(self._layer_cache.run(), "images")
@@ -182,7 +188,8 @@ class Manager:
         return self._links.has_connections
 
     async def stop(self, *, drain: bool = False) -> None:
-        """Stops everything in the reverse order. Acknowledged changes are on disk already.
+        """Stops the leader's loops, the servers, Raft and the store, in that order. Acknowledged changes are on
+        disk already.
 
         With ``drain``, users' connections to other engines stay open until ``close_connections``.
         """
@@ -212,17 +219,22 @@ class Manager:
         await self._owner.stop()
 
     async def drained(self) -> None:
-        """Waits until the connections that ``stop`` has left open have ended."""
+        """Waits until the users' connections to other engines, which ``stop(drain=True)`` has left open, have
+        ended.
+        """
         await self._engines.drained()
 
     async def close_connections(self) -> None:
-        """Closes what ``stop`` has left open."""
+        """Closes the users' connections to other engines that ``stop(drain=True)`` has left open, and stops the
+        gRPC server.
+        """
         await self._engines.stop()
         if self._server is not None:
             await self._server.stop(grace=_GRACE_S)
         await self._draining.stop()
 
     def _open_log(self, order: rescue.RescueOrder | None, members: Sequence[Member] | None) -> RaftNode:
+        """Creates the Raft node and connects the peer network's callbacks to it. The node is not started yet."""
         raft = RaftNode(
             RaftConfig(
                 data_dir=str(self._raft_folder),
@@ -245,7 +257,9 @@ class Manager:
         return raft
 
     def _follow_lock(self, raft: RaftNode) -> None:
-        """Locks this manager's disk, or opens it, whenever the swarm's settings say so."""
+        """Starts the background task that locks or unlocks this manager's data whenever the swarm's autolock
+        settings change.
+        """
         files = HostIdentity(self._config.certs_dir, self._config.run_dir, self._config.data_dir)
         lock = DiskLock(self._store, raft, self._keys, self._identity, files, self._clock)
         self._owner.spawn(lock.run(), "disk-lock")
@@ -254,7 +268,8 @@ class Manager:
         leader = self._leader
         if leader is None:
             return
-        # Leadership may begin while a user's request is served, but its loops act for nobody.
+        # Leadership may begin while a user's request is served. The empty context keeps the leader's loops from
+        # acting as that user.
         Context().run(self._owner.spawn, leader.start(term) if leads else leader.stop(), "leadership")
 
     @property
@@ -269,6 +284,10 @@ class Manager:
         return LogPace(given.snapshot_interval, given.log_entries_for_slow_followers)
 
     def _rescue_order(self) -> rescue.RescueOrder | None:
+        """Returns the pending ``--force-new-cluster`` order, or None.
+
+        If this manager never became a member, it removes the order and raises FailedPrecondition.
+        """
         order = rescue.load_order(self._rescue_path)
         if order is not None and not self._membership.counted_in:
             self._rescue_path.unlink()
@@ -279,12 +298,18 @@ class Manager:
         return order
 
     async def _prepare_leadership(self) -> None:
+        """Stores a new swarm's first objects, or carries out a pending rescue. Raises Unavailable if the store has
+        no cluster afterwards.
+        """
         await store_bootstrap(self._store, self._bootstrap_path, self._keys)
         await rescue.carry_out(self._store, self._rescue_path, self._identity.node_id, self._config.advertise)
         if self._store.view.cluster is None:
             raise Unavailable("the store holds no cluster")
 
     async def _listen(self, parts: Parts, formats: Formats) -> None:
+        """Starts the gRPC server with all its services, the status and notification loops, and the server for
+        joining hosts.
+        """
         raft = parts.raft
         interceptor = RoleInterceptor(
             self._identity.cluster_id,
@@ -372,6 +397,7 @@ class Manager:
         self._join_server = join_server
 
     def _guard(self, method: str, metadata: Mapping[str, str]) -> None:
+        """Refuses a Raft stream from a manager of another generation. All other calls pass."""
         if method == "/pyswarm.v1.Raft/Stream":
             check_generation(metadata.get(GENERATION_KEY, ""), self._generation)
 

@@ -56,8 +56,10 @@ from pyswarm.manager.volume_data.synchronous.loop import SynchronousLoop
 
 
 class Parts:
-    """What both the leader's loops and the services for other nodes use. ``restored`` is the file that marks a
-    restored swarm."""
+    """Builds and holds the manager's components that both the leader's loops and the gRPC services use.
+
+    ``restored`` is the file that marks a restored swarm.
+    """
 
     def __init__(
         self,
@@ -120,7 +122,9 @@ class Parts:
         self.image_loop = ImageLoop(store, clock, queries)
 
     def leaders_loops(self) -> Sequence[tuple[str, Component]]:
-        """What runs while this manager leads, in the order in which it is started."""
+        """Returns the named components that run while this manager leads, in the order in which they are
+        started.
+        """
         store, clock = self._store, self._clock
         replacement = RootReplacement(
             store,
@@ -130,7 +134,8 @@ class Parts:
             etcd_healthy_at_s=self.etcd.healthy_at_s,
         )
         return (
-            # Before the dispatcher, as an agent listens for orders and questions once it has a session.
+            # These two start before the dispatcher, because an agent listens for log orders and queries as soon as
+            # it has a session.
             ("logs", self.logs),
             ("queries", self.queries),
             ("dispatcher", self.dispatcher),

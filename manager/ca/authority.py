@@ -1,4 +1,6 @@
-"""Signs certificates. They are back-dated, so that hosts with clocks a little apart accept them."""
+"""Creates root certificates and signs nodes' certificates. They are back-dated, so that hosts whose clocks differ
+a little accept them.
+"""
 
 import ipaddress
 from datetime import UTC, datetime, timedelta
@@ -21,7 +23,7 @@ from pyswarm.common.security.tls import MANAGER_OU, WORKER_OU, manager_name, nod
 
 _BACKDATE = timedelta(hours=1)
 _ROOT_LIFE = timedelta(days=20 * 365)
-#: A request for a P-256 key takes a few hundred bytes.
+#: The size limit of a certificate request. A request for a P-256 key takes a few hundred bytes.
 MAX_CSR_BYTES = 8 * 1024
 SIGNS_CERTIFICATES = x509.KeyUsage(
     digital_signature=False,
@@ -37,7 +39,8 @@ SIGNS_CERTIFICATES = x509.KeyUsage(
 
 
 def create_root(cluster_id: str, now: datetime | None = None, serial: str = "") -> tuple[bytes, bytes]:
-    """A new root certificate and its key, PEM. The certificate's O is the cluster id.
+    """Returns a new self-signed root certificate and its private key, both as PEM. The certificate's organization
+    (O) is the cluster ID.
 
     A root that replaces another needs a ``serial`` of its own in its name. TLS libraries choose a certificate's
     root by name, and certificates of the first release do not say which key signed them.
@@ -70,8 +73,10 @@ def create_root(cluster_id: str, now: datetime | None = None, serial: str = "") 
 
 
 def succession(old_cert_pem: bytes, old_key_pem: bytes, new_cert_pem: bytes) -> bytes:
-    """A certificate of the new root's key and name that the old root signs. ``common.security.roots`` says what
-    it is for."""
+    """Cross-signs the new root: returns a CA certificate with the new root's name and key, signed by the old root.
+
+    ``common.security.roots`` explains how nodes use it to come to trust the new root.
+    """
     old, new = (x509.load_pem_x509_certificate(pem) for pem in (old_cert_pem, new_cert_pem))
     builder = (
         x509.CertificateBuilder()
@@ -100,10 +105,12 @@ def sign_node_certificate(
     addr: str = "",
     now: datetime | None = None,
 ) -> bytes:
-    """Certifies the key of ``csr_pem`` as node ``node_id`` with ``role``. Nothing else is taken from the request.
+    """Returns a PEM certificate, signed by the root, that names the key in ``csr_pem`` as node ``node_id`` with
+    ``role``.
 
-    ``addr`` becomes an IP name of the certificate of a manager: etcd's members dial one another by address.
-    Raises InvalidArgument when the request cannot be read, or is not signed by its own key.
+    Nothing but the key is taken from the request. A manager's certificate also names ``addr``, because etcd's
+    members connect to each other by IP address. Raises InvalidArgument if the request is invalid, or is not signed
+    by its own key.
     """
     public_key = requested_key(csr_pem)
     now = now or datetime.now(UTC)
@@ -127,7 +134,9 @@ def sign_node_certificate(
 
 
 def requested_key(csr_pem: bytes) -> ec.EllipticCurvePublicKey:
-    """The key of a certificate request. Raises InvalidArgument unless the request is signed by it."""
+    """Returns the public key of a certificate request. Raises InvalidArgument unless it is a P-256 key that has
+    signed the request.
+    """
     if len(csr_pem) > MAX_CSR_BYTES:
         raise InvalidArgument(f"the certificate request is too large: at most {MAX_CSR_BYTES} bytes are allowed")
     try:
@@ -143,7 +152,9 @@ def requested_key(csr_pem: bytes) -> ec.EllipticCurvePublicKey:
 
 
 def node_subject(node_id: str, role: str, cluster_id: str) -> x509.Name:
-    """The subject by which a certificate says which node it is for, and in which role."""
+    """Returns the subject of a node's certificate, with the node ID as CN, the role as OU, and the cluster ID as
+    O.
+    """
     return x509.Name(
         [
             x509.NameAttribute(NameOID.COMMON_NAME, node_id),
@@ -154,7 +165,9 @@ def node_subject(node_id: str, role: str, cluster_id: str) -> x509.Name:
 
 
 def node_names(node_id: str, role: str, cluster_id: str, addr: str) -> x509.SubjectAlternativeName:
-    """The names by which clients know the node. Only a manager has its address among them."""
+    """Returns the subject alternative names of a node's certificate: DNS names for its role and for the node, and
+    for a manager also its IP address.
+    """
     manager = role == "manager"
     names: list[x509.GeneralName] = [
         x509.DNSName(manager_name(cluster_id) if manager else f"{WORKER_OU}.{cluster_id}"),
@@ -175,7 +188,10 @@ def _signing_key(pem: bytes) -> ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey:
 
 
 def _key_identifier(root: x509.Certificate) -> x509.AuthorityKeyIdentifier:
-    """Says which key signed a certificate, for which the root names its key. Python refuses certificates without
-    this from 3.13 on."""
+    """Returns the authority key identifier for certificates that ``root`` signs, copied from the root's subject
+    key identifier.
+
+    From Python 3.13 on, certificates without it are refused.
+    """
     found = root.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
     return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(found.value)

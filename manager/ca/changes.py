@@ -1,4 +1,14 @@
-"""What ``swarm update`` and ``swarm ca --rotate`` change of the authority, with Docker's rules."""
+"""Validates and applies the changes that ``swarm update`` and ``swarm ca --rotate`` make to the CA, with Docker's
+rules.
+
+- A root certificate with another key starts a rotation to that root. Without its private key, an external CA must
+  be able to sign for it.
+- The current root certificate undoes a rotation that can still be undone. Another certificate with the current key
+  is refused.
+- A new ``force_rotate`` value without a certificate starts a rotation to a generated root. It is refused if the
+  user runs the swarm's etcd with TLS, because that etcd must trust the new root first.
+- Any other request changes only the CA's settings.
+"""
 
 from collections.abc import Callable
 from urllib.parse import urlsplit
@@ -18,20 +28,28 @@ from pyswarm.manager.ca.rotation import begin, signer, undo
 from pyswarm.manager.ca.signing import certify, external_cas
 from pyswarm.manager.consensus.state import View
 
-#: Changes the cluster, which has its new settings already, in a transaction.
+#: A function that runs in a transaction. It gets the view and the cluster with its other new settings, and returns
+#: the cluster with the change of the CA.
 Change = Callable[[View, Cluster], Cluster]
 
 
 class CAChanges:
-    """``identity`` is this manager's, which external CAs are shown."""
+    """Validates a request to change the swarm's CA settings or root certificate, and prepares the change.
+
+    ``identity`` is this manager's TLS identity, with which it authenticates to external CAs.
+    """
 
     def __init__(self, identity: TLSIdentity, clock: Clock) -> None:
         self._identity = identity
         self._clock = clock
 
     async def prepare(self, cluster: Cluster, spec: ClusterSpec, cert_pem: bytes, key_pem: bytes) -> Change:
-        """Checks what is asked for, and makes a new root if there has to be one. Raises InvalidArgument,
-        FailedPrecondition, and Unavailable when an external CA does not sign."""
+        """Validates the requested CA settings and root, and returns a function that applies them to the cluster in
+        a transaction.
+
+        Generates a new root if ``spec`` forces a rotation and no certificate is given. Raises FailedPrecondition,
+        and InvalidArgument, also when an external CA does not sign.
+        """
         if key_pem and not cert_pem:
             raise InvalidArgument("if a signing CA key is provided, the signing CA cert must also be provided")
         settings, at = settled(cluster, spec), timestamp(self._clock.now())
@@ -61,8 +79,11 @@ class CAChanges:
         return lambda view, now: begin(_in(now, settings), view.nodes.values(), cert, key, at)
 
     async def _require_signer(self, cluster: Cluster, cert: bytes, which: str) -> None:
-        """Has certificates signed, which nobody uses, by the external CA that has the key of a root. One is a
-        manager's, which needs an address in it."""
+        """Raises InvalidArgument unless an external CA signs test certificates with the root ``cert``.
+
+        The test covers a worker's certificate and a manager's, which needs an IP address in it. Neither is used
+        afterwards. ``which`` describes the root in the error.
+        """
         text = (
             f"there must be at least one valid, reachable external CA corresponding to the {which} CA certificate"
         )
@@ -79,25 +100,37 @@ class CAChanges:
 
 
 def settled(cluster: Cluster, spec: ClusterSpec) -> Cluster:
-    """The cluster with the new settings, checked and completed. Raises InvalidArgument."""
+    """Returns the cluster with ``spec`` as its settings, after validating the external CAs and filling in their
+    defaults.
+
+    A ``force_rotate`` of 0 keeps the current value. Raises InvalidArgument.
+    """
     cas = tuple(_checked(ca, cluster) for ca in spec.ca.external_cas)
-    # Clients leave out zero, so it cannot mean anything else than "as it is".
+    # Clients leave out a value of zero, so zero can only mean "unchanged".
     count = spec.ca.force_rotate or cluster.spec.ca.force_rotate
     return replace(cluster, spec=replace(spec, ca=replace(spec.ca, force_rotate=count, external_cas=cas)))
 
 
 def _in(now: Cluster, settings: Cluster) -> Cluster:
+    """Returns the cluster ``now`` with the CA settings of the cluster ``settings``."""
     return replace(now, spec=replace(now.spec, ca=settings.spec.ca))
 
 
 def _keep(cluster: Cluster, view: View, cert: bytes, key: bytes) -> Cluster:
-    """The cluster with the root that it has, and that root's key. A replacement of the root is undone."""
+    """Returns the cluster with ``key`` as the key of its current root, and with a rotation away from that root
+    reversed.
+
+    Raises FailedPrecondition if ``cert`` is no longer the cluster's root.
+    """
     if cluster.root_ca_cert != cert:
         raise FailedPrecondition("the swarm's root certificate has just been replaced")
     return undo(cluster, view.nodes.values(), key)
 
 
 def _checked(ca: ExternalCA, cluster: Cluster) -> ExternalCA:
+    """Returns an external CA's settings with defaults for protocol and root certificate. Raises InvalidArgument if
+    they are invalid.
+    """
     if ca.protocol.lower() not in ("", "cfssl"):
         raise InvalidArgument(f'invalid external CA protocol "{ca.protocol}": only cfssl is supported')
     parts = urlsplit(ca.url)

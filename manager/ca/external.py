@@ -1,8 +1,8 @@
 """Requests certificates from an external CA, with the cfssl protocol, as Docker does.
 
-A request is JSON: ``certificate_request`` (PEM), ``hosts`` and ``subject``. The manager shows its own certificate,
-so that the CA can tell who asks. An answer is checked like any other text from outside: the CA may have another
-key, or a profile that changes names or restricts what the certificate may be used for.
+A request is JSON with ``certificate_request`` (PEM), ``hosts`` and ``subject``. The manager presents its own
+certificate, so that the CA can tell who asks. The response is validated like any other input from outside: the CA
+may have another key, or a profile that changes names or restricts what the certificate may be used for.
 """
 
 import ssl
@@ -58,7 +58,9 @@ class _Answer(msgspec.Struct, frozen=True):
 
 
 class CertificateSubject(msgspec.Struct, frozen=True):
-    """What the certificate of a node has to say."""
+    """A node's certificate request for an external CA, with the root, key ID, subject and names that the signed
+    certificate must have.
+    """
 
     csr_pem: bytes
     root: x509.Certificate
@@ -70,9 +72,10 @@ class CertificateSubject(msgspec.Struct, frozen=True):
 async def sign_externally(
     cas: Sequence[ExternalCA], wanted: CertificateSubject, identity: TLSIdentity | None
 ) -> bytes:
-    """Asks the CAs in turn. Raises Unavailable with the last one's reason when none signs.
+    """Returns a certificate from the first of the external CAs that signs a valid one.
 
-    Only the first manager of a swarm has no ``identity`` yet.
+    Raises Unavailable with the last CA's reason if none does. ``identity`` is presented as the client certificate;
+    it is None only for a swarm's first manager, which has no certificate yet.
     """
     failure = Unavailable("no external CA is set for the swarm's root certificate")
     context = client_context([wanted.root])
@@ -93,6 +96,11 @@ async def sign_externally(
 async def _ask(
     session: aiohttp.ClientSession, context: ssl.SSLContext, url: str, wanted: CertificateSubject
 ) -> bytes:
+    """Posts a cfssl signing request to ``url``, and returns the response's body, cut to ``MAX_ANSWER_BYTES``.
+
+    Raises ValueError for any status but 200.
+    """
+
     def named(oid: x509.ObjectIdentifier) -> str:
         return str(wanted.subject.get_attributes_for_oid(oid)[0].value)
 
@@ -116,7 +124,7 @@ async def _ask(
 
 
 def _errors_in(text: bytes) -> str:
-    """The error messages in a response; empty if it has none, or is not cfssl's."""
+    """Returns the error messages of a cfssl response, joined; empty if it has none or cannot be decoded."""
     try:
         errors = msgspec.json.decode(text, type=_Answer).errors
     except UNREADABLE_DATA:
@@ -125,7 +133,11 @@ def _errors_in(text: bytes) -> str:
 
 
 def certificate_from(text: bytes, wanted: CertificateSubject) -> bytes:
-    """The certificate in a CA's answer, if it says what was asked for. Raises ValueError."""
+    """Returns the PEM certificate in a cfssl response.
+
+    Raises ValueError if the CA refused, or if the certificate's issuer, key, subject, names or usages are not
+    those wanted.
+    """
     try:
         answer = msgspec.json.decode(text, type=_Answer)
     except UNREADABLE_DATA as exc:
@@ -149,7 +161,9 @@ def certificate_from(text: bytes, wanted: CertificateSubject) -> bytes:
 
 
 def _missing_usages(certificate: x509.Certificate) -> list[str]:
-    """What a certificate forbids although nodes need it, in cfssl's words. An absent extension forbids nothing."""
+    """Returns cfssl's names of the key usages that nodes need and the certificate does not allow. An absent
+    extension allows everything.
+    """
     key_usage = extension_of(certificate, x509.KeyUsage)
     purposes = extension_of(certificate, x509.ExtendedKeyUsage)
     allowed = {

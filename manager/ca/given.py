@@ -1,4 +1,4 @@
-"""Validates a root certificate that an operator supplies. Pure."""
+"""Validates a root certificate and its key, as an operator supplies them. Pure."""
 
 from datetime import datetime, timedelta
 
@@ -22,8 +22,11 @@ _MAX_BYTES = 64 * 1024
 
 
 def checked_root(cert_pem: bytes, now: datetime) -> bytes:
-    """The certificate in the form in which it is stored. Raises InvalidArgument unless nodes can trust it
-    alone."""
+    """Validates an operator's root certificate, and returns it as normalized PEM.
+
+    Raises InvalidArgument unless it is a single self-signed CA certificate with a subject key identifier, valid
+    now and for at least another year.
+    """
     try:
         certificates = certificates_in(cert_pem[:_MAX_BYTES])
     except ValueError as exc:
@@ -47,7 +50,11 @@ def checked_root(cert_pem: bytes, now: datetime) -> bytes:
 
 
 def checked_key(key_pem: bytes, cert_pem: bytes) -> bytes:
-    """The key of that certificate, in the form in which it is stored. Raises InvalidArgument."""
+    """Validates an operator's CA key, and returns it as PKCS #8 PEM.
+
+    Raises InvalidArgument unless the key is unencrypted, is of a supported type and size, and belongs to
+    ``cert_pem``.
+    """
     try:
         key = load_pem_private_key(key_pem[:_MAX_BYTES], password=None)
     except TypeError as exc:

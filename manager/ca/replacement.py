@@ -1,4 +1,6 @@
-"""The leader's loop that replaces the swarm's root certificate, one step of ``rotation`` after the other."""
+"""The leader's loop that rotates the swarm's root certificate, by storing the steps that ``rotation`` decides
+on.
+"""
 
 from collections.abc import Callable
 
@@ -12,14 +14,17 @@ from pyswarm.manager.consensus.state import Store, Transaction
 log = get_logger("ca")
 
 POLL_INTERVAL_S = 0.5
-#: How long a manager that has reported may take until it works again. One that cannot must not keep the others
-#: waiting for ever.
+#: How long the rotation waits for a manager to be healthy again after it has reported a stage. A manager that does
+#: not recover must not block the rotation for ever.
 STEP_TIMEOUT_S = 60.0
 
 
 class RootReplacement:
-    """``is_reachable`` tells whether the leader is connected to another manager, and ``etcd_healthy_at_s`` when
-    the member of etcd there was last found healthy."""
+    """The leader's loop that advances a rotation of the root certificate through its stages.
+
+    ``is_reachable`` tells whether the leader is connected to a manager, and ``etcd_healthy_at_s`` when that
+    manager's etcd member was last found healthy.
+    """
 
     def __init__(
         self,
@@ -40,14 +45,14 @@ class RootReplacement:
         self._stage: tuple[str, bytes] | None = None
 
     async def run(self) -> None:
-        """Takes the steps until cancelled."""
+        """Polls for a root rotation in progress and takes its steps as they become possible, until cancelled."""
         while True:
             while await self._step():
                 pass
             await self._clock.sleep(POLL_INTERVAL_S)
 
     async def _step(self) -> bool:
-        """Takes the next step, if there is one now."""
+        """Stores the next step of the root rotation, if one is possible now. Returns whether a step was stored."""
         before = self._store.view.cluster
         if before is None or before.root_rotation is None:
             return False
@@ -75,8 +80,11 @@ class RootReplacement:
         return True
 
     def _is_ready(self, node_id: str) -> bool:
-        """Whether a manager that has reported works again, and with it etcd. What was seen before its report does
-        not count, as its etcd had yet to restart."""
+        """Returns whether a manager that has completed the current stage is reachable and has a healthy etcd
+        again, or was waited for long enough.
+
+        Health checks from before the manager's report do not count, because its etcd had yet to restart.
+        """
         now_s = self._clock.monotonic()
         since_s = self._followed_at_s.setdefault(node_id, now_s)
         works = self._is_reachable(node_id) and self._etcd_healthy_at_s(node_id) > since_s

@@ -1,19 +1,18 @@
-"""Which members get a new certificate although managers no longer accept their old one. Pure.
+"""Decides which nodes get a new certificate although managers no longer accept their old certificate. Pure.
 
-A node was offline while the root was replaced, or until its certificate expired; or it got one while the clocks
-were ahead. It proves by its key that it is the node that the store knows.
+Such a node was offline while the root was rotated or until its certificate expired, or it got its certificate
+while the clocks were ahead. It proves with its private key that it is the node that the store knows.
 
-| | |
-|---|---|
-| the certificate has not expired, and the node reported its key | admitted at once |
-| it has expired, or the key is not known | when an operator said so (``node readmit``) |
-| the node was removed | never |
+- The node is admitted at once if its certificate has not expired and it had reported that key to the managers.
+- If the certificate has expired or the key was not reported, an operator has to admit the node with ``node
+  readmit``.
+- A key that was not reported must also have a certificate from one of the swarm's current or former roots. That
+  alone is not enough, because the root may have been replaced after somebody got its key.
+- A node that was removed is never admitted.
 
-A key that was not reported is believed only from a certificate of one of the swarm's roots, and only with the
-operator's word: the root may have been replaced because somebody has its key.
-
-Whoever has the disk of a locked manager has the key of its host, and could sign a certificate with any name for
-it. So the managers themselves note whose key that is. Once the manager is unlocked, its own key gets it back in.
+Whoever has the disk of a locked manager has the key with which its host acts as a worker, and could sign a
+certificate with any name for that key. So the managers recognize that key by what the node had reported, and it
+never gets a manager's certificate. Once the manager is unlocked, the manager's own key gets it back in.
 """
 
 import base64
@@ -35,19 +34,25 @@ from pyswarm.common.security.tls import identity_of
 from pyswarm.common.types import Cluster, Node
 from pyswarm.manager.consensus.state import View
 
-#: How long an operator's word lets a node in.
+#: How long a node may get a new certificate after ``node readmit``.
 READMISSION = timedelta(hours=1)
 
 
 class ReturningNode(NamedTuple):
-    """A member that may have a new certificate, and whether that is for the host of a locked manager."""
+    """A node that may get a new certificate. ``is_locked`` is set if the request came from the host of a locked
+    manager, which gets only a worker's certificate.
+    """
 
     node: Node
     is_locked: bool
 
 
 def proven(cluster_id: str, request: ReturnRequest) -> x509.Certificate:
-    """The old certificate, if the request comes from whoever has its key. Raises PermissionDenied."""
+    """Returns the old certificate in a returning node's request, after verifying that the request was signed with
+    that certificate's key.
+
+    Raises PermissionDenied. It does not check who issued the certificate.
+    """
     try:
         (certificate,) = certificates_in(request.certificate_pem.encode())
         key = certificate.public_key()
@@ -61,9 +66,10 @@ def proven(cluster_id: str, request: ReturnRequest) -> x509.Certificate:
 
 
 def returning_node(view: View, certificate: x509.Certificate, now: datetime) -> ReturningNode:
-    """The member with this certificate, if it may have a new one now.
+    """Returns the node that an old certificate belongs to, if the node may get a new certificate now.
 
-    Raises NodeRemoved, PermissionDenied for strangers, and FailedPrecondition when an operator has to decide.
+    Raises NodeRemoved, PermissionDenied if the certificate is not that of a member, and FailedPrecondition if an
+    operator has to readmit the node first.
     """
     cluster, peer = view.cluster, identity_of(certificate)
     node = view.nodes.get(peer.node_id)
@@ -82,7 +88,7 @@ def returning_node(view: View, certificate: x509.Certificate, now: datetime) -> 
         # Whoever has the key of a former root can make certificates that never expire.
         expires_s = min(expires_s, reported.expires_s)
     is_valid = expires_s > now.timestamp()
-    # A later end was set by a clock that was ahead.
+    # A readmission that ends much later than it could was set by a clock that was ahead, and does not count.
     is_readmitted = node.readmit_until is not None and now < node.readmit_until <= now + 2 * READMISSION
     if (reported is not None and is_valid) or is_readmitted:
         is_hosts_key = is_locked(said) and reported == credentials_of(said)

@@ -1,14 +1,20 @@
 """Rotates the swarm's root certificate without downtime. Pure.
 
-    trust .... every node trusts the old root and the new one
-    renew .... every node gets a certificate of the new one
-    retire ... every node trusts only the new one, which is the swarm's from here on
+A rotation has three stages:
 
-A stage is over when every node that is there has reported it. A node that is down is not waited for. It comes back
-by ``manager.ca.returning``.
+1. TRUST: every node trusts both the old and the new root.
+2. RENEW: every node gets a certificate from the new root.
+3. RETIRE: the new root is the swarm's root, the join tokens change, and every node stops trusting the old root.
 
-Managers follow one after the other, the leader last, as their processes and their etcd read the roots that they
-trust only at their start.
+These rules hold:
+
+- A stage ends when every node that is up has reported completing it.
+- A node that has fallen silent is waited for until ``NODE_TIMEOUT``. If it returns later, it gets back in through
+  ``manager.ca.returning``.
+- Managers enter each stage one at a time, the leader last. They have to restart for it, because a manager process
+  and its etcd read the trusted roots only at their start.
+- Only one rotation runs at a time, and none starts while a node of the first release is up.
+- A rotation can be undone until the stage RETIRE begins.
 """
 
 from collections.abc import Callable, Iterable
@@ -22,14 +28,16 @@ from pyswarm.common.security.roots import root_ids
 from pyswarm.common.types import Cluster, JoinTokens, Node, NodeRole, NodeState, RootRotation, RotationStage
 from pyswarm.manager.ca.authority import succession
 
-#: How long a silent node is waited for. It may only have lost its session as a manager restarted.
+#: How long a silent node is waited for. It may only have lost its session because a manager restarted.
 NODE_TIMEOUT = timedelta(seconds=30)
 #: How many replaced roots are remembered, for nodes that were away.
 MAX_SUCCESSORS = 16
 
 
 def roots_for(cluster: Cluster, node: Node) -> bytes:
-    """The roots that a node is to trust now. Its certificate is to come from the first."""
+    """Returns the PEM bundle of the roots that a node should trust now. The node's certificate should come from
+    the first of them.
+    """
     rotation = cluster.root_rotation
     if rotation is None:
         return cluster.root_ca_cert
@@ -45,7 +53,9 @@ def roots_for(cluster: Cluster, node: Node) -> bytes:
 
 
 def signer(cluster: Cluster) -> tuple[bytes, bytes]:
-    """The root certificate and the key that sign nodes' certificates now."""
+    """Returns the root certificate and key that sign nodes' certificates now. The key is empty if only an external
+    CA has it.
+    """
     rotation = cluster.root_rotation
     if rotation is not None and rotation.stage is RotationStage.RENEW:
         return rotation.new_cert, rotation.new_key
@@ -53,13 +63,18 @@ def signer(cluster: Cluster) -> tuple[bytes, bytes]:
 
 
 def all_roots(cluster: Cluster) -> bytes:
-    """Every root from which certificates of nodes may come now."""
+    """Returns the PEM bundle of all roots that nodes' certificates may have now: the swarm's root, or both roots
+    during a rotation.
+    """
     rotation = cluster.root_rotation
     return cluster.root_ca_cert if rotation is None else rotation.new_cert + rotation.old_cert
 
 
 def begin(cluster: Cluster, nodes: Iterable[Node], new_cert: bytes, new_key: bytes, now: datetime) -> Cluster:
-    """The cluster at the beginning of a replacement. Raises FailedPrecondition when it cannot begin now."""
+    """Returns the cluster with a rotation to the root ``new_cert`` started.
+
+    Raises FailedPrecondition if a rotation is in progress, or if a node of the first release is up.
+    """
     nodes = tuple(nodes)
     if (rotation := cluster.root_rotation) is not None:
         names = ", ".join(node.display_name for node in unfinished(cluster, nodes, now))
@@ -88,10 +103,12 @@ def begin(cluster: Cluster, nodes: Iterable[Node], new_cert: bytes, new_key: byt
 
 
 def undo(cluster: Cluster, nodes: Iterable[Node], key: bytes) -> Cluster:
-    """The cluster on its way back to its present root, whose key this is. It is the same while that stays anyway.
+    """Returns the cluster with an unfinished rotation reversed, and with ``key`` as the key of its current root.
 
-    The way back is a replacement too, of the new root by the old. It begins with the first stage that is needed:
-    all nodes still trust the old root, and have certificates of it until others are given out.
+    If there is no rotation, or the rotation already leads to the current root, only the key is set.
+
+    The reversal is itself a rotation, from the new root to the old. It skips the stages that are not needed: all
+    nodes still trust the old root, and before the stage RENEW they all have certificates from it.
     """
     rotation = cluster.root_rotation
     if rotation is None or not _is_open(rotation, cluster):
@@ -105,7 +122,7 @@ def undo(cluster: Cluster, nodes: Iterable[Node], key: bytes) -> Cluster:
     )
     # A manager that was told of the present stage may have done more than it has reported yet.
     done = [node.id for node in nodes if is_manager(node) and follows(back, node) and node.id not in rotation.told]
-    # The old root no longer vouches for the other one.
+    # The cross-signed certificate is dropped, so that the old root no longer vouches for the abandoned root.
     successors = cluster.successors[:-1] if cluster.root_ca_key else cluster.successors
     return replace(cluster, root_ca_key=key, root_rotation=replace(back, told=tuple(done)), successors=successors)
 
@@ -118,9 +135,11 @@ def next_step(
     tokens: JoinTokens,
     now: datetime,
 ) -> Cluster | None:
-    """The cluster after the next step; None when there is nothing to do, or something to wait for.
+    """Returns the cluster after the rotation's next step, or None if there is no rotation or it has to wait.
 
-    ``is_ready`` tells whether a manager that follows works again. ``tokens`` are those of the new root.
+    A step tells one more manager to enter the stage, begins the next stage, or ends the rotation. ``is_ready``
+    tells whether a manager that has completed the stage is healthy again. ``tokens`` are the join tokens for the
+    new root.
     """
     rotation = cluster.root_rotation
     if rotation is None:
@@ -149,7 +168,7 @@ def next_step(
 
 
 def follows(rotation: RootRotation, node: Node) -> bool:
-    """Whether a node has reported that it did what the present stage asks for."""
+    """Returns whether the node has reported that it completed the rotation's current stage."""
     credentials = credentials_of(node.description)
     if credentials is None:
         return False
@@ -164,7 +183,9 @@ def follows(rotation: RootRotation, node: Node) -> bool:
 
 
 def unfinished(cluster: Cluster, nodes: Iterable[Node], now: datetime) -> list[Node]:
-    """The nodes for which the replacement waits."""
+    """Returns the nodes that have not completed the rotation's current stage and are still waited for; empty
+    without a rotation.
+    """
     rotation = cluster.root_rotation
     if rotation is None:
         return []
@@ -172,13 +193,15 @@ def unfinished(cluster: Cluster, nodes: Iterable[Node], now: datetime) -> list[N
 
 
 def is_manager(node: Node) -> bool:
-    """Whether a manager runs on a node, or will. The host of a locked manager is like a worker."""
+    """Returns whether the node is a manager, or is being promoted or demoted. A locked manager's host counts as a
+    worker.
+    """
     is_meant = node.spec.role is NodeRole.MANAGER or node.manager_status is not None
     return is_meant and not is_locked(node.description)
 
 
 def _is_open(rotation: RootRotation, cluster: Cluster) -> bool:
-    """Whether the old root can still stay the swarm's."""
+    """Returns whether the rotation can still be undone, because its new root is not the swarm's root yet."""
     return rotation.new_cert != cluster.root_ca_cert
 
 
@@ -187,6 +210,9 @@ def _is_there(node: Node) -> bool:
 
 
 def _is_awaited(node: Node, now: datetime) -> bool:
+    """Returns whether a rotation waits for the node: it is up or has only just fallen silent, and its release can
+    follow a rotation.
+    """
     fell_silent = node.status.since if node.status.is_away else None
     is_there = _is_there(node) or (fell_silent is not None and fell_silent + NODE_TIMEOUT > now)
     return is_there and credentials_of(node.description) is not None

@@ -1,4 +1,4 @@
-"""The CA service renews a member's certificate, with the role that the member has in the store."""
+"""The gRPC service that renews a node's certificate, with the role that the node has in the store."""
 
 from typing import Any
 
@@ -12,14 +12,18 @@ from pyswarm.proto.v1 import ca_pb2, ca_pb2_grpc
 
 
 class CAServicer(ca_pb2_grpc.CAServicer):
-    """Any manager can sign, as the root key is in the store."""
+    """Serves nodes' requests to renew their certificates. Any manager can answer, because the CA's key or settings
+    are in the store.
+    """
 
     def __init__(self, store: Store, identity: TLSIdentity) -> None:
         self._store = store
         self._identity = identity
 
     async def Renew(self, request: ca_pb2.RenewRequest, context: Any) -> Any:
-        """A new certificate for the caller's node id. Only the key is taken from the request."""
+        """Returns a new certificate for the calling node, and the roots that it should trust. Only the key is
+        taken from the request.
+        """
         try:
             return await self._renew(peer_identity(context), request.csr_pem)
         except Exception as exc:  # noqa: BLE001 - the boundary: every failure becomes an answer

@@ -1,4 +1,4 @@
-"""Certifies nodes' keys: with the key in the store, or by external CAs that have the root's key."""
+"""Issues nodes' certificates, either with the root key in the store or through an external CA."""
 
 import asyncio
 
@@ -13,10 +13,11 @@ from pyswarm.manager.ca.rotation import signer
 async def certify(
     cluster: Cluster, identity: TLSIdentity | None, *, csr_pem: bytes, node_id: str, role: str, addr: str
 ) -> bytes:
-    """A certificate for a node of the cluster. ``identity`` is this manager's, which external CAs are shown; None
-    while it has none.
+    """Returns a PEM certificate for a node, signed by an external CA if one is set for the signing root, and
+    otherwise with the stored key.
 
-    Raises InvalidArgument for an invalid request, and Unavailable when no external CA signs.
+    ``identity`` is this manager's client certificate for external CAs, or None while it has no certificate. Raises
+    InvalidArgument for an invalid request, and Unavailable if no external CA signs.
     """
     root_cert, root_key = signer(cluster)
     if cas := external_cas(cluster, root_cert):
@@ -44,9 +45,10 @@ async def certify(
 async def recertify(
     cluster: Cluster, identity: TLSIdentity, *, node: Node, is_locked: bool, csr_pem: bytes
 ) -> bytes:
-    """The next certificate of a member that has one. ``is_locked``: that one is of the host of a locked manager.
+    """Returns a new certificate for an existing node, with the role that the node has in the store.
 
-    Whoever has the disk of a locked manager can ask for this. Only the unlock key makes it a manager again.
+    ``is_locked`` says that the request came from the host of a locked manager. Such a host gets only a worker's
+    certificate, because whoever has its disk could make the request. Only the unlock key makes it a manager again.
     """
     locked = is_locked and node.spec.role is NodeRole.MANAGER
     return await certify(
@@ -60,7 +62,7 @@ async def recertify(
 
 
 def external_cas(cluster: Cluster, root_cert: bytes) -> list[ExternalCA]:
-    """The external CAs that have the key of a root."""
+    """Returns the configured external CAs whose certificate has the same key as ``root_cert``."""
     (root,) = roots_in(root_cert)
     found = []
     for ca in cluster.spec.ca.external_cas:

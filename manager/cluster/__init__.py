@@ -1,1 +1,1 @@
-"""The managers as a group: their membership, their locks, and their etcd."""
+"""The managers as a group: their membership, autolock, and the overlay map in their etcd."""

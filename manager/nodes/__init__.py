@@ -1,1 +1,3 @@
-"""Nodes outside their sessions: queries, byte streams, their engines and logs, and which are behind NAT."""
+"""What managers exchange with nodes apart from their sessions: queries, byte streams, tunnels to their engines,
+and logs. Also recognizes nodes behind NAT.
+"""

@@ -18,14 +18,22 @@ _PROBE_TIMEOUT_S = 3.0
 
 
 def translated_addr(source: str, local_addrs: Collection[str]) -> str:
-    """Returns the ``source`` of a host's connection if a router has translated it, otherwise an empty string.
-    That can be told only from ``local_addrs`` of the same IP version; earlier releases report none."""
+    """Returns ``source``, the address that a host's connection comes from, if it is none of the host's
+    ``local_addrs``; otherwise an empty string.
+
+    Such a host is behind NAT. Without a local address of the same IP version that cannot be told, and the result
+    is empty. Earlier releases report no local addresses.
+    """
     comparable = [addr for addr in local_addrs if (":" in addr) == (":" in source)]
     return source if comparable and source not in comparable else ""
 
 
 def with_public_addr(description: NodeDescription, addr: str) -> NodeDescription:
-    """Returns the description with this public address or with none, whatever the node itself claimed."""
+    """Returns the node's description with ``addr`` recorded as its public NAT address, or with no such record if
+    ``addr`` is empty.
+
+    A record that the node itself has reported is discarded.
+    """
     plugins = [plugin for plugin in description.engine.plugins if not _is_record(plugin)]
     if addr:
         plugins.append(PluginDescription(type=PLUGIN_TYPE, name=_PREFIX + addr))
@@ -42,7 +50,9 @@ def _is_record(plugin: PluginDescription) -> bool:
 
 
 def unencrypted_warning(addr: str, public: str) -> str:
-    """Returns what a node behind NAT is told in a swarm that is not encrypted."""
+    """Returns the warning for a node behind NAT in an unencrypted swarm, where other nodes cannot reach its
+    containers.
+    """
     return (
         f"this node is behind NAT (it advertises {addr}, and managers see {public}), so containers on other nodes "
         "cannot reach its containers: run 'pyswarm swarm update --encrypted' on a manager, and use encrypted "
@@ -51,10 +61,12 @@ def unencrypted_warning(addr: str, public: str) -> str:
 
 
 async def require_reachable(hostname: str, addr: str, port: int, public: str, *, encrypted: bool) -> None:
-    """Raises FailedPrecondition for a host behind NAT that is to become a manager.
+    """Raises FailedPrecondition if a future manager is behind NAT, so that other nodes may not reach it.
+    ``public`` is empty without NAT.
 
-    A router that translates only outgoing connections is no obstacle without encryption, so there the host is
-    probed. In an encrypted swarm the private address may be that of several nodes, and an answer proves nothing.
+    In an unencrypted swarm the host is probed, and passes if it answers: a router that translates only outgoing
+    connections is no obstacle. In an encrypted swarm several nodes may have the same private address, so an answer
+    would prove nothing.
     """
     if not public:
         return

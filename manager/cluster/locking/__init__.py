@@ -1,2 +1,1 @@
-"""Autolock of a manager's data: ``disklock`` its log, ``hostidentity`` its
-certificate."""
+"""Autolock of a manager's data: ``disklock`` protects its Raft log, and ``hostidentity`` its certificate."""

@@ -1,10 +1,10 @@
 """Locks or unlocks this manager's data to match the swarm's autolock setting.
 
-Every manager does this for itself when the settings or the unlock key change. One that was offline does it when it
-has caught up; until then the key that it had unlocks it.
+Every manager does this for itself when the settings or the unlock key change. A manager that was offline does it
+once it has caught up; until then, its previous key unlocks it.
 
-A disk that the first release has written stays as it is while the swarm stores nothing that this release cannot
-read: until then the manager may go back to it.
+A disk that the first release has written stays unencrypted as long as the log has nothing that the first release
+cannot read, so that the manager can still be downgraded.
 """
 
 import asyncio
@@ -28,7 +28,9 @@ RETRY_S = 2.0
 
 
 class DiskLock:
-    """Follows the unlock key in the store."""
+    """Keeps this manager's Raft keys and certificate locked or unlocked, according to the unlock key in the
+    store.
+    """
 
     def __init__(
         self,
@@ -45,13 +47,13 @@ class DiskLock:
         self._identity = identity
         self._files = files
         self._clock = clock
-        #: The version of the cluster that the disk follows.
+        #: The version of the cluster object whose unlock key was last applied to the disk.
         self.as_of = 0
         #: The unlock key for which this host's certificate was moved; None before the first time.
         self._moved_for: bytes | None = None
 
     async def run(self) -> None:
-        """Follows until cancelled."""
+        """Applies each change of the swarm's unlock key to this manager's disk, until cancelled."""
         await self._store.follow(self._follow)
 
     async def _follow(self, watch: Watch) -> None:
@@ -61,6 +63,9 @@ class DiskLock:
             await self._settle()
 
     async def _settle(self) -> None:
+        """Applies the cluster's current unlock key to the disk if the cluster object has changed, and retries
+        after an error.
+        """
         while (cluster := self._store.view.cluster) is not None and cluster.version.index > self.as_of:
             if cluster.version.index < self._keys.as_of:
                 # This manager has just started, and its store is behind its disk.
@@ -74,6 +79,9 @@ class DiskLock:
                 await self._clock.sleep(RETRY_S)
 
     async def _apply(self, cluster: Cluster) -> None:
+        """Locks the Raft keys and the manager's certificate with the cluster's unlock key, or unlocks them if
+        there is no key.
+        """
         key = cluster.unlock_key
         if key != self._keys.unlock_key:
             log.info("changing the unlock key of this manager", locks=bool(key))
@@ -88,7 +96,9 @@ class DiskLock:
         self.as_of = cluster.version.index
 
     async def _as_worker(self, cluster: Cluster) -> TLSIdentity:
-        """A certificate with which this host goes on as a worker while the manager is locked."""
+        """Returns a new worker's key and certificate, with which this host goes on as a worker while its manager
+        is locked.
+        """
         key_pem, csr_pem = new_key_and_request()
         name = locked_name(self._identity.node_id)
         certificate = await certify(cluster, self._identity, csr_pem=csr_pem, node_id=name, role="worker", addr="")

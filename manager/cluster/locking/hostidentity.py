@@ -1,12 +1,13 @@
 """Where a manager's certificate is stored when autolock is enabled.
 
-Whoever has the certificate's key is a manager. So it may not lie on the disk as it does otherwise, in
-``certs/node.crt``, where all programs of this host look for it. That file is then a link:
+Whoever has the certificate's key can act as a manager. So with autolock, the key must not be on disk in
+``certs/node.crt``, where all programs of this host look for it. That file is a symbolic link instead:
 
-| ``certs/node.crt`` leads to | while | |---|---| | ``RUN/certs/node.crt``, in memory | the manager is unlocked | |
-``certs/worker.crt``, a worker's certificate (``tls.locked_name``) | it is locked: its host continues as a worker |
+- While the manager is unlocked, it points to ``RUN/certs/node.crt``, which is in memory.
+- While the manager is locked, it points to ``certs/worker.crt``, a worker's certificate (``tls.locked_name``). So
+  the host continues as a worker.
 
-``manager/identity`` has the manager's certificate, encrypted like the log.
+``manager/identity`` holds the manager's certificate and key, encrypted like the log.
 """
 
 from pathlib import Path
@@ -21,7 +22,10 @@ _PURPOSE = "identity"
 
 
 class HostIdentity:
-    """The files of one host. ``run`` is a folder in memory."""
+    """Switches a host's certificate file between the manager's certificate and a worker's, for autolock.
+
+    ``run`` is a folder in memory.
+    """
 
     def __init__(self, certs: Path, run: Path, manager: Path) -> None:
         self._file = certs / CERTIFICATE
@@ -34,14 +38,20 @@ class HostIdentity:
         return self._file.is_symlink() and self._file.readlink().name == self._worker.name
 
     def hide(self, manager: TLSIdentity, worker: TLSIdentity, keys: Keyring) -> None:
-        """Takes the manager's certificate from the disk. Raises OSError; repeating it does no harm."""
+        """Turns autolock on for the manager's certificate: keeps it encrypted on disk and in plain only in memory.
+
+        Also stores ``worker``, the certificate to use while the manager is locked. Raises OSError, and is safe to
+        repeat.
+        """
         content = manager.cert_pem + manager.key_pem
         write_durably(self._encrypted, keys.encrypted(content, _PURPOSE))
         write_durably(self._worker, worker.cert_pem + worker.key_pem)
         self._use_from_memory(content)
 
     def show(self) -> None:
-        """Puts this host's certificate back on the disk, as nothing is locked any more. Raises OSError."""
+        """Turns autolock off: stores the host's current certificate as a plain file again, and removes the files
+        of ``hide``. Raises OSError.
+        """
         if self._file.is_symlink():
             write_durably(self._file, self._file.read_bytes())
         for path in (self._in_memory, self._worker, self._encrypted):
@@ -49,13 +59,19 @@ class HostIdentity:
                 remove_durably(path)
 
     def lock(self) -> None:
-        """Has this host be a worker if the swarm locks its managers. To be called before anything is started."""
+        """Switches this host to its worker's certificate if autolock is on. Call it before any of the host's
+        processes is started.
+        """
         if self._file.is_symlink():
             link_durably(self._file, self._worker.name)
             self._in_memory.unlink(missing_ok=True)
 
     def unlock(self, keys: Keyring) -> None:
-        """Has this host be a manager again, after ``lock``. Raises FailedPrecondition when that is impossible."""
+        """Decrypts the manager's certificate into memory and switches this host back to it. Does nothing if the
+        host is not locked.
+
+        Raises FailedPrecondition if the certificate cannot be read.
+        """
         if not self._is_locked:
             return
         try:

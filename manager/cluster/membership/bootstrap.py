@@ -23,20 +23,24 @@ _PURPOSE = "bootstrap"
 
 
 class BootstrapFile(msgspec.Struct, frozen=True):
-    """A file that is written before the manager starts, and removed once both objects are in the replicated
-    store."""
+    """The cluster object and first node of a new swarm, as ``swarm init`` passes them to the manager in a file.
+
+    The file is written before the manager starts, and is removed once both objects are in the replicated store.
+    """
 
     cluster: Cluster
     node: Node
 
 
 def save_bootstrap(path: Path, bootstrap: BootstrapFile, keys: Keyring) -> None:
-    """Writes the file, encrypted: the cluster has the CA's key. Raises OSError."""
+    """Writes the bootstrap file, encrypted because the cluster object holds the CA's key. Raises OSError."""
     write_durably(path, keys.encrypted(msgspec.msgpack.encode(bootstrap), _PURPOSE))
 
 
 def load_bootstrap(path: Path, keys: Keyring) -> BootstrapFile | None:
-    """The bootstrap file's content, None if there is no file. Raises FailedPrecondition when it is damaged."""
+    """Returns the bootstrap file's content, or None if there is no file. Raises FailedPrecondition if it is
+    damaged.
+    """
     try:
         return msgspec.msgpack.decode(keys.decrypted(path.read_bytes(), _PURPOSE), type=BootstrapFile)
     except FileNotFoundError:
@@ -46,8 +50,11 @@ def load_bootstrap(path: Path, keys: Keyring) -> BootstrapFile | None:
 
 
 async def store_bootstrap(store: Store, path: Path, keys: Keyring) -> None:
-    """On the first leader, puts the objects into the store, unless they are there already, and removes the
-    file."""
+    """Stores the cluster and first node from the bootstrap file, unless the store has a cluster already, and
+    removes the file.
+
+    Must run on the leader. Does nothing if there is no file.
+    """
     bootstrap = load_bootstrap(path, keys)
     if bootstrap is None:
         return

@@ -1,8 +1,12 @@
-"""Decides which formats may be stored while managers of two releases work side by side.
+"""Decides which data formats may be stored while managers of two releases work side by side.
 
-A new format is stored only after every manager has said that it can read it. Once it is in the log, nobody is
-asked again: a manager that was offline either can read it or stops before it, and an earlier release can no longer
-join. Both decisions are made on the leader's event loop, so that a manager cannot join between them.
+- A new format is stored only after every manager has said that it can read that format.
+- Once a format is in the store, the managers are not asked again. A manager that was offline either can read it,
+  or stops before that entry.
+- A manager may join only if it can read every format in the log.
+
+The leader checks both the storing and the joining on its event loop, so that a manager cannot join unnoticed while
+a new format is being stored.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
@@ -22,7 +26,8 @@ from pyswarm.manager.consensus.state import Store, Transaction
 
 log = get_logger("formats")
 
-#: How long a leader waits for managers that have not said yet what they read, as it may have just begun to lead.
+#: How long a leader waits for managers to report which format they read. A new leader may not have heard from them
+#: yet.
 REPORT_TIMEOUT_S = 3.0
 _POLL_S = 0.1
 #: How often a leader checks whether all managers are upgraded, until they are.
@@ -30,8 +35,12 @@ UPGRADE_CHECK_S = 10.0
 
 
 class Formats:
-    """``reads`` returns the newest format that a manager reads, 0 while it is not connected; ``hostname`` returns
-    its name for errors."""
+    """Keeps the leader from storing data that some manager cannot read, and keeps managers out that cannot read
+    the log.
+
+    ``reads`` returns the newest format that a manager reads, or 0 while it is not connected. ``hostname`` returns
+    a manager's name for errors.
+    """
 
     def __init__(
         self,
@@ -51,8 +60,12 @@ class Formats:
 
     @asynccontextmanager
     async def admit(self, newest: int) -> AsyncIterator[None]:
-        """Wraps the first change that is stored in the format ``newest``. Raises FailedPrecondition, with the
-        names of managers that cannot read it or do not answer, and NotLeader."""
+        """Checks that all managers can read the format ``newest``, and keeps older managers from joining while the
+        ``with`` block stores it.
+
+        Raises NotLeader, and FailedPrecondition with the names of the managers that cannot read the format or do
+        not answer.
+        """
         deadline_s = self._clock.monotonic() + REPORT_TIMEOUT_S
         while self._raft.is_leader and 0 in self._others().values():
             if self._clock.monotonic() >= deadline_s:
@@ -73,7 +86,11 @@ class Formats:
 
     @contextmanager
     def joining(self, node_id: str, reads: int) -> Iterator[None]:
-        """Wraps the joining of a manager. Raises FailedPrecondition when it cannot read what it would be sent."""
+        """Checks that a joining manager can read the log, and counts it among the managers while the ``with``
+        block adds it.
+
+        ``reads`` is the newest format that the manager reads. Raises FailedPrecondition if that is too old.
+        """
         require_reader(reads, self._store.log_format, *self._being_stored)
         self._joining[node_id] = reads
         try:
@@ -82,14 +99,15 @@ class Formats:
             self._joining.pop(node_id, None)
 
     def common_format(self) -> int:
-        """The newest format that all managers are known to read; 0 while one of them is not connected."""
+        """Returns the newest format that all managers are known to read, or 0 while a manager is not connected."""
         return min([NEWEST_FORMAT, *self._others().values()])
 
     async def record_upgrades(self, is_disk_plain: Callable[[], bool]) -> None:
-        """On the leader, stores which format all managers read. Returns once that is the newest.
+        """Periodically records in the cluster object which format all managers read, while this manager leads.
+        Returns once the newest format is recorded.
 
-        A single manager stores nothing, so that one of an earlier release can still join it, unless its disk
-        waits for that record to be encrypted.
+        A single manager records nothing, so that a manager of an earlier release can still join it. The exception
+        is a manager whose disk is unencrypted, because encryption waits for that record.
         """
 
         def build(tx: Transaction) -> None:
@@ -106,13 +124,17 @@ class Formats:
             await self._clock.sleep(UPGRADE_CHECK_S)
 
     def _others(self) -> Mapping[str, int]:
-        """The newest format that each of the other managers reads."""
+        """Returns the newest format that each other manager reads, by node ID, including joining managers. 0 means
+        not connected.
+        """
         ids = {member.node_id for member in self._raft.members} - {self._raft.node_id}
         return {**{node_id: self._reads(node_id) for node_id in ids}, **self._joining}
 
 
 def _upgraded(cluster: Cluster, common_format: int) -> Cluster:
-    """The cluster with the record that all managers read ``common_format``. Format 2 has a field of its own."""
+    """Returns the cluster with the record that all managers read ``common_format``. Format 2 is recorded as
+    ``encrypts_disks``, and later formats also in ``manager_format``.
+    """
     if common_format < features.ENCRYPTED_DISKS:
         return cluster
     recorded = max(cluster.manager_format, common_format if common_format > features.ENCRYPTED_DISKS else 0)
@@ -120,7 +142,9 @@ def _upgraded(cluster: Cluster, common_format: int) -> Cluster:
 
 
 def require_reader(reads: int, *formats: int) -> None:
-    """Raises FailedPrecondition if a host that is to become a manager cannot read all of these formats."""
+    """Raises FailedPrecondition if a future manager, whose newest readable format is ``reads``, cannot read all of
+    ``formats``.
+    """
     if reads < max(formats):
         raise FailedPrecondition(
             "the release of pyswarm on this host cannot read what the managers of this swarm store: "
@@ -129,7 +153,9 @@ def require_reader(reads: int, *formats: int) -> None:
 
 
 def _refusal(old: list[str], silent: list[str]) -> str:
-    """``this needs the newer release of pyswarm on every manager: upgrade h2 and h3; h4 does not answer``."""
+    """Returns the error message that names the managers to upgrade (``old``) and the managers that do not answer
+    (``silent``).
+    """
     text = "this needs a newer release of pyswarm on every manager"
     if old:
         text += f": upgrade {', '.join(old)}"

@@ -1,4 +1,10 @@
-"""The managers as a group: which of them can be reached, which may be removed, and why there is no leader."""
+"""The managers as a group: which of them can be reached, which may be removed, and why there is no leader.
+
+- The last manager cannot be removed.
+- A manager can be removed only if a majority of the remaining managers is reachable.
+- A demotion is stored first, and Raft's membership follows. A new address is stored in Raft first, and the store
+  follows. ``RoleReconciler`` finishes both kinds of change.
+"""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -25,7 +31,7 @@ QUORUM_LOSS = (
 
 
 class ManagerGroup:
-    """Raft's members, with what the store and the network know about them."""
+    """Lists Raft's members, tells which of them are reachable, and removes members."""
 
     def __init__(
         self,
@@ -41,21 +47,22 @@ class ManagerGroup:
 
     @property
     def members(self) -> frozenset[str]:
-        """The node ids of the managers that vote."""
+        """The node IDs of the managers that vote."""
         return frozenset(m.node_id for m in self._raft.members)
 
     @property
     def addrs(self) -> dict[str, str]:
-        """The addresses of the managers for one another, by node id."""
+        """The address at which each Raft member listens for other managers, by node ID."""
         return {m.node_id: m.addr for m in self._raft.members}
 
     def is_reachable(self, node_id: str) -> bool:
-        """Whether this manager can reach another one, or itself."""
+        """Returns whether this manager has a stream to the given manager. It always counts itself as reachable."""
         return node_id == self._raft.node_id or self._is_connected(node_id)
 
     def require_spare(self, node_id: str) -> None:
-        """Raises FailedPrecondition, in Docker's words, when the others would have no majority without
-        ``node_id``."""
+        """Raises FailedPrecondition, with Docker's message, if the manager is the last one or its removal would
+        leave no reachable majority.
+        """
         members = self.members
         if node_id not in members:
             return
@@ -66,14 +73,19 @@ class ManagerGroup:
             raise FailedPrecondition(QUORUM_LOSS)
 
     async def remove(self, node_id: str) -> None:
-        """Removes a manager from the members. The leader itself hands over first, and raises NotLeader."""
+        """Removes a manager from Raft's members, if it is one. A leader that is to remove itself transfers the
+        leadership and raises NotLeader.
+        """
         if node_id in self.members:
             await self._raft.remove_member(node_id, CHANGE_TIMEOUT_S)
             log.info("manager removed", node=node_id)
 
     def no_leader(self) -> str:
-        """Why there is no leader, with the names of the managers that cannot be reached, and the errors of those
-        that refuse this one."""
+        """Returns the error message that explains why there is no leader.
+
+        It names this manager's disk trouble, or else the unreachable managers and the reasons of those that refuse
+        this manager.
+        """
         if self._raft.trouble:
             return f"{self._raft.trouble} (another manager may be the leader by now: try there)"
         members = self._raft.members
@@ -91,7 +103,7 @@ class ManagerGroup:
         return f"{text}. {NO_LEADER}"
 
     def hostname(self, node_id: str) -> str:
-        """A manager's host name, or its id if that is not known."""
+        """Returns a manager's hostname, or its node ID if the hostname is not known."""
         return self._store.view.nodes.display_name(node_id)
 
 
@@ -108,7 +120,9 @@ class RoleReconciler:
         self._clock = clock
 
     async def run(self) -> None:
-        """Compares both until cancelled."""
+        """Removes demoted managers from Raft, and copies managers' new addresses to the store, every second until
+        cancelled.
+        """
         while True:
             for node_id in sorted(self._group.members):
                 node = self._store.view.nodes.get(node_id)
@@ -131,6 +145,7 @@ class RoleReconciler:
                 log.warning("the new address of a manager cannot be stored yet", reason=str(exc))
 
     async def _count_out(self, node_id: str) -> None:
+        """Removes a demoted or deleted manager from Raft if the quorum allows it. A failure is only logged."""
         try:
             async with asyncio.timeout(CHANGE_TIMEOUT_S):
                 self._group.require_spare(node_id)
@@ -140,6 +155,8 @@ class RoleReconciler:
 
 
 def _moved(view: View, addrs: Mapping[str, str]) -> list[Node]:
-    """The managers for which the store has another address than Raft."""
+    """Returns the managers whose address in the store differs from their address in ``addrs``, which comes from
+    Raft.
+    """
     nodes = (view.nodes.get(node_id) for node_id in addrs)
     return [n for n in nodes if n and n.manager_status and n.manager_status.addr != addrs[n.id]]

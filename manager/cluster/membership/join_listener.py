@@ -16,14 +16,15 @@ from pyswarm.proto.callbudget import CallBudget
 
 log = get_logger("joining")
 
-#: A host that joins has two connections, one after the other. Many hosts may share an address.
+#: The most connections in total, and from one address. A host that joins opens two, one after the other, and many
+#: hosts may share an address.
 MAX_OPEN = 1000
 MAX_OPEN_EACH = 250
 #: What a connection costs, in seconds of processor time. All hosts that join have one budget together: 300
 #: connections at once, and 30 a second in the long run. More wait.
 CONNECTION_S = 0.003
 HANDSHAKE_LIMIT_S = 10.0
-#: For connections after their handshake. Joining takes 20 s at most.
+#: The limits for connections after their TLS handshake. Joining takes 20 s at most.
 HTTP_LIMITS = HttpLimits(
     MAX_OPEN, request_timeout_s=10.0, idle_timeout_s=60.0, has_streams=False, max_open_each=MAX_OPEN_EACH
 )
@@ -33,7 +34,10 @@ _NO_ROOM_S = 1.0
 
 
 class JoinListener:
-    """Accepts connections, and hands them over once they are encrypted. ``make`` returns a protocol for each."""
+    """Accepts TCP connections of joining hosts, and limits the number and rate of their TLS handshakes.
+
+    After its handshake, each connection is served by a protocol that ``make`` returns.
+    """
 
     def __init__(self, make: Callable[[], asyncio.Protocol], context: ssl.SSLContext, clock: Clock) -> None:
         self._make = make
@@ -46,14 +50,16 @@ class JoinListener:
         self._handshakes = ConnectionLimit(MAX_OPEN, MAX_OPEN_EACH)
 
     def listen(self, host: str, port: int) -> None:
-        """Begins to accept. Raises OSError when the port is taken."""
+        """Binds the port and starts to accept connections in the background. Raises OSError if the port is
+        taken.
+        """
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         self._listener = socket.create_server((host, port), family=family, backlog=_BACKLOG)
         self._listener.setblocking(False)
         self._tasks.spawn(self._accept(self._listener), "accept")
 
     async def close(self) -> None:
-        """Stops accepting."""
+        """Stops accepting connections, and cancels unfinished handshakes."""
         await self._tasks.stop()
         if self._listener is not None:
             self._listener.close()
@@ -70,14 +76,20 @@ class JoinListener:
             self._admit(connection, str(peer[0]))
 
     def _admit(self, connection: socket.socket, host: str) -> None:
-        # The transport gets a duplicate, so this one can be closed however the task ends.
+        """Starts a new connection's TLS handshake in a task, which may be cancelled if too many handshakes are
+        open.
+        """
+        # The transport gets a duplicate of the socket, so the original can be closed however the task ends.
         task = self._tasks.spawn(self._greet(connection), "greet")
         task.add_done_callback(lambda _task: connection.close())
         task.add_done_callback(self._handshakes.release)
         self._handshakes.admit(task, host, task.cancel)
 
     async def _greet(self, connection: socket.socket) -> None:
-        # It is silent, does not speak TLS, does not trust this manager, or is gone.
+        """Waits for the client's first byte and for the rate limit, then performs the TLS handshake and hands the
+        connection over.
+        """
+        # Errors are ignored: the client is silent, does not speak TLS, does not trust this manager, or is gone.
         with suppress(OSError, EOFError):
             # A silent connection costs nothing, and so must not make others wait.
             async with asyncio.timeout(HANDSHAKE_LIMIT_S):

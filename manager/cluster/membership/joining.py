@@ -1,5 +1,8 @@
-"""The listener for hosts that join. It hands out the root certificate, gives a host with a join token its first
-certificate, and one that was offline for long a new one."""
+"""The HTTPS server for hosts that join.
+
+It hands out the root certificate, gives a host with a join token its node and first certificate, and gives a new
+certificate to a node that was offline for a long time. Only the leader issues certificates here.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -74,7 +77,8 @@ from pyswarm.manager.tasks.dispatcher.underlay import (
 log = get_logger("joining")
 
 MAX_BODY_BYTES = 64 * 1024
-#: The newest format that a host reads tells its release. From this one on, nodes follow a new root certificate.
+#: The first format whose release can follow a rotation of the root certificate. A host's release is told by the
+#: newest format that it reads.
 FOLLOWS_ROOTS = 2
 
 
@@ -93,7 +97,7 @@ class GuessLimit:
         self._buckets: dict[str, tuple[float, float]] = {}
 
     def may_try(self, client: str) -> bool:
-        """Whether ``client`` may send a token now, right or wrong."""
+        """Returns whether ``client`` may send a token now, or has sent too many wrong tokens recently."""
         return self._level(client) >= 1.0
 
     def count_wrong(self, client: str) -> None:
@@ -111,7 +115,9 @@ class GuessLimit:
 
 
 class JoinServer:
-    """Listens on the port after the cluster's, with this manager's certificate."""
+    """Serves the HTTPS requests of joining and returning hosts, with this manager's certificate, on the port after
+    the manager's gRPC port.
+    """
 
     def __init__(self, *, identity: TLSIdentity, store: Store, raft: RaftLeadership, clock: Clock) -> None:
         self._identity = identity
@@ -124,7 +130,7 @@ class JoinServer:
         self._listener: JoinListener | None = None
 
     async def start(self, host: str, port: int) -> None:
-        """Listens. Raises Unavailable when the port is taken."""
+        """Starts to serve joining hosts on ``host`` and ``port``. Raises Unavailable if the port is taken."""
         app = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=[self._guard])
         app.router.add_get(ROOT_PATH, self._root)
         app.router.add_post(CERTIFICATE_PATH, self._certificate)
@@ -155,6 +161,7 @@ class JoinServer:
     async def _guard(
         self, request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
     ) -> web.StreamResponse:
+        """Runs a request's handler with a timeout of 20 s, and turns pyswarm's errors into JSON replies."""
         try:
             return await asyncio.wait_for(asyncio.ensure_future(handler(request)), timeout=20.0)
         except NotLeader as exc:
@@ -178,6 +185,7 @@ class JoinServer:
         return _reply(reply)
 
     async def _certificate(self, request: web.Request) -> web.Response:
+        """Handles a request to join: checks the token, stores the new node, and replies with its certificate."""
         wanted = decode_request(await request.read())
         cluster, client = self._cluster_to_lead(), request.remote or ""
         if not self._guesses.may_try(client):
@@ -200,7 +208,11 @@ class JoinServer:
         return _reply(reply)
 
     def _cluster_to_lead(self) -> Cluster:
-        """The cluster, on its leader. Raises NotLeader, and Unavailable before the store is read."""
+        """Returns the cluster object if this manager leads.
+
+        Raises NotLeader with the leader's join address otherwise, and Unavailable while the store has no cluster
+        yet.
+        """
         if not self._raft.is_leader:
             leader = self._raft.leader
             raise NotLeader(_join_addr(leader.addr if leader is not None else ""))
@@ -209,6 +221,9 @@ class JoinServer:
         return self._store.view.cluster
 
     async def _return(self, request: web.Request) -> web.Response:
+        """Handles the request of a node whose certificate is no longer accepted, and replies with a new
+        certificate if the node is admitted.
+        """
         try:
             wanted = msgspec.json.decode(await request.read(), type=ReturnRequest)
         except UNREADABLE_DATA as exc:
@@ -237,6 +252,7 @@ class JoinServer:
     async def _admit(
         self, cluster: Cluster, role: NodeRole, wanted: CertificateRequest, client: str
     ) -> CertificateReply:
+        """Signs a joining host's certificate, stores its node, and returns the reply for the host."""
         node, public = new_member(wanted, role), translated_addr(client, wanted.local_addrs)
         if role is NodeRole.MANAGER:
             await require_reachable(
@@ -286,7 +302,7 @@ class JoinServer:
 
 
 def decode_request(body: bytes) -> CertificateRequest:
-    """Reads what a joining host sends. Raises InvalidArgument for anything else."""
+    """Decodes the JSON request of a joining host. Raises InvalidArgument if it is malformed."""
     try:
         return msgspec.json.decode(body, type=CertificateRequest)
     except UNREADABLE_DATA as exc:
@@ -294,7 +310,9 @@ def decode_request(body: bytes) -> CertificateRequest:
 
 
 def check_reachable(managers: Sequence[ManagerAddress], client: str) -> None:
-    """Raises FailedPrecondition for a host that could join but would not reach any manager afterwards."""
+    """Raises FailedPrecondition if a remote host joins a swarm whose managers all advertise loopback addresses,
+    which it could not reach.
+    """
     addrs = [manager.addr.rpartition(":")[0] for manager in managers]
     if addrs and all(_is_loopback(addr) for addr in addrs) and not _is_loopback(client):
         raise FailedPrecondition(
@@ -308,7 +326,7 @@ def _is_loopback(addr: str) -> bool:
 
 
 def role_of_token(cluster: Cluster, token: str) -> NodeRole:
-    """The role that a join token grants. Raises PermissionDenied for a token that is not valid."""
+    """Returns the role that a join token grants. Raises PermissionDenied for a token that is not valid."""
     if same_token(token, cluster.join_tokens.manager):
         return NodeRole.MANAGER
     if same_token(token, cluster.join_tokens.worker):
@@ -320,11 +338,11 @@ def role_of_token(cluster: Cluster, token: str) -> NodeRole:
 
 
 def new_member(wanted: CertificateRequest, role: NodeRole) -> Node:
-    """The node object of a host that joins. Raises InvalidArgument for an invalid name, address, port or
+    """Returns the node object for a joining host. Raises InvalidArgument for an invalid name, address, port or
     availability.
 
-    The node's id is made from the certificate request, so that a repeated request is for the same node. The
-    request is of no use to anybody else, as only the host has its key.
+    The node's ID is derived from the certificate request, so that a repeated request is for the same node. The
+    request is of no use to anybody else, because only the host has its key.
     """
     if not is_hostname(wanted.hostname):
         raise InvalidArgument(f'the joining host has no valid host name: "{one_line(wanted.hostname, 64)}"')
@@ -352,6 +370,9 @@ def new_member(wanted: CertificateRequest, role: NodeRole) -> Node:
 
 
 def _join_addr(manager_addr: str) -> str:
+    """Returns the address of a manager's join server, which is on the port after ``manager_addr``; empty for an
+    empty address.
+    """
     host, _, port = manager_addr.rpartition(":")
     return f"{host}:{int(port) + 1}" if host else ""
 

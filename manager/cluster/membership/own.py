@@ -1,4 +1,9 @@
-"""Adds this manager to the Raft group, and announces its address to the other members."""
+"""Adds this manager to the Raft group, and announces its address to the other members.
+
+Joining has two steps. The manager first asks the leader for the members and the generation, with which it sets up
+its log. Once it listens, it asks again to be made a member. A marker file records that, so that later starts skip
+both steps.
+"""
 
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -24,27 +29,34 @@ MOVE_RETRY_S = 2.0
 
 
 class OwnMembership:
-    """This manager's own membership. ``addr`` is the address that it advertises."""
+    """Joins this manager to the Raft group, and keeps its address in the membership up to date.
+
+    ``addr`` is the address that this manager advertises.
+    """
 
     def __init__(self, identity: TLSIdentity, addr: str, data_dir: Path, keys: Keyring, clock: Clock) -> None:
         self._identity = identity
         self._addr = addr
         self._raft_folder = data_dir / "raft"
-        # Exists once this manager is a member. Without it, a start asks to join, perhaps for the second time.
+        # This file exists once this manager is a member. Without it, a start asks to join, perhaps for the second
+        # time.
         self._counted_in = data_dir / "counted-in"
         self._keys = keys
         self._clock = clock
-        #: That of the group which this manager joins.
+        #: The generation of the Raft group that this manager joins.
         self.generation = RaftGeneration()
 
     @property
     def counted_in(self) -> bool:
-        """Whether this manager became a member, before this start or since."""
+        """Whether this manager has completed joining the Raft group, in this process or an earlier one."""
         return self._counted_in.exists()
 
     async def initial_members(self, peers: Sequence[str], *, founds: bool) -> Sequence[Member] | None:
-        """The members that Raft starts with: None after a restart, this node alone if it ``founds`` a cluster, and
-        otherwise those that the leader names, whom the managers at ``peers`` know."""
+        """Returns the membership with which Raft should set up its log, or None if this manager has joined before.
+
+        A manager that ``founds`` a cluster is the only member. Any other asks the leader, through the managers at
+        ``peers``, and also adopts the group's generation and unlock key.
+        """
         if self.counted_in:
             return None
         if founds:
@@ -52,24 +64,29 @@ class OwnMembership:
         reply = await self._ask_to_join(peers, confirm=False)
         self.generation = parse_raft_generation(reply.generation)
         if reply.unlock_key:
-            # Before there is anything else in the folder.
+            # The folder is locked before anything else is written to it.
             self._keys.load()
             self._keys.protect(reply.unlock_key, reply.unlock_key_as_of)
         return _members(reply)
 
     async def confirm(self, members: Sequence[Member]) -> None:
-        """Asks the leader to make this manager a member, now that it listens."""
+        """Asks the leader to make this manager a Raft member, and records on disk that it has joined. Call it once
+        this manager listens.
+
+        A founding manager has no leader to ask, and only writes the record.
+        """
         if addrs := self._others(members):
             await self._ask_to_join(addrs, confirm=True)
             log.info("joined the managers", managers=len(addrs) + 1)
         write_durably(self._counted_in, b"")
 
     async def make_known(self, raft: RaftNode) -> None:
-        """Has the leader, which may be this manager, store this one's address if it knows another.
+        """Updates this manager's address in the Raft membership if it has changed, retrying until the membership
+        agrees and a leader is known.
 
-        After two moves in a short time the log here may lack the first one. Then nothing in it is wrong, but the
-        leader sends to an address that is no longer there. So a manager that hears no leader asks where it is
-        thought to be.
+        After two moves in a short time, the local log may lack the first move. The local membership then looks
+        right, but the leader sends to an outdated address. So a manager that knows no leader asks the other
+        managers which address they have for it.
         """
         members = raft.members
         if not self._has_moved(members) and not self._others(members):
@@ -92,14 +109,20 @@ class OwnMembership:
             await self._clock.sleep(MOVE_RETRY_S)
 
     def _has_moved(self, members: Iterable[Member]) -> bool:
-        """Whether this manager advertises another address than these members have for it."""
+        """Returns whether ``members`` lists this manager with another address than the address that it
+        advertises.
+        """
         return any(m.node_id == self._identity.node_id and m.addr != self._addr for m in members)
 
     def _others(self, members: Iterable[Member]) -> list[str]:
         return [m.addr for m in members if m.node_id != self._identity.node_id]
 
     async def _ask_to_join(self, addrs: Sequence[str], *, confirm: bool) -> raft_pb2.RaftJoinReply:
-        """Asks the leader, through the managers at ``addrs``, until it answers or the time is over."""
+        """Sends a Join request to the leader through the managers at ``addrs``, and returns the reply.
+
+        Retries for ``RETRY_TIMEOUT_S``, except after FailedPrecondition. Without ``confirm``, the membership is
+        only read.
+        """
         has_data = is_set_up(self._raft_folder, Disk())
         request = raft_pb2.RaftJoinRequest(addr=self._addr, confirm=confirm, has_data=has_data, reads=SCHEMA)
 

@@ -29,7 +29,8 @@ log = get_logger("peers")
 
 MAX_QUEUED_BYTES = 64 * 1024 * 1024
 RECONNECT_DELAY_S = 0.1
-#: A peer is asked less often after it refused, as the reason seldom passes quickly.
+#: The delay before reconnecting to a peer that has refused the stream. It is longer, because the reason seldom
+#: passes quickly.
 REFUSED_DELAY_S = 1.0
 #: Metadata of a stream: the generation of the Raft group the sender belongs to.
 GENERATION_KEY = "pyswarm-generation"
@@ -41,7 +42,7 @@ ACCEPT_LIMIT_S = 2.0
 
 
 class _Peer:
-    """The sending side towards one manager."""
+    """The queue of outgoing messages for one other manager, and the state of the stream to that manager."""
 
     def __init__(self, node_id: str, addr: str) -> None:
         self.node_id = node_id
@@ -49,24 +50,26 @@ class _Peer:
         self.queue: asyncio.Queue[bytes] = asyncio.Queue()
         self.queued_bytes = 0
         self.connected = False
-        #: The newest format of entries that it reads, as it said when it accepted the stream.
+        #: The newest format of entries that the peer reads, as it reported when it accepted the stream.
         self.reads = 0
-        #: Set once it has accepted or refused a stream, or could not be reached.
+        #: Set once the peer has accepted or refused a stream, or could not be reached.
         self.tried = asyncio.Event()
         self.refusal = ""
         self.task: asyncio.Task[Any] | None = None
 
 
 class PeerNetwork:
-    """Implements ``manager.consensus.raft.PeerSender``.
+    """Sends Raft's messages to the other managers, on one gRPC stream per peer. Implements
+    ``manager.consensus.raft.PeerSender``.
 
-    The callbacks run on the event loop. ``on_connected`` gets the node id of a peer that accepted the stream,
-    ``on_ended`` that of a peer whose process ended: its stream broke, and no process listens at its address.
+    The callbacks run on the event loop. ``on_connected`` gets the node ID of a peer that accepted the stream.
+    ``on_ended`` gets the ID of a peer whose process ended: its stream broke, and nothing listens at its address.
     ``on_left_behind`` is called when a peer says that this manager's Raft group is no longer the swarm's.
     ``generation`` returns this manager's generation.
 
     The first messages wait until every peer has accepted or refused its stream, or a second has passed. Otherwise
-    several managers that a rescue left behind could come back together and elect a leader before they are told.
+    several managers that ``--force-new-cluster`` left behind could come back together, and elect a leader before
+    they are told.
     """
 
     def __init__(self, identity: TLSIdentity, generation: Callable[[], RaftGeneration] = RaftGeneration) -> None:
@@ -82,7 +85,7 @@ class PeerNetwork:
         self.on_left_behind: Callable[[LeftBehind], None] = lambda _error: None
 
     def start(self) -> None:
-        """Binds to the running loop."""
+        """Binds to the running event loop, after which messages can be sent."""
         self._calls.bind()
 
     async def stop(self) -> None:
@@ -100,17 +103,19 @@ class PeerNetwork:
         self._calls.soon(self._drop, node_id)
 
     def is_connected(self, node_id: str) -> bool:
-        """Whether a stream towards that manager is open."""
+        """Returns whether the manager has accepted this manager's stream, and the stream is still open."""
         peer = self._peers.get(node_id)
         return peer is not None and peer.connected
 
     def reads(self, node_id: str) -> int:
-        """The newest format of entries that a manager reads; 0 while no stream towards it is open."""
+        """Returns the newest format of entries that a manager reads, or 0 while no stream to it is open."""
         peer = self._peers.get(node_id)
         return peer.reads if peer is not None and peer.connected else 0
 
     def refusal_of(self, node_id: str) -> str:
-        """Why a manager refuses this one's stream; empty if it does not."""
+        """Returns the error with which a manager last refused this manager's stream; empty if it never has, or has
+        accepted one since.
+        """
         peer = self._peers.get(node_id)
         return peer.refusal if peer is not None else ""
 
@@ -136,6 +141,9 @@ class PeerNetwork:
         peer.queue.put_nowait(payload)
 
     async def _greet(self) -> None:
+        """Lets the first messages out once every peer has accepted or refused its stream or proved unreachable, or
+        after ``GREETING_S``.
+        """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(GREETING_S):
                 # Raft hands over all messages of a round at once, so all peers of the first round are known by
@@ -145,6 +153,7 @@ class PeerNetwork:
         self._greeted.set()
 
     async def _run(self, peer: _Peer) -> None:
+        """Keeps a stream to one peer open until cancelled, and reconnects whenever the stream ends."""
         while True:
             channel = self._identity.channel(peer.addr, expect=peer.node_id)
             delay_s = RECONNECT_DELAY_S
@@ -163,8 +172,8 @@ class PeerNetwork:
                     self.on_connected(peer.node_id)
                 await call
             except grpc.aio.AioRpcError as exc:
-                # Without an answer, the peer's process or host may be down. The first is checked below; Raft's own
-                # timeouts notice the second.
+                # Without an answer, the peer's process or its host may be down. An ended process is detected
+                # below, and Raft's own timeouts detect a lost host.
                 if answered(exc):
                     delay_s = REFUSED_DELAY_S
                     self._refused(peer, exc)
@@ -199,7 +208,9 @@ class PeerNetwork:
 
 
 class PeerReceiver:
-    """The receiving side. Hands each message to Raft, with the sender that the certificate names."""
+    """Receives Raft messages on other managers' streams, and passes each to ``deliver`` with the node ID from the
+    sender's certificate.
+    """
 
     def __init__(self, deliver: Callable[[str, bytes], None]) -> None:
         self._deliver = deliver
@@ -209,7 +220,7 @@ class PeerReceiver:
         messages: AsyncIterator[raft_pb2.RaftMessage],
         context: "grpc.aio.ServicerContext[raft_pb2.RaftMessage, raft_pb2.RaftStreamEnd]",
     ) -> raft_pb2.RaftStreamEnd:
-        """Receives messages until the peer ends the stream."""
+        """Accepts a peer's stream, and delivers its messages to Raft until the peer ends the stream."""
         sender = peer_identity(context).node_id
         # This tells the sender that its stream is accepted.
         await context.send_initial_metadata(((ACCEPTED_KEY, str(SCHEMA)),))
@@ -219,7 +230,11 @@ class PeerReceiver:
 
 
 def check_generation(given: str, ours: RaftGeneration) -> None:
-    """Refuses a sender of another Raft group, with an error that says what to do."""
+    """Raises an error unless ``given``, a sender's encoded Raft generation, is the same as ``ours``.
+
+    A sender of an earlier generation gets LeftBehind, which says how to rejoin. Any other mismatch is a
+    FailedPrecondition.
+    """
     try:
         theirs = parse_raft_generation(given)
     except ValueError as exc:

@@ -1,9 +1,16 @@
-"""Changes the replicated store after ``--force-new-cluster``, when this node is the only manager.
+"""Changes the replicated store after a rescue (``--force-new-cluster`` or ``swarm restore``), when this node is
+the only manager.
 
-Before that, ``manager.consensus.raft.storage`` has made this node the only member of the Raft log. Services,
-tasks, networks, secrets, tokens and the CA stay as they are. The other managers become workers in the store, so
-that their certificates are no longer accepted as those of managers. etcd is bootstrapped again, as its quorum was
-that of the managers.
+Before that, ``manager.consensus.raft.storage`` has made this node the only member of the Raft group. These rules
+hold:
+
+- Services, tasks, networks, secrets, tokens and the CA stay as they are.
+- The other managers become workers, so that their certificates are no longer accepted as those of managers.
+- etcd is bootstrapped again, because its quorum was that of the managers.
+- The hosts of synchronous volumes have to confirm their records, because committed changes may have been lost.
+- After a restore from a backup, the former managers are marked as down, unfinished operations are ended, and DNS
+  zones are paused.
+- The file with the order is removed last, so that the rescue is repeated after a crash.
 """
 
 from pathlib import Path
@@ -29,16 +36,19 @@ from pyswarm.overlay.etcd.controller import decode_plan, encode_plan
 log = get_logger("rescue")
 
 
-#: How long a restored swarm leaves its workers their tasks before it has heard them. They may not find the new
-#: manager until an operator tells them where it is, and their containers run on meanwhile.
+#: How long a restored swarm leaves the tasks on workers that it has not heard from. The workers may not find the
+#: new manager until an operator tells them where it is, and their containers run on meanwhile.
 RESTORED_GRACE_S = 600.0
 
 
 class RescueOrder(msgspec.Struct, frozen=True):
-    """The order to make this node the only manager. The ``id`` shows after a crash that the same rescue goes on.
-    ``addr`` is this node's address. ``newcomer`` is set if the swarm does not know this node, because a backup was
-    restored on it. ``restored``: the swarm comes from a backup, and its former managers are lost.
-    ``hosts_lost``: so are its workers."""
+    """The stored request to make this node the swarm's only manager. ``id`` lets a start after a crash continue
+    the same rescue.
+
+    ``addr`` is this node's address. ``newcomer`` is this node's object if the swarm does not know the node,
+    because a backup was restored on a new host. ``restored`` means that the swarm comes from a backup and its
+    former managers are lost. ``hosts_lost`` means that its workers are lost too.
+    """
 
     id: str
     addr: str
@@ -48,13 +58,17 @@ class RescueOrder(msgspec.Struct, frozen=True):
 
 
 def load_order(path: Path) -> RescueOrder | None:
-    """The order, None if there is none. Raises FailedPrecondition when it is damaged."""
+    """Returns the rescue order stored at ``path``, or None if there is no file. Raises FailedPrecondition if it is
+    damaged.
+    """
     return read_struct(path, RescueOrder, "remove it and run the command again")
 
 
 def grace_left_s(restored: Path, now_s: float) -> float:
-    """Returns how much longer a swarm waits for its workers if it was restored when the file ``restored`` was
-    made."""
+    """Returns how many more seconds a restored swarm waits for its workers; 0 or less if it does not wait.
+
+    ``restored`` is the marker file of a restore, whose modification time starts the grace period.
+    """
     try:
         # If the clock was set back since, the file is from the future.
         return RESTORED_GRACE_S - max(now_s - restored.stat().st_mtime, 0.0)
@@ -63,7 +77,9 @@ def grace_left_s(restored: Path, now_s: float) -> float:
 
 
 def has_begun(raft_folder: Path, order: RescueOrder) -> bool:
-    """Whether the log has the new generation already, so that the rescue cannot be called off."""
+    """Returns whether the Raft folder already has the generation of this rescue, so that the rescue cannot be
+    cancelled any more.
+    """
     try:
         meta = load_meta(raft_folder, Disk())
     except RaftStorageError:
@@ -72,7 +88,11 @@ def has_begun(raft_folder: Path, order: RescueOrder) -> bool:
 
 
 async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -> None:
-    """On the leader, changes the store if a rescue is ordered, and then removes the order."""
+    """Makes this node the only manager in the store if there is a rescue order at ``path``, and then removes the
+    order.
+
+    Must run on the leader. The module's docstring lists all that changes.
+    """
     order = load_order(path)
     if order is None:
         return
@@ -107,7 +127,8 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
                 tx.update(changed)
         if order.restored:
             _end_operations(tx)
-            # A rehearsal would point the names of the original swarm at its own hosts.
+            # Zones are paused, because a test of the restore would point the original swarm's DNS names at its own
+            # hosts.
             for zone in list(tx.view.zones.values()):
                 tx.update(replace(zone, is_paused=True, error="paused, as the swarm was restored from a backup"))
             if tx.view.cluster is not None and tx.can_store(features.OUTDATED_COPIES):
@@ -125,10 +146,12 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
 
 
 def _end_operations(tx: Transaction) -> None:
-    """Ends the operations that ran when the swarm's backup was made."""
-    # Such a backup was complete but for its record, which is written if its data is still there.
+    """Ends the operations that were running when the swarm's backup was made: finishes volume backups that lack
+    only their record, and aborts the rest.
+    """
+    # Such a volume backup was complete except for its record, which is written if its data is still there.
     for operation_ids in records.awaiting_records(tx.view).values():
         records.finish(operation_ids, "", tx)
     for op in unfinished(tx.view):
-        # Its next step might delete data that was written after the backup.
+        # The operation's next step might delete data that was written after the swarm's backup.
         tx.update(aborted(op, "the swarm was restored from a backup"))

@@ -1,4 +1,10 @@
-"""The Raft service: carries messages between managers, and lets managers join and leave."""
+"""The gRPC service ``Raft``: carries messages between managers, and lets managers join and leave.
+
+- Only a node with the role manager in the store may join, and only if it can read the log's format.
+- A member whose data directory is empty may not join again, because it has lost its votes and entries.
+- A new member is added only if the leader can connect to it, and no firewall drops connections to its etcd ports.
+- A manager that leaves is demoted in the store first. The last manager cannot leave.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -28,14 +34,16 @@ from pyswarm.proto.v1 import raft_pb2, raft_pb2_grpc
 log = get_logger("membership")
 
 CHANGE_TIMEOUT_S = 20.0
-#: Two lost packets are repeated within it.
+#: The timeout for probing a joining manager's ports. It leaves TCP the time to resend two lost packets.
 PROBE_TIMEOUT_S = 4.0
-#: Metadata of a forwarded call to leave: the manager that leaves.
+#: The metadata key of a forwarded Leave call, whose value is the ID of the manager that leaves.
 _FORWARDED_FOR = "pyswarm-forwarded-for"
 
 
 class RaftServicer(raft_pb2_grpc.RaftServicer):
-    """Only managers' certificates reach it (``proto.roles``)."""
+    """Serves other managers' Raft streams, and their requests to join and leave. Only managers may call it
+    (``proto.roles``).
+    """
 
     def __init__(
         self,
@@ -51,12 +59,15 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
         self._receiver = PeerReceiver(raft.deliver)
 
     async def Stream(self, request_iterator: AsyncIterator[raft_pb2.RaftMessage], context: Any) -> Any:
-        """Messages of one peer, in order."""
+        """Receives one peer's Raft messages and delivers them in order, until the stream ends."""
         return await self._receiver.stream(request_iterator, context)
 
     async def Join(self, request: raft_pb2.RaftJoinRequest, context: Any) -> Any:
-        """Makes the caller a member. It calls first without ``confirm``, to learn the members, and again with it
-        once it listens."""
+        """Returns the Raft members, generation and unlock key. With ``confirm``, it first adds the caller as a
+        member or updates its address.
+
+        A joining manager calls it without ``confirm`` to learn the members, and again with it once it listens.
+        """
         async with errors_to_caller(context):
             return await self._join(peer_identity(context).node_id, request)
 
@@ -94,7 +105,9 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
         )
 
     async def Leave(self, request: raft_pb2.RaftLeaveRequest, context: Any) -> Any:
-        """Removes the caller from the members, through the manager that leads."""
+        """Demotes the calling manager and removes it from Raft's members. A manager that does not lead forwards
+        the call to the leader.
+        """
         async with errors_to_caller(context):
             caller = peer_identity(context).node_id
             metadata = dict(context.invocation_metadata() or ())
@@ -141,8 +154,12 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
 
 
 async def _require_open_ports(request: raft_pb2.RaftJoinRequest, cluster: Cluster | None) -> None:
-    """The caller listens by now, so a refused connection to it is its firewall's doing too. Its etcd starts later:
-    there only silence shows a firewall."""
+    """Raises an error if a firewall keeps the leader from a joining manager's port, or from the ports of the
+    swarm's own etcd there.
+
+    The manager listens by now, so even a refused connection to it counts. Its etcd starts later, so for those
+    ports only an unreachable address counts.
+    """
     host = request.addr.rpartition(":")[0]
     etcd_ports = () if cluster is not None and cluster.etcd_endpoints else (CLIENT_PORT, PEER_PORT)
     etcd_addrs = [f"{host}:{port}" for port in etcd_ports]

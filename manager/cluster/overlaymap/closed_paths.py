@@ -1,7 +1,8 @@
-"""Tells the proxies of the closed paths. Pure.
+"""Builds the overlay map's entry for closed paths: protected URL paths that have lost their service, and answer
+403. Pure.
 
-They are in the map as a service without tasks that allows no client. So proxies treat every spelling of such a
-path as protected, and those of release 0.4 keep it closed too.
+They are in the map as a service that has no tasks and allows no client. So proxies treat every spelling of such a
+path as protected, and proxies of release 0.4 keep it closed too.
 """
 
 from pyswarm.common.types import DomainOptions, DomainTarget
@@ -9,13 +10,16 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.closed_paths import closed_paths
 from pyswarm.overlay.etcd.model import ServiceEntry
 
-#: Its id, and its name in the log of requests. No service can have either.
+#: The ID of that pseudo-service, and its name in the request log. No real service can have this ID or name.
 CLOSED_PATHS_ID = "pyswarm.closed"
 _NOBODY = DomainOptions(allow=("0.0.0.0/32",))
 
 
 def closed_paths_entry(view: View) -> ServiceEntry | None:
-    """None if no path is closed."""
+    """Returns the map entry of a pseudo-service that denies all clients access to the closed URL paths.
+
+    Returns None if no path is closed, or if no service has a domain.
+    """
     closed = closed_paths(view)
     routed = [service.endpoint for service in view.services.values() if service.endpoint.domains] if closed else []
     if not routed:
@@ -23,7 +27,7 @@ def closed_paths_entry(view: View) -> ServiceEntry | None:
     return ServiceEntry(
         service_id=CLOSED_PATHS_ID,
         name=CLOSED_PATHS_ID,
-        # Hosts leave out a service without one, and any will do where there is no task to reach.
+        # Hosts ignore a service without a mesh network. Any network will do, because there is no task to reach.
         mesh_network_id=max(endpoint.mesh_network_id for endpoint in routed),
         domains=tuple(each.domain for each in closed),
         domain_options=_NOBODY,

@@ -40,7 +40,9 @@ from pyswarm.overlay.etcd.model import (
 
 
 def replicated_ports(volumes: Iterable[Volume]) -> dict[str, tuple[ReplicatedPort, ...]]:
-    """``NodeEntry.replicates`` of each node that has any."""
+    """Returns, by node ID, the DRBD ports of the node's synchronously replicated volumes, each with the peer node.
+    Nodes without any are left out.
+    """
     found: dict[str, list[ReplicatedPort]] = {}
     for port, primary_id, standby_id in sorted(replicated(volumes)):
         found.setdefault(primary_id, []).append(ReplicatedPort(port, standby_id))
@@ -56,7 +58,9 @@ def node_entry(
     replicates: tuple[ReplicatedPort, ...] = (),
     restricted: tuple[RestrictedPort, ...] = (),
 ) -> NodeEntry:
-    """How other hosts reach a node; ``encrypted``: the swarm is."""
+    """Returns a node's entry in the overlay map, which tells other hosts how to reach it. ``encrypted`` says
+    whether the swarm is encrypted.
+    """
     return NodeEntry(
         node_id=node.id,
         hostname=node.description.hostname,
@@ -75,9 +79,13 @@ def node_entry(
 def restricted_ports(
     task: Task, service: Service | None, known: tuple[RestrictedPort, ...]
 ) -> tuple[RestrictedPort, ...]:
-    """The restricted ports that a task has in mode ``host``, until it has ended. One that its service no longer
-    publishes keeps its list, from what was ``known`` or else from the task. If the task was created with a list,
-    its ports are named even without one, as its agent waits for them."""
+    """Returns the task's ports in mode ``host`` that only certain client networks may reach, each with its allow
+    list. Empty once the task has ended.
+
+    A port that the service no longer publishes keeps its list, from the ``known`` earlier result or else from the
+    task's labels. If the task was created with a list, its ports are returned even when the list is empty now,
+    because its agent waits for them.
+    """
     if not task.ports or task.status.state.ended:
         return ()
     endpoint = service.endpoint if service is not None else Endpoint()
@@ -99,9 +107,12 @@ def service_entry(
     *,
     has_ipv6: bool = False,
 ) -> ServiceEntry:
-    """The names, virtual IPs and ports by which a service is reached. ``isolated`` are the stacks that have or had
-    a limited operator, and ``protected_names`` the names that have a protected path. ``has_ipv6`` is the
-    swarm's setting for published ports."""
+    """Returns a service's entry in the overlay map, with the names, virtual IPs, ports and domains by which it is
+    reached.
+
+    ``isolated`` are the stacks that have or had an operator who is limited to certain stacks. ``protected_names``
+    are the host names that have a protected path. ``has_ipv6`` is the swarm's setting for published ports.
+    """
     vips = {vip.network_id: vip.addr.partition("/")[0] for vip in service.endpoint.virtual_ips}
     attached, replicated = service.spec.task_template.networks, service.spec.mode.replicated
     has_no_replicas = service.stopped is not None or (replicated is not None and replicated.replicas == 0)
@@ -129,7 +140,9 @@ def service_entry(
 
 
 def _ipv6_ports(service: Service) -> tuple[tuple[PublishedPort, ...], tuple[PublishedPort, ...]]:
-    """Returns the service's ports that answer over IPv6, and those that do not answer over IPv4."""
+    """Returns two tuples of the service's ingress ports: those that answer over IPv6, and those that do not answer
+    over IPv4.
+    """
     given = service.spec.endpoint_spec.ports if service.spec.endpoint_spec is not None else ()
     families = PortFamilies(service.spec.labels, [(port.protocol, port.published_port) for port in given])
     ports = _ingress(service.endpoint.ports)
@@ -140,6 +153,7 @@ def _ipv6_ports(service: Service) -> tuple[tuple[PublishedPort, ...], tuple[Publ
 
 
 def _stack_among(stacks: Collection[str], labels: Mapping[str, str]) -> str | msgspec.UnsetType:
+    """Returns the stack that ``labels`` name if it is one of ``stacks``, and otherwise UNSET."""
     return stack if (stack := labels.get(STACK_LABEL, "")) in stacks else msgspec.UNSET
 
 
@@ -154,14 +168,21 @@ def _ingress(ports: Iterable[PortConfig]) -> tuple[PublishedPort, ...]:
 def _led_to(
     task: Task, network_id: str, service: ServiceEntry | None
 ) -> tuple[PublishedPort, ...] | msgspec.UnsetType:
-    """The published ports that lead to a task on this network; unset if its service publishes none."""
+    """Returns the ingress ports that the routing mesh forwards to the task on this network, which are none unless
+    it is the task's mesh network.
+
+    Returns UNSET if the service publishes no ingress ports.
+    """
     if service is None or not service.ports:
         return msgspec.UNSET
     return _ingress(task.ports) if network_id == task.mesh_network_id else ()
 
 
 def _http_port(task: Task, network_id: str) -> int | msgspec.UnsetType:
-    """The proxy reaches a task on its first network, as published ports do."""
+    """Returns the port on which the proxy reaches the task, if this is the task's first network; otherwise UNSET.
+
+    The proxy uses a task's first network, as published ports do.
+    """
     port = task.http_port
     return port if port and network_id == task.networks[0].network_id else msgspec.UNSET
 
@@ -172,7 +193,7 @@ def _domain_target(task: Task, network_id: str) -> DomainTarget | msgspec.UnsetT
 
 
 def network_entry(network: Network) -> NetworkEntry:
-    """What hosts need to set up a network."""
+    """Returns a network's entry in the overlay map, with what hosts need to set the network up."""
     return NetworkEntry(
         network_id=network.id,
         name=network.spec.name,
@@ -186,17 +207,24 @@ def network_entry(network: Network) -> NetworkEntry:
 
 
 def _left_alone(endpoint: EndpointEntry) -> EndpointEntry:
+    """Returns the endpoint marked as away and not ready, for a task whose node does not report."""
     return msgspec.structs.replace(endpoint, ready=False, started=msgspec.UNSET, away=True)
 
 
 def _has_started(task: Task) -> bool:
-    """Whether a service's task has been started, and is not about to end."""
+    """Returns whether a service's task is starting or further on, is not unhealthy, and was not told to stop.
+    False for a network attachment.
+    """
     begun = task.status.state.rank >= TaskState.STARTING.rank
     return begun and task.is_wanted and not task.status.unhealthy and not task.is_attachment
 
 
 def _hostnames(task: Task, node: Node) -> tuple[str, ...]:
-    """The container's hostname and short id. The id is left out before the start, which saves a write to etcd."""
+    """Returns the container's hostname and short ID, as far as they are known and short enough to be used as
+    names.
+
+    The ID is left out before the start, which saves a write to etcd.
+    """
     hostname = task.spec.container_spec.hostname
     if has_template(hostname):
         (expanded,) = expand_names((hostname,), template_values(task, node.description))
@@ -207,12 +235,21 @@ def _hostnames(task: Task, node: Node) -> tuple[str, ...]:
 
 
 def is_ready(task: Task) -> bool:
-    """A task that is told to end, or is unhealthy, disappears from names before it is stopped."""
+    """Returns whether the task should get traffic: it runs, is not unhealthy, paused or stopped, and was not told
+    to stop.
+
+    So a task that is told to stop disappears from service discovery before its container stops.
+    """
     return task.is_serving and not task.status.is_stopped
 
 
 def reached_by(task: Task) -> Hashable:
-    """What a replica must have in common with a task to get all of its connections. An update may change it."""
+    """Returns a key for the ways in which the task is reached: its networks, its ingress ports, and whether the
+    proxy reaches it.
+
+    A replica with the same key can take all of the task's connections. An update of the service may change the
+    key.
+    """
     return frozenset(task.network_ids), _ingress(task.ports), task.mesh_network_id, bool(task.http_port)
 
 
@@ -224,8 +261,11 @@ def endpoints_of(
     isolated: Collection[str] = (),
     is_spared: bool = False,
 ) -> dict[tuple[str, str], EndpointEntry]:
-    """A task's endpoints on its networks. It has none before it is assigned and after it has ended.
-    ``is_spared``: other replicas get its connections."""
+    """Returns the overlay map's entries for a task's addresses, by (network ID, task ID). Empty before the task is
+    assigned and after it has ended.
+
+    With ``is_spared``, the endpoints are marked as not ready, so that other replicas get the connections.
+    """
     if not TaskState.ASSIGNED.rank <= task.status.state.rank <= TaskState.RUNNING.rank:
         return {}
     own_names, hostnames = task.own_names, _hostnames(task, node)

@@ -39,20 +39,28 @@ log = get_logger("etcd")
 TICK_S = 1.0
 #: How often a healthy etcd is checked. Each check makes five calls to its members.
 CHECK_INTERVAL_S = 3.0
-#: Managers that read this format relay the map to workers.
+#: The format from which on a manager's release relays the overlay map to workers.
 RELAYS_SINCE = 2
 
 
 class Controller(Protocol):
-    """What ``overlay.etcd.controller.EtcdController`` implements."""
+    """The interface that ``keep`` needs of ``overlay.etcd.controller.EtcdController``, which manages etcd's
+    members and users.
+    """
 
     async def tick(self, plan: EtcdPlan, managers: EtcdHosts, roles: Mapping[str, str]) -> EtcdStep:
-        """Does the next step for etcd. Returns Settled if there was nothing to do."""
+        """Takes the next step to bring etcd in line with the managers and roles. Returns Settled if there was
+        nothing to do.
+        """
         ...
 
 
 class EtcdManagement:
-    """``run`` is a component of the leader. The other methods tell nodes which etcd to use, on every manager."""
+    """Manages the swarm's etcd and writes the overlay map to it, and tells nodes which etcd endpoints to use.
+
+    ``run`` is a component of the leader; the methods that tell which etcd to use work on every manager. ``reads``
+    returns the newest format that another manager reads, or 0 while that manager is not connected.
+    """
 
     def __init__(
         self,
@@ -64,7 +72,6 @@ class EtcdManagement:
         on_synced: Callable[[int, Fence], None],
         reads: Callable[[str], int],
     ) -> None:
-        """``reads`` returns the newest format that another manager reads, and 0 while it is not connected."""
         self._reads = reads
         self._store = store
         self._identity = identity
@@ -77,8 +84,11 @@ class EtcdManagement:
         self._controller: EtcdController | None = None
 
     def healthy_at_s(self, node_id: str) -> float:
-        """When a manager's member of etcd was last found healthy, by the leader's monotonic clock. One that has
-        none has nothing that could be ill."""
+        """Returns when a manager's etcd member was last found healthy, by the leader's monotonic clock.
+
+        Returns infinity for a manager without an etcd member, which cannot be unhealthy, and minus infinity if the
+        member was not found healthy yet.
+        """
         cluster = self._store.view.cluster
         if cluster is None or decode_plan(cluster.etcd_plan).member(node_id) is None:
             return float("inf")
@@ -89,14 +99,18 @@ class EtcdManagement:
         )
 
     def installed(self, node_id: str, version: str) -> None:
-        """Notes which release of etcd a manager has."""
+        """Records which release of etcd is installed on a manager. A version that cannot be parsed is ignored."""
         release = release_of(f"{version}.")
         if release is not None:
             self._releases[node_id] = release
 
     def info_for(self, node_id: str) -> tuple[Sequence[str], bytes, str]:
-        """The endpoints for a node's watch, the encoded assignment of its own etcd member (empty if it has none),
-        and why a manager cannot have one. Workers watch through managers, and so do the hosts of locked ones."""
+        """Returns a node's etcd configuration: the endpoints to watch, its own member's encoded assignment, and
+        why it cannot have a member.
+
+        The last two are empty if they do not apply. Workers watch through the managers' relays, and so do the
+        hosts of locked managers.
+        """
         cluster = self._store.view.cluster
         if cluster is None:
             return (), b"", ""
@@ -112,8 +126,11 @@ class EtcdManagement:
         return endpoints, told, why_without(plan, self._releases, node_id)
 
     def _relays(self, plan: EtcdPlan, node_id: str) -> tuple[str, ...]:
-        """The managers through which a worker reads the map: the leader last, the others in an order that differs
-        from worker to worker. Managers of the first release are no relays."""
+        """Returns the addresses of the managers through which a node reads the overlay map.
+
+        This manager, which is the leader, comes last, and the order of the other managers varies from node to
+        node. Managers of the first release, and managers that are not connected, are left out.
+        """
         own_id, nodes = self._identity.node_id, self._store.view.nodes
         others = [
             m.node_id for m in plan.members if m.node_id != own_id and self._reads(m.node_id) >= RELAYS_SINCE
@@ -124,13 +141,15 @@ class EtcdManagement:
         return tuple(n.manager_status.addr for n in relays if n is not None and n.manager_status is not None)
 
     def own_endpoint(self) -> str:
-        """Where this manager's own member of etcd listens; empty while it has none."""
+        """Returns the client endpoint of this manager's etcd member, or an empty string while it has no member."""
         cluster = self._store.view.cluster
         member = decode_plan(cluster.etcd_plan).member(self._identity.node_id) if cluster is not None else None
         return member.client_endpoint if member is not None else ""
 
     async def run(self) -> None:
-        """Keeps etcd running and its content up to date, as long as this manager leads."""
+        """Keeps the overlay map in etcd up to date while this manager leads. Also manages etcd's members, unless
+        the user runs etcd.
+        """
         cluster = self._store.view.cluster
         if cluster is not None and cluster.etcd_endpoints:
             await self._run_with_given(cluster.etcd_endpoints)
@@ -138,6 +157,7 @@ class EtcdManagement:
             await self._run_with_own()
 
     async def _run_with_given(self, endpoints: Sequence[str]) -> None:
+        """Keeps the overlay map up to date in an etcd that the user runs."""
         tls = EtcdTLS(self._identity.ca_pem, self._identity.cert_pem, self._identity.key_pem)
         client = EtcdClient(tuple(endpoints), tls)
         try:
@@ -146,6 +166,9 @@ class EtcdManagement:
             await client.close()
 
     async def _run_with_own(self) -> None:
+        """Runs the controller of the swarm's own etcd and the writer of the overlay map, until either fails or
+        this is cancelled.
+        """
         collectors = CollectorRegistry()
         controller = EtcdController(self._identity, self._persist, clock=self._clock, collectors=collectors)
         self._figures.collectors, self._controller = collectors, controller
@@ -191,8 +214,9 @@ class EtcdManagement:
 async def keep(
     controller: Controller, store: Store, self_id: str, clock: Clock, releases: Mapping[str, Release]
 ) -> None:
-    """Lets the controller act within a second after managers, nodes or the plan changed, and check etcd from time
-    to time."""
+    """Runs the etcd controller until cancelled: every second while it has work, or after the managers, roles or
+    plan have changed, and otherwise as a periodic check.
+    """
     settled: object = None
     checked_s = clock.monotonic()
     while True:
@@ -210,8 +234,11 @@ async def keep(
 
 
 def managers_of(view: View, self_id: str, releases: Mapping[str, Release]) -> EtcdHosts:
-    """The managers, which of them are alive, and the release of etcd that each has. This manager counts as
-    alive."""
+    """Returns what the etcd controller needs to know of the managers: their addresses, which are alive, and their
+    etcd releases.
+
+    This manager always counts as alive.
+    """
     managers = view.nodes.managers()
     ready = (n for n in managers if n.status.state is NodeState.READY or n.status.engineless)
     # The host of a locked manager runs no etcd.
@@ -225,7 +252,10 @@ def managers_of(view: View, self_id: str, releases: Mapping[str, Release]) -> Et
 
 
 def roles_of(view: View) -> dict[str, str]:
-    """The role of each user in etcd: of every node, and of the hosts of managers while these are locked."""
+    """Returns the etcd role, ``manager`` or ``worker``, by etcd user. Every node is a user.
+
+    With autolock, each manager has a second user with the role ``worker``, which its host uses while it is locked.
+    """
     roles = {n.id: "manager" if n.spec.role is NodeRole.MANAGER else "worker" for n in view.nodes.values()}
     if view.cluster is not None and view.cluster.unlock_key:
         roles |= {locked_name(node_id): "worker" for node_id, role in roles.items() if role == "manager"}

@@ -1,6 +1,13 @@
-"""Keeps the overlay's map up to date, change by change.
+"""Derives the overlay map from the store, and updates it incrementally.
 
-With 100,000 tasks it takes 0.4 s to work out the whole map, and that would be needed for each task that starts.
+With 100,000 tasks it takes 0.4 s to compute the whole map, which is too long to do for each task that starts.
+
+- A task has endpoints from its assignment on, so that other hosts know the route before its first packet.
+- When a node is away, its tasks get no new connections but keep their endpoints. Perhaps only the daemon is away,
+  and the containers still send requests. Replacement tasks have other addresses, as the old addresses stay
+  reserved.
+- The containers of a suspect node, whose heartbeats are overdue, may be frozen like its daemon. Its tasks get
+  connections only if no replica on another node can take them.
 """
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping
@@ -38,15 +45,10 @@ V = TypeVar("V")
 
 
 class OverlayMap:
-    """``state`` has all nodes, networks and services, and the endpoint of every task that may run, as of the last
-    call of ``follow``. It is empty before ``scan_all``.
+    """Maintains the overlay map in ``state``: all nodes, networks and services, and the endpoints of every task
+    that may run.
 
-    A task has an endpoint from its assignment on, so that other hosts know the way before its first packet. When a
-    node is away, its tasks get no new connections but keep their endpoints: perhaps only the daemon is away, and
-    the containers still send requests. Replacement tasks have other addresses, as the old ones stay reserved.
-
-    The containers of a suspect node may be frozen like its daemon. Its tasks get connections only if no replica
-    on another node can.
+    ``state`` is empty before ``scan_all``, and afterwards is as of the last call of ``follow``.
     """
 
     def __init__(self, store: Store) -> None:
@@ -61,13 +63,15 @@ class OverlayMap:
         #: By task id: its node and its restricted ports, if it has any.
         self._restricted: dict[str, tuple[str, tuple[RestrictedPort, ...]]] = {}
         self._suspect_ids: set[str] = set()
-        #: By service id: how its ready tasks on other than suspect nodes are reached. Lasts for one pass.
+        #: A cache for one pass: by service ID, the ``reached_by`` keys of the ready tasks on nodes that are
+        #: neither suspect nor away.
         self._served: dict[str, set[Hashable]] = {}
 
     def scan_all(self) -> Iterator[dict[EntryKey, object]]:
-        """Compares all entries with the store. Yields after each object what changed, as ``follow`` returns it.
+        """Recomputes every entry of the map from the store. After each object it yields the changed entries, in
+        the form that ``follow`` returns.
 
-        The store may change between two objects, if ``follow`` gets these changes afterwards.
+        The store may change between two objects, provided that ``follow`` is given those changes afterwards.
         """
         view, state = self._store.view, self.state
         self._isolated, self._encrypted = isolated_stacks(view), is_encrypted(view)
@@ -85,15 +89,17 @@ class OverlayMap:
                 changed: dict[EntryKey, object] = {}
                 self._take(kind, object_id, changed)
                 yield changed
-        # Each task is looked at, so those that ``_take`` returned need no look of their own.
+        # All tasks are recomputed here, so the tasks that were returned above need no extra pass.
         for task_id in _ids(view.tasks, (*self._network_ids, *self._restricted)):
             changed = {}
             self._take_task(task_id, changed)
             yield changed
 
     def follow(self, events: Iterable[Event]) -> dict[EntryKey, object]:
-        """Takes over all changes since the last call. Returns for each entry that changed what it was before, None
-        for a new one."""
+        """Updates the map for ``events``, which must be all changes of the store since the last call.
+
+        Returns the previous value of each entry that changed, which is None for a new entry.
+        """
         view = self._store.view
         changed: dict[EntryKey, object] = {}
         tasks: dict[str, None] = {}
@@ -136,19 +142,25 @@ class OverlayMap:
         return changed
 
     def _follow_protected_names(self) -> list[Service]:
-        """Returns the services of the names that have got their first protected path, or lost their last."""
+        """Updates the set of host names that have a protected path, and returns the services whose names have
+        entered or left the set.
+        """
         services = self._store.view.services
         names = names_with_protected_path(self._store.view)
         affected, self._protected_names = names ^ self._protected_names, names
         return [service for service in services.values() if has_name_among(service, affected)] if affected else []
 
     def _follow_replicated_ports(self) -> list[str]:
-        """Returns the nodes whose ports have changed."""
+        """Recomputes the nodes' DRBD ports from the volumes, and returns the IDs of the nodes whose ports have
+        changed.
+        """
         before, self._replicated = self._replicated, replicated_ports(self._store.view.volumes.values())
         return [each for each in before | self._replicated if before.get(each) != self._replicated.get(each)]
 
     def _take(self, kind: type, object_id: str, changed: dict[EntryKey, object]) -> list[Task]:
-        """Takes over a node, network or service. Returns the tasks whose endpoints may have changed with it."""
+        """Recomputes the map entry of a node, network or service. Returns the tasks whose endpoints may have
+        changed with it.
+        """
         view, state = self._store.view, self.state
         if (kind, object_id) == (Service, CLOSED_PATHS_ID):
             _put(state.services, "services", object_id, closed_paths_entry(view), changed)
@@ -188,6 +200,7 @@ class OverlayMap:
         _put(self.state.nodes, "nodes", node_id, entry, changed)
 
     def _take_restricted_ports(self, task_id: str, task: Task | None, changed: dict[EntryKey, object]) -> None:
+        """Recomputes a task's restricted host ports, and updates its node's entry if they have changed."""
         node_id, known = self._restricted.pop(task_id, ("", ()))
         ports: tuple[RestrictedPort, ...] = ()
         if task is not None and task.node_id and task.ports:
@@ -199,6 +212,7 @@ class OverlayMap:
             self._put_node(node_id, changed)
 
     def _take_task(self, task_id: str, changed: dict[EntryKey, object]) -> None:
+        """Recomputes a task's endpoints and restricted ports, and records what changed in ``changed``."""
         view, state = self._store.view, self.state
         task = view.tasks.get(task_id)
         self._take_restricted_ports(task_id, task, changed)
@@ -218,6 +232,9 @@ class OverlayMap:
             self._network_ids.pop(task_id, None)
 
     def _served_elsewhere(self, service_id: str) -> set[Hashable]:
+        """Returns the ``reached_by`` keys of the service's ready tasks on nodes that are neither away nor suspect.
+        Cached for one pass.
+        """
         view = self._store.view
         if service_id not in self._served:
             self._served[service_id] = {
@@ -231,7 +248,9 @@ class OverlayMap:
 
 
 def withdraws(changed: Mapping[EntryKey, object], present: OverlayState) -> bool:
-    """Whether some change withdraws a task that got connections."""
+    """Returns whether any of the changes takes a task out of load balancing: an endpoint that was ready is now
+    gone or not ready.
+    """
     return any(
         isinstance(before, EndpointEntry)
         and before.ready
@@ -252,17 +271,21 @@ def _is_in(obj: Service | Task, stacks: frozenset[str]) -> bool:
 
 
 def _inherited(service: ServiceEntry | None) -> Hashable:
-    """What the endpoints and ports of a service's tasks take from its entry."""
+    """Returns the parts of a service's entry on which its tasks' endpoints and restricted ports depend, for
+    comparison.
+    """
     return None if service is None else (bool(service.ports), service.isolated_stack or "", service.ports_allow)
 
 
 def _ids(table: Table[Any], known: Iterable[str]) -> Iterable[str]:
-    """The ids of a table's objects, and those that are known from before."""
+    """Returns the IDs of the table's objects followed by the ``known`` IDs, without duplicates."""
     return dict.fromkeys((*(obj.id for obj in table.values()), *known))
 
 
 def _put(entries: dict[K, V], kind: str, key: K, entry: V | None, changed: dict[EntryKey, object]) -> V | None:
-    """Sets or removes an entry, and notes what it was before if it changed. Returns the entry that was there."""
+    """Sets an entry, or removes it for None, and returns the previous entry. If they differ, the first previous
+    value is kept in ``changed``.
+    """
     before = entries.get(key)
     if before != entry:
         changed.setdefault((kind, key), before)

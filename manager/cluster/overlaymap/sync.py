@@ -19,22 +19,22 @@ from pyswarm.overlay.etcd.writer import EtcdWriter
 
 log = get_logger("overlaysync")
 
-#: Changes that come at once, as when a service is scaled, are written together.
+#: How long to wait for further changes, so that a burst, as when a service is scaled, is written together.
 DEBOUNCE_S = 0.01
-#: A continuous stream of changes takes a third of a core at most. If changes are rare, the next write does not
-#: have to wait, even after one that etcd's disk made slow.
+#: The ratio of pause to work, so that a continuous stream of changes takes a third of a core at most. If changes
+#: are rare, the credit below spares the next write its pause, even after a write that etcd's disk made slow.
 BUSY_FACTOR = 2.0
 PAUSE_CREDIT_S = 0.2
 MAX_PAUSE_S = 0.5
 RETRY_S = 0.5
-#: etcd takes seconds to start and to elect a leader. Only a longer failure is worth a warning.
+#: How long writes may fail before a warning is logged. etcd takes seconds to start and to elect a leader.
 WARN_AFTER_S = 10.0
 #: How often etcd's content is compared with the whole store.
 FULL_SYNC_S = 60.0
 
 
 class OverlaySyncMetrics:
-    """The leader's metrics about the overlay's map; made once per process."""
+    """The Prometheus metrics about writing the overlay map to etcd. Create them only once per process."""
 
     def __init__(self, collectors: CollectorRegistry) -> None:
         self.up_to_date = Gauge(
@@ -46,9 +46,12 @@ class OverlaySyncMetrics:
 
 
 class OverlaySync:
-    """``fence`` returns this leader's (term, index), with which etcd refuses the writes of an earlier leader.
-    ``on_synced`` is called with the store's index up to which etcd has everything, and with the fence that
-    hosts report once they have it too."""
+    """The leader's loop that writes the overlay map to etcd whenever the store changes.
+
+    ``fence`` returns this leader's (term, index), with which etcd refuses the writes of an earlier leader.
+    ``on_synced`` is called with the store's index up to which etcd has everything, and with the fence that hosts
+    report once they have it too.
+    """
 
     def __init__(
         self,
@@ -81,7 +84,7 @@ class OverlaySync:
         )
 
     async def run(self) -> None:
-        """Writes all differences, then follows the store."""
+        """Brings etcd in line with the store, and then writes each change, until cancelled."""
         self._writer.invalidate()
         self._synced_fence, self._asks = None, True
         await self._store.follow(self._follow)
@@ -115,6 +118,10 @@ class OverlaySync:
             await self._clock.sleep(RETRY_S)
 
     async def _sync(self, watch: Watch) -> bool:
+        """Writes the map's pending changes to etcd. Returns False if the write failed and should be retried.
+
+        Raises EtcdFenced if a newer leader has written, and ResyncRequired if changes of the store were missed.
+        """
         began_s = self._clock.monotonic()
         if watch.has_gap:
             raise ResyncRequired("changes were missed")

@@ -1,7 +1,10 @@
-"""The nodes that listen to this manager, and the connections to their engines.
+"""Tunnels connections from this manager's host to the Docker engines of other nodes.
 
-Each manager has links of its own, whoever leads. The leader is only asked to have a node listen here; so what runs
-on a link continues when the leader is lost.
+A *link* is a stream that a node opens to this manager. On it, the manager orders the node to open one more stream
+for each connection to its engine.
+
+Each manager has links of its own, whoever leads. The leader is only asked to tell a node to open its link here, so
+connections survive the loss of the leader.
 """
 
 import asyncio
@@ -27,7 +30,7 @@ from pyswarm.proto.v1 import enginelink_pb2_grpc
 
 #: How long a node has to open a connection that it was asked for. A hundred users may come at once.
 CONNECT_TIMEOUT_S = 20.0
-#: A link that no connection has needed for so long is given up.
+#: How long a link may be unused before it is closed.
 IDLE_S = 60.0
 #: How many connections may be open at once, to all nodes together.
 MAX_CONNECTIONS = 1000
@@ -35,7 +38,7 @@ _MAX_ERROR_CHARS = 300
 
 
 class _Link:
-    """A node that listens."""
+    """The state of the stream on which one node waits for orders to open connections to its engine."""
 
     def __init__(self) -> None:
         self.orders: deque[pb.ConnectOrder] = deque()
@@ -44,8 +47,11 @@ class _Link:
 
 
 class _Connection:
-    """A connection that a user of this host opened. ``taken`` is set once the node carries it, with ``call``;
-    ``lost`` when the node does no more, and ``ended`` when the connection is over."""
+    """The state of one tunnel from a local client to a node's engine.
+
+    ``taken`` is set once the node has answered the order or its link has ended, and ``call`` is the node's stream
+    if it has opened one. ``lost`` is set when the node's call is over, and ``ended`` when the tunnel is.
+    """
 
     def __init__(self, node_id: str, for_user: bool) -> None:
         self.node_id = node_id
@@ -54,12 +60,14 @@ class _Connection:
         self.taken = asyncio.Event()
         self.lost = asyncio.Event()
         self.ended = asyncio.Event()
-        #: Why no data came; empty once some has.
+        #: Why no data has come from the engine; empty once some has.
         self.failure = "the connection broke"
 
 
 class EngineLinks:
-    """The links of one manager."""
+    """Tunnels local sockets to the Docker engines of other nodes, through streams that those nodes open to this
+    manager.
+    """
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
@@ -69,11 +77,13 @@ class EngineLinks:
 
     @property
     def has_connections(self) -> bool:
-        """Whether any user is connected."""
+        """Whether any connection to a node's engine is open or being set up."""
         return bool(self._connections)
 
     def close(self) -> None:
-        """Tells the nodes that no further connections will be needed. Those that are open continue."""
+        """Ends the streams on which nodes wait for orders to connect. Connections that are already open
+        continue.
+        """
         for link in self._links.values():
             link.replaced = True
             link.wakeup.set()
@@ -83,15 +93,20 @@ class EngineLinks:
         return node_id in self._store.view.nodes
 
     def is_linked(self, node_id: str) -> bool:
-        """Whether the node listens. If it does, it is not given up for a while."""
+        """Returns whether the node has a stream open on which it takes orders to connect. If so, that stream's
+        idle timeout is restarted.
+        """
         link = self._links.get(node_id)
         if link is not None:
             link.wakeup.set()
         return link is not None
 
     async def connect(self, node_id: str, sock: socket.socket, *, for_user: bool) -> None:
-        """Connects ``sock`` with the node's engine, and returns when both directions have ended. Raises
-        Unavailable if nothing came back from there."""
+        """Tunnels ``sock`` to the node's Docker engine, and returns when the connection has ended.
+
+        Raises Unavailable if the node has no link, a limit on connections is reached, or no data came back from
+        the engine.
+        """
         link, name = self._links.get(node_id), self._store.view.nodes.display_name(node_id)
         if link is None:
             raise Unavailable(f"the connection to node {name} has ended; try again")
@@ -125,8 +140,11 @@ class EngineLinks:
     # --- what nodes call ---
 
     async def listen(self, node_id: str) -> AsyncGenerator[pb.ConnectOrder, None]:
-        """The connections that the node shall open, as they are needed. A node's later stream replaces an earlier
-        one."""
+        """Yields an order for each connection to its engine that the node should open, after an empty order that
+        confirms the link.
+
+        It ends when the link has been idle for ``IDLE_S``, or when a later stream of the node replaces it.
+        """
         if not self.is_member(node_id):
             raise PermissionDenied(f"node {node_id} is not a member of this swarm")
         link = _Link()
@@ -149,14 +167,19 @@ class EngineLinks:
                 del self._links[node_id]
                 for connection in self._connections.values():
                     if connection.node_id == node_id:
-                        # Those that the node carries already are not concerned.
+                        # This wakes the connections that still wait for the node. Established connections are not
+                        # affected.
                         connection.taken.set()
 
     def _is_used(self, node_id: str) -> bool:
         return any(connection.node_id == node_id for connection in self._connections.values())
 
     async def carry(self, node_id: str, call: Any) -> None:
-        """Lets the node carry one connection. Raises SessionInvalid for one that it was not asked for."""
+        """Attaches a node's stream to the pending connection that its first message names, and waits until that
+        connection ends.
+
+        Raises SessionInvalid if the node was not ordered to open that connection.
+        """
         first = await next_of(call)
         if first is None or not first.connection_id:
             raise InvalidArgument("the stream names no connection")
@@ -179,7 +202,9 @@ async def _until_lost(connection: _Connection) -> None:
 
 
 async def _carried(connection: _Connection, sock: socket.socket) -> None:
-    """Passes data on until the engine has closed the connection, or the user."""
+    """Copies data between ``sock`` and the node's stream in both directions, until the engine or the client closes
+    the connection.
+    """
 
     async def from_user() -> None:
         await send_from(sock, connection.call)
@@ -206,16 +231,16 @@ async def _until_closed(sock: socket.socket) -> None:
 
 
 class EngineLinksServicer(enginelink_pb2_grpc.EngineLinksServicer):
-    """The EngineLinks service: takes the caller's node from its certificate.
+    """The gRPC service through which agents offer tunnels to their Docker engines.
 
-    Agents call it. All nodes may (``proto.roles``).
+    The calling node is taken from its certificate. All nodes may call (``proto.roles``).
     """
 
     def __init__(self, links: EngineLinks) -> None:
         self._links = links
 
     async def Listen(self, _request: pb.ListenEngineLinkRequest, context: Any) -> AsyncIterator[pb.ConnectOrder]:
-        """The connections that the node shall open."""
+        """Streams to the calling node an order for each connection to its engine that it should open."""
         async with (
             errors_to_caller(context),
             aclosing(self._links.listen(peer_identity(context).node_id)) as orders,
@@ -224,6 +249,6 @@ class EngineLinksServicer(enginelink_pb2_grpc.EngineLinksServicer):
                 yield order
 
     async def Carry(self, _messages: AsyncIterator[pb.EngineData], context: Any) -> None:
-        """One connection to the node's engine."""
+        """Carries the data of one connection to the calling node's engine, until that connection ends."""
         async with errors_to_caller(context):
             await self._links.carry(peer_identity(context).node_id, context)

@@ -1,7 +1,7 @@
 """Unix sockets on this manager's host, each a tunnel to the engine of another node.
 
-Whoever connects speaks Docker's API with that engine, as with the one of this host. If there is no connection, the
-answer is an error of that API.
+A client speaks Docker's API on such a socket, as it does with the local engine. If the tunnel cannot be opened,
+the client gets an error response of that API.
 """
 
 import asyncio
@@ -19,13 +19,16 @@ from pyswarm.manager.nodes.enginelinks.links import EngineLinks
 
 log = get_logger("engine-links")
 
-#: How long to wait for others to end when this process has no room for another connection.
+#: How long to wait after ``accept`` has failed, as when the process has no file descriptor left.
 _NO_ROOM_S = 1.0
 
 
 class EngineSockets:
-    """Makes the sockets in ``folder`` as they are needed, and then drops those of removed nodes. Only root may
-    connect."""
+    """Creates Unix sockets in ``folder`` on demand, each of which tunnels to one node's Docker engine. Only root
+    may connect.
+
+    The sockets of removed nodes are deleted whenever a new socket is created.
+    """
 
     def __init__(self, links: EngineLinks, folder: Path) -> None:
         self._links = links
@@ -36,12 +39,18 @@ class EngineSockets:
         self._connections = TaskGroupOwner("engine-connections")
 
     def is_linked(self, node_id: str) -> bool:
-        """Whether the node's socket can be used."""
+        """Returns whether the node has a link to this manager, so that connections to its socket can be tunnelled.
+        Also keeps the link open for a while.
+        """
         return self._links.is_linked(node_id)
 
     def open(self, node_id: str, *, for_user: bool) -> str:
-        """The path of the node's socket. Users have one of their own, as they get only a share of the connections.
-        Raises Unavailable."""
+        """Returns the path of the socket that tunnels to the node's engine, and creates the socket if necessary.
+        Raises Unavailable.
+
+        Requests of API users (``for_user``) have a separate socket, because they get only a share of the
+        connections.
+        """
         path = self._folder / f"{node_id}.{'user' if for_user else 'sock'}"
         if path not in self._listeners:
             for former, task in self._listeners.items():

@@ -1,6 +1,6 @@
 """Connects readers of logs with the nodes that have them.
 
-Nothing of this is stored. When leadership ends, all streams end. Readers ask the next leader again, and say how
+The broker stores nothing. When the leadership ends, all streams end. Readers then ask the next leader, and say how
 far they had read.
 """
 
@@ -25,12 +25,14 @@ from pyswarm.proto.v1 import logs_pb2 as pb
 
 #: How soon a node that still listens is asked again after its stream broke, or was given up.
 TELL_AGAIN_S = 0.5
-#: An agent has to name the subscription within this time after it opened a stream.
+#: The time within which an agent must name the subscription, after it has opened a stream of logs.
 FIRST_WORD_S = 10.0
 
 
 class LogBroker:
-    """``run`` it while leading; without it, every call raises NotLeader."""
+    """Relays container logs from nodes to readers, on the leader. Unless ``run`` is running, every call raises
+    NotLeader.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, *, clock: Clock, collectors: CollectorRegistry) -> None:
         self._store = store
@@ -47,7 +49,11 @@ class LogBroker:
         self._bytes = Counter("pyswarm_log_bytes_total", "Bytes of logs taken from nodes", registry=collectors)
 
     async def run(self) -> None:
-        """Brings readers and nodes together until cancelled."""
+        """Lets readers and nodes connect, keeps the subscriptions in line with the store, and asks nodes again
+        after a break, until cancelled.
+
+        At the end, all subscriptions fail with NotLeader.
+        """
         try:
             with self._streams.leading():
                 async with asyncio.TaskGroup() as group:
@@ -73,6 +79,7 @@ class LogBroker:
                 subscription.sync()
 
     async def _tell_again(self) -> None:
+        """Periodically asks nodes again for logs whose stream was interrupted, as long as there are readers."""
         while True:
             await self._reading.wait()
             await self._clock.sleep(TELL_AGAIN_S)
@@ -93,7 +100,7 @@ class LogBroker:
     # --- who reads ---
 
     async def read(self, request: pb.ReadLogsRequest) -> AsyncGenerator[pb.ReadLogsMessage, None]:
-        """The lines that a reader asks for, until there are no more to come."""
+        """Yields the messages with the log lines that a reader has requested, until no more lines can come."""
         self._streams.require_leading()
         _check_options(request.options)
         await self._raft.read_barrier()
@@ -125,7 +132,9 @@ class LogBroker:
     # --- what agents call ---
 
     async def listen(self, node_id: str) -> AsyncGenerator[pb.LogOrder, None]:
-        """The orders for a node, as they come up."""
+        """Yields the orders that tell a node which logs to send and which subscriptions are closed, as they
+        arise.
+        """
         self._streams.require_member(node_id)
         closed = self._closed[node_id] = set()
         for feed in self._feeds_of(node_id):
@@ -149,8 +158,11 @@ class LogBroker:
         return orders
 
     async def publish(self, node_id: str, messages: AsyncIterator[pb.PublishLogsMessage]) -> None:
-        """Takes a node's logs for one subscription. Raises PermissionDenied for logs that the node was not asked
-        for."""
+        """Passes the logs on a node's stream to the subscription that its first message names.
+
+        Raises SessionInvalid if that subscription expects nothing from the node, and PermissionDenied for the log
+        of a task that was not requested.
+        """
         self._streams.require_leading()
         try:
             async with asyncio.timeout(FIRST_WORD_S):

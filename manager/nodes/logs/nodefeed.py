@@ -19,19 +19,25 @@ from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb
 
-#: Agents send a fraction of this at once.
+#: The most bytes of logs in one message of a node. Agents send only a fraction of this at once.
 MAX_MESSAGE_BYTES = 2 * 1024 * 1024
 #: A node's next message is taken only when less than this waits for the reader.
 MAX_WAITING_BYTES = 64 * 1024
 MAX_FAILURE_CHARS = 300
-#: Of a followed log, whose tasks keep coming, the latest failures are reported.
+#: How many of the latest failures are kept. A followed log gets new tasks all the time, so its failures have no
+#: natural limit.
 MAX_FAILURES = 1000
 
 
 class FeedState(Enum):
-    """The state of a node's stream. ``WAITING``: the node has not opened it yet. ``BROKEN``: it ended too early,
-    and the node has to be asked again. ``ABSENT``: the node is not waited for any more. ``DONE``: the node has
-    sent all."""
+    """The state of the stream on which a node sends logs for one subscription.
+
+    - ``WAITING``: the node has not opened the stream yet.
+    - ``OPEN``: the node is sending.
+    - ``BROKEN``: the stream ended too early, and the node has to be asked again.
+    - ``ABSENT``: the node is not waited for any more.
+    - ``DONE``: the node has sent everything, or the feed was closed.
+    """
 
     WAITING = auto()
     OPEN = auto()
@@ -46,7 +52,7 @@ class BacklogEnd:
 
 @dataclass
 class OrderedTask:
-    """A task whose log the node is asked for."""
+    """A task whose log was requested from a node, with the position up to which the log has arrived."""
 
     task: Task
     whole: bool
@@ -59,7 +65,7 @@ class OrderedTask:
     finished: bool = False
 
     def message(self) -> pb.LogTask:
-        """The task's part of an order."""
+        """Returns the protobuf message that asks the node for this task's log, from the current position on."""
         return pb.LogTask(
             task_id=self.task.id,
             container=self.task.container_name,
@@ -71,8 +77,12 @@ class OrderedTask:
 
 
 class NodeFeed:
-    """``changed`` is called when there may be something for the reader, ``notify`` with the node's id when there
-    is an order for the node."""
+    """Tracks which task logs one node should send for one subscription, and buffers the received lines for the
+    reader.
+
+    ``changed`` is called when there may be something for the reader. ``notify`` is called with the node's ID when
+    there is an order for the node.
+    """
 
     def __init__(
         self, node_id: str, options: pb.LogOptions, *, changed: Callable[[], None], notify: Callable[[str], None]
@@ -101,7 +111,9 @@ class NodeFeed:
         self._tell(ordered.task.id)
 
     def end(self, task_id: str, *, gone: bool) -> None:
-        """Notes that the task ended, or that the store has no record of it any more (``gone``)."""
+        """Records that a task has ended, and tells the node. ``gone`` means that the store no longer has the
+        task.
+        """
         ordered = self.tasks.get(task_id)
         if ordered is None:
             return
@@ -116,11 +128,15 @@ class NodeFeed:
 
     @property
     def is_interrupted(self) -> bool:
-        """Whether to ask the node again. Who follows a log also wants the lines of a node that came too late."""
+        """Whether the node should be asked again: its stream broke, or it was given up on and the reader follows
+        the log.
+        """
         return self.state is FeedState.BROKEN or (self.state is FeedState.ABSENT and self._options.follow)
 
     def restart(self) -> None:
-        """Sends the node all orders again. Messages from its earlier streams are refused."""
+        """Requests all unfinished logs from the node again, unless the feed is done. Messages from the node's
+        earlier streams are refused.
+        """
         if self.state is FeedState.DONE:
             return
         if self.state is FeedState.ABSENT:
@@ -130,7 +146,10 @@ class NodeFeed:
         self._notify(self.node_id)
 
     def next_order(self, subscription_id: str) -> pb.LogOrder | None:
-        """The order with everything that the node has not been told yet; None if there is nothing."""
+        """Returns an order with the tasks that the node has not been told about yet, and marks them as told.
+
+        Returns None if there is nothing new, or if the feed is broken, given up or done.
+        """
         if self.state in (FeedState.ABSENT, FeedState.DONE, FeedState.BROKEN):
             return None
         order = pb.LogOrder(subscription_id=subscription_id)
@@ -149,7 +168,9 @@ class NodeFeed:
     # --- what the node sends ---
 
     def open(self) -> int:
-        """Begins a stream of the node; returns its number."""
+        """Registers a new stream of logs from the node, and returns its number for later calls. Raises
+        SessionInvalid if no stream is expected.
+        """
         if self.state is not FeedState.WAITING:
             raise SessionInvalid("no request is pending for these logs")
         self._stream += 1
@@ -158,7 +179,11 @@ class NodeFeed:
         return self._stream
 
     async def put(self, stream: int, message: pb.PublishLogsMessage) -> None:
-        """Takes a message as soon as there is room. Raises PermissionDenied for logs that were not asked for."""
+        """Buffers a message of logs from the node, waiting while the buffer is full, and records its positions and
+        finished tasks.
+
+        Raises SessionInvalid if the stream was replaced, and PermissionDenied for logs that were not requested.
+        """
         while self._waiting_bytes >= MAX_WAITING_BYTES and stream == self._stream:
             self._room.clear()
             await self._room.wait()
@@ -192,8 +217,11 @@ class NodeFeed:
                 raise InvalidArgument("the position in a log has no valid time")
 
     def finish(self, stream: int) -> None:
-        """Ends a stream that the node closed. With ``follow`` it should not have, so the stream counts as
-        broken."""
+        """Marks all logs as complete, because the node has closed the stream normally.
+
+        With ``follow`` the node should not have closed it, so the stream counts as broken. A stream that was
+        replaced is ignored.
+        """
         if stream != self._stream:
             return
         if self._options.follow:
@@ -204,7 +232,9 @@ class NodeFeed:
         self._stop(FeedState.DONE)
 
     def broke(self, stream: int) -> None:
-        """Notes that a stream ended too early, unless a newer one replaced it."""
+        """Marks the feed as broken, so that the node is asked again, unless ``stream`` has already ended or been
+        replaced.
+        """
         if stream == self._stream:
             self._stop(FeedState.BROKEN)
 
@@ -214,7 +244,7 @@ class NodeFeed:
             self._stop(FeedState.ABSENT)
 
     def close(self) -> None:
-        """Drops everything, as nobody reads any more."""
+        """Discards the buffered lines and ends the feed for good."""
         self._waiting.clear()
         self._stop(FeedState.DONE)
 
@@ -228,21 +258,21 @@ class NodeFeed:
 
     @property
     def is_exhausted(self) -> bool:
-        """Whether the reader has taken everything, and the node sends nothing more."""
+        """Whether the buffer is empty and the node has finished or is no longer waited for."""
         return not self._waiting and self.state in (FeedState.ABSENT, FeedState.DONE)
 
     @property
     def has_given_all(self) -> bool:
-        """Whether the reader has taken everything, and every task's log has ended."""
+        """Whether the buffer is empty and the node has sent every requested task's log to its end."""
         return not self._waiting and all(ordered.finished for ordered in self.tasks.values())
 
     @property
     def has_changes(self) -> bool:
-        """Whether something waits for the reader."""
+        """Whether the buffer holds an item for the reader."""
         return bool(self._waiting)
 
     def take(self) -> Chunk | BacklogEnd | None:
-        """The next item for the reader; None if nothing waits."""
+        """Removes and returns the next buffered chunk or end-of-backlog marker, or None if the buffer is empty."""
         if not self._waiting:
             return None
         item = self._waiting.popleft()
@@ -253,7 +283,9 @@ class NodeFeed:
         return item
 
     def lineless(self) -> list[pb.LogPosition]:
-        """The positions of tasks without any line. The reader knows the others from the lines it got."""
+        """Returns the log positions of the tasks that have a position but no lines. The reader derives the other
+        tasks' positions from their lines.
+        """
         return [
             position_of(task_id, ordered.cursor)
             for task_id, ordered in self.tasks.items()
@@ -261,7 +293,9 @@ class NodeFeed:
         ]
 
     def forget_gone(self) -> list[str]:
-        """Drops the tasks that are gone and from which nothing more can come. Returns their ids."""
+        """Drops the tasks that were removed from the store and whose logs are complete, and returns their IDs.
+        Drops none while lines are buffered.
+        """
         if self._waiting:
             return []
         gone = [task_id for task_id, ordered in self.tasks.items() if ordered.gone and ordered.finished]

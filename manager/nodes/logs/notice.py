@@ -8,7 +8,11 @@ MAX_REASONS = 20
 
 
 def incomplete(view: View, absent: Iterable[str], failures: Mapping[str, str], unplaced: Iterable[str]) -> str:
-    """One line in Docker's words; empty when nothing is missing. ``failures`` are by task."""
+    """Returns Docker's one-line warning about an incomplete log, or an empty string if nothing is missing.
+
+    ``absent`` are the IDs of unavailable nodes, ``failures`` has error texts by task ID, and ``unplaced`` are the
+    IDs of unscheduled tasks.
+    """
     reasons = [f"node {view.nodes.display_name(node_id)} is not available" for node_id in sorted(absent)]
     reasons += [f"task {_name(view, task_id)}: {text}" for task_id, text in sorted(failures.items())]
     reasons += [f"task {task_id} has not been scheduled" for task_id in sorted(unplaced)]

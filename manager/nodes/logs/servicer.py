@@ -1,7 +1,7 @@
-"""The services for reading logs: Logs for managers, LogBroker for agents.
+"""The gRPC services for logs: ``Logs`` for readers, and ``LogBroker`` for the agents that send logs.
 
-Any manager serves readers; one that does not lead passes on the leader's answers. A reader whose stream breaks
-asks again from where it was, so nothing is tried again here.
+Any manager serves readers; a manager that does not lead relays the leader's stream. A reader whose stream breaks
+asks again from its last position, so nothing is retried here.
 """
 
 import asyncio
@@ -28,7 +28,9 @@ from pyswarm.proto.v1 import logs_pb2_grpc
 
 
 class LogsServicer(logs_pb2_grpc.LogsServicer):
-    """Only managers may call (``proto.roles``)."""
+    """The gRPC service that streams the logs of a service or task to a reader. Only managers may call it
+    (``proto.roles``).
+    """
 
     def __init__(self, broker: LogBroker, raft: RaftLeadership, identity: TLSIdentity) -> None:
         self._broker = broker
@@ -36,7 +38,9 @@ class LogsServicer(logs_pb2_grpc.LogsServicer):
         self._identity = identity
 
     async def Read(self, request: pb.ReadLogsRequest, context: Any) -> AsyncIterator[pb.ReadLogsMessage]:
-        """The lines that the reader asks for."""
+        """Streams the requested log lines, from the local broker if this manager leads, and otherwise from the
+        leader.
+        """
         ORIGIN.set(origin_in(context.invocation_metadata() or ()))
         async with (
             errors_to_caller(context),
@@ -56,13 +60,15 @@ class LogsServicer(logs_pb2_grpc.LogsServicer):
     async def _from(
         self, leader: LeaderRef, request: pb.ReadLogsRequest
     ) -> AsyncGenerator[pb.ReadLogsMessage, None]:
-        """The leader's answers. Each reader has a connection of its own, so that no call has to wait behind
-        logs."""
+        """Forwards a request for logs to the leader, and yields the leader's messages.
+
+        Each reader has a connection of its own, so that no other call has to wait behind logs.
+        """
         async with self._identity.channel(leader.addr, expect=leader.node_id) as channel:
             stub: Any = logs_pb2_grpc.LogsStub(channel)
             call = stub.Read(request, metadata=((FORWARDED_KEY, self._identity.node_id), *origin_metadata()))
             try:
-                # Closed for the same reason as in ``messages_of``.
+                # The iterator is closed explicitly, for the same reason as in ``messages_of``.
                 async with aclosing(aiter(call)) as messages:
                     while (message := await self._next(messages, leader)) is not None:
                         yield message
@@ -72,8 +78,11 @@ class LogsServicer(logs_pb2_grpc.LogsServicer):
                 call.cancel()
 
     async def _next(self, messages: AsyncIterator[Any], leader: LeaderRef) -> pb.ReadLogsMessage | None:
-        """The next message, None at the end. Raises Unavailable when another manager leads meanwhile, as the
-        stream of a host that vanished never ends."""
+        """Returns the next message of the leader's stream, or None at its end.
+
+        Raises Unavailable if another manager becomes the leader meanwhile, because the stream of a host that has
+        vanished never ends.
+        """
         reading = asyncio.ensure_future(_first_of(messages))
         try:
             while not reading.done():
@@ -93,13 +102,15 @@ async def _first_of(messages: AsyncIterator[Any]) -> pb.ReadLogsMessage | None:
 
 
 class LogBrokerServicer(logs_pb2_grpc.LogBrokerServicer):
-    """Takes the caller's node from its certificate and hands the call to the broker."""
+    """The gRPC service through which agents receive orders for logs and send the logs. The calling node is taken
+    from its certificate.
+    """
 
     def __init__(self, broker: LogBroker) -> None:
         self._broker = broker
 
     async def Listen(self, _request: pb.ListenLogsRequest, context: Any) -> AsyncIterator[pb.LogOrder]:
-        """Orders for the node."""
+        """Streams to the calling node the orders that say which logs it should send."""
         async with (
             errors_to_caller(context),
             aclosing(self._broker.listen(peer_identity(context).node_id)) as orders,
@@ -108,7 +119,7 @@ class LogBrokerServicer(logs_pb2_grpc.LogBrokerServicer):
                 yield order
 
     async def Publish(self, messages: AsyncIterator[pb.PublishLogsMessage], context: Any) -> Any:
-        """The logs that a node sends."""
+        """Receives the calling node's logs for one subscription, and passes them to the broker."""
         async with errors_to_caller(context):
             await self._broker.publish(peer_identity(context).node_id, messages)
             return pb.PublishLogsReply()

@@ -28,10 +28,10 @@ MESSAGE_BYTES = 256 * 1024
 
 
 class LogSubscription:
-    """One reader. ``view`` returns the present store; ``notify`` is called with the id of a node that has an
-    order.
+    """One reader's request for logs: merges the lines from all nodes into the messages for that reader.
 
-    Raises NotFound when the store has no such service or task.
+    ``view`` returns the store's current state. ``notify`` is called with the ID of a node for which there is an
+    order. Raises NotFound if the store has no such service or task.
     """
 
     def __init__(
@@ -48,20 +48,22 @@ class LogSubscription:
         self._owed_since_s: dict[str, float] = {}
 
     def sync(self) -> None:
-        """Compares with the store, which has changed."""
+        """Updates the subscription's tasks and nodes after a change of the store, and wakes the reader."""
         self.target.sync(self._view())
         self._wakeup.set()
 
     def end(self, error: PyswarmError | None = None) -> None:
-        """Ends the subscription. With an error, the reader gets it."""
+        """Ends the subscription and discards buffered lines. If ``error`` is given, ``messages`` raises it."""
         self._error = error
         for feed in self.target.feeds.values():
             feed.close()
         self._wakeup.set()
 
     async def messages(self) -> AsyncGenerator[pb.ReadLogsMessage, None]:
-        """The messages for the reader, until nothing more is to come. Raises the error that ended the
-        subscription."""
+        """Yields the reader's messages until no more lines can come, and finally a warning if logs are missing.
+
+        Raises the error that was passed to ``end``.
+        """
         yield pb.ReadLogsMessage(began_ns=self._began_ns)
         while True:
             self._wakeup.clear()
@@ -121,7 +123,10 @@ class LogSubscription:
         return message if message.chunks or message.positions or message.gone else None
 
     def _in_order(self, merge: Merge, message: pb.ReadLogsMessage, now_s: float) -> list[Chunk]:
-        """The next lines by time, as far as they are known to be the next ones of all nodes."""
+        """Returns the next chunks of the backlog in time order, as far as no node can still send earlier lines.
+
+        A node that holds up the merge for ``ORDER_TIMEOUT_S`` is no longer waited for.
+        """
         for node_id in merge.owing:
             self._advance(merge, self.target.feeds[node_id], message)
         self._owed_since_s = {node_id: self._owed_since_s.get(node_id, now_s) for node_id in merge.owing}
@@ -135,7 +140,9 @@ class LogSubscription:
         return chunks
 
     def _advance(self, merge: Merge, feed: NodeFeed, message: pb.ReadLogsMessage) -> None:
-        """Gives the merge the node's next chunk, or tells it that there is none."""
+        """Moves the node's next buffered chunks into the merge, or tells the merge that the node's backlog has
+        ended.
+        """
         while feed.node_id in merge.owing:
             item = feed.take()
             if isinstance(item, Chunk):
@@ -154,6 +161,7 @@ class LogSubscription:
                 break
 
     def _as_it_comes(self, message: pb.ReadLogsMessage) -> list[Chunk]:
+        """Returns buffered chunks from all nodes in turn, unsorted, up to about ``MESSAGE_BYTES``."""
         chunks: list[Chunk] = []
         size = 0
         feeds = list(self.target.feeds.values())

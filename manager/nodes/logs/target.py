@@ -14,12 +14,13 @@ from pyswarm.proto.v1 import logs_pb2 as pb
 
 
 class LogTarget:
-    """The tasks of a service, or one task. Call ``sync`` when the store changes. Each node that has, or had, one
-    of the tasks has a feed.
+    """Tracks the tasks whose logs a reader wants, either all tasks of a service or one task, and keeps a feed for
+    each of their nodes.
 
-    ``began_ns`` is when the reader began, before any break of its stream. Tasks made later are read from their
-    start. ``changed`` is called when a feed may have something for the reader, ``notify`` with the id of a node
-    for which there is an order. Raises NotFound when the store has no such service or task.
+    Call ``sync`` when the store changes. ``began_ns`` is when the reader first began, before any break of its
+    stream; tasks created later are read from their start. ``changed`` is called when a feed may have something for
+    the reader, and ``notify`` with the ID of a node for which there is an order. Raises NotFound if the store has
+    no such service or task.
     """
 
     def __init__(
@@ -59,7 +60,9 @@ class LogTarget:
             raise NotFound(f"task {self._task_id} not found")
 
     def concerns(self, obj: object) -> bool:
-        """Whether a change of the object may change what is read."""
+        """Returns whether a change of this stored object may affect the logs that are read, so that ``sync`` is
+        needed.
+        """
         if isinstance(obj, Task):
             return obj.id == self._task_id or (bool(self._service_id) and obj.service_id == self._service_id)
         if isinstance(obj, Node):
@@ -67,7 +70,10 @@ class LogTarget:
         return getattr(obj, "id", "") == self._service_id
 
     def sync(self, view: View) -> None:
-        """Compares with the store: asks for the logs of new tasks, and stops waiting for ended ones."""
+        """Updates the feeds from the store: stops waiting for nodes that are down or removed.
+
+        If the reader follows the log, it also requests the logs of new tasks, and marks the tasks that have ended.
+        """
         if self._options.follow:
             self._sync_tasks(view)
         self._sync_nodes(view)
@@ -88,6 +94,9 @@ class LogTarget:
         self.is_gone = ended and (self._service_id == "" or self._service_id not in view.services)
 
     def _place(self, task: Task, view: View) -> None:
+        """Requests a task's log from its node, creating the node's feed if necessary. A task without a node is
+        noted as unplaced.
+        """
         if not task.node_id or task.status.state.rank < TaskState.ASSIGNED.rank:
             self._unplaced.add(task.id)
             return
@@ -113,15 +122,17 @@ class LogTarget:
                 feed.give_up()
 
     def node_of(self, task_id: str) -> str:
-        """The id of the task's node."""
+        """Returns the ID of the node from which a task's log was requested."""
         return self._node_of[task_id]
 
     def service_of(self, task_id: str) -> str:
-        """The id of the task's service."""
+        """Returns the ID of the service of a task whose log was requested."""
         return self.feeds[self._node_of[task_id]].tasks[task_id].task.service_id
 
     def forget_gone(self) -> list[str]:
-        """Drops the tasks that are gone and from which nothing more can come. Returns their ids."""
+        """Drops the tasks that were removed from the store and whose logs were read completely. Returns their
+        IDs.
+        """
         gone = [task_id for feed in self.feeds.values() for task_id in feed.forget_gone()]
         for task_id in gone:
             del self._node_of[task_id]
@@ -129,14 +140,16 @@ class LogTarget:
 
     @property
     def is_exhausted(self) -> bool:
-        """Whether nothing more is to come."""
+        """Whether the reader has taken all lines and no more can come. A followed log ends only when its task has
+        ended or its service is gone.
+        """
         feeds = self.feeds.values()
         if not self._options.follow:
             return all(feed.is_exhausted for feed in feeds)
         return self.is_gone and all(feed.is_exhausted or feed.has_given_all for feed in feeds)
 
     def notice(self, view: View) -> str:
-        """What is missing, and why; empty when nothing is."""
+        """Returns the warning that says which logs are missing and why, or an empty string if none are."""
         absent = [feed.node_id for feed in self.feeds.values() if feed.state is FeedState.ABSENT]
         failures = {task_id: text for feed in self.feeds.values() for task_id, text in feed.failures.items()}
         return incomplete(view, absent, failures, self._unplaced if self._task_id else ())

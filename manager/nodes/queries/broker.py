@@ -1,7 +1,7 @@
 """Sends queries to nodes, and returns their responses.
 
-All connections go from nodes to managers, so a node listens on a stream and answers each query by a call of its
-own. Nothing is stored: when leadership ends, all that wait for an answer get an error, and ask the next leader.
+All connections go from nodes to managers, so a node listens on a stream and answers each query with a separate
+call. Nothing is stored: when the leadership ends, all waiting callers get an error, and ask the next leader.
 """
 
 import asyncio
@@ -34,11 +34,14 @@ from pyswarm.proto.v1 import nodequery_pb2_grpc
 QUERY_TIMEOUT_S = 5.0
 #: For how long a node is expected to open another stream after one has ended, as it does with a new certificate.
 RETURN_S = 2.0
-#: The same after an election: nodes take seconds to notice that the former leader has fallen silent.
+#: How long a new leader expects nodes to open their streams. Nodes take seconds to notice that the former leader
+#: has fallen silent.
 FOLLOW_S = 4.0
-#: For how long after the end of a stream its node may be restarting, unless it is called down before.
+#: For how long after the end of its stream a node is assumed to be restarting, unless it is marked as down
+#: earlier.
 RESTART_S = 60.0
-#: After an election hundreds of nodes come back, so callers learn of them in batches and not one by one.
+#: How often ``more_listen`` checks for new streams. It polls so that, after an election, callers learn of hundreds
+#: of returning nodes in batches.
 _POLL_INTERVAL_S = 0.1
 _MAX_ERROR_CHARS = 300
 _HEARD_OF = (NodeState.READY, NodeState.DISCONNECTED)
@@ -49,23 +52,29 @@ class NodeUnreachable(Unavailable):
 
 
 class InvalidReply(FailedPrecondition):
-    """The node has answered, but not with the reply of its query."""
+    """The node has answered, but the answer cannot be decoded as the reply type of the query."""
 
 
 class _Stream(NamedTuple):
-    """A stream of questions. Later ones have higher numbers; ``listener`` names the agent's process."""
+    """Identifies one stream on which a node receives queries. Later streams have higher numbers, and ``listener``
+    identifies the agent's process.
+    """
 
     number: int
     listener: str
 
     def continues(self, other: "_Stream") -> bool:
-        """Whether its agent knows which questions came on ``other``, and so does nothing twice."""
+        """Returns whether this is a later stream of the same agent process as ``other``.
+
+        That process remembers the queries that came on ``other``, so they can be resent without being carried out
+        twice.
+        """
         return self.number > other.number and self.listener == other.listener != ""
 
 
 @dataclass
 class _PendingQuery:
-    """A question, and what came of it. ``over`` is set once nothing else can."""
+    """A query that waits for a node's answer. ``over`` is set once ``result`` holds the answer or an error."""
 
     query: pb.NodeQuery
     sent_on: _Stream | None = None
@@ -79,15 +88,20 @@ class _PendingQuery:
 
 @dataclass
 class Answers(Generic[Reply]):
-    """The nodes' replies, by node id. ``failed`` has the errors of those that gave none that can be read."""
+    """The results of asking several nodes, by node ID: their ``replies``, and in ``failed`` the error of each node
+    that gave no valid reply.
+    """
 
     replies: dict[str, Reply] = field(default_factory=dict)
     failed: dict[str, PyswarmError] = field(default_factory=dict)
 
 
 class QueryBroker:
-    """``run`` it while leading; without it, every call raises NotLeader. ``is_reachable`` tells whether the leader
-    is connected to another manager."""
+    """Sends the leader's queries to nodes and collects their replies. Queries raise NotLeader unless ``run`` is
+    running.
+
+    ``is_reachable`` tells whether the leader is connected to another manager.
+    """
 
     def __init__(
         self,
@@ -113,7 +127,9 @@ class QueryBroker:
         self._left_at_s: dict[str, float] = {}
 
     async def run(self) -> None:
-        """Lets nodes listen and answer, until cancelled."""
+        """Accepts nodes' streams and answers until cancelled, and then fails all pending queries with
+        NotLeader.
+        """
         expected = (node for node in self._store.view.nodes.values() if node.status.state in _HEARD_OF)
         self._expected_s = dict.fromkeys((node.id for node in expected), self._clock.monotonic() + FOLLOW_S)
         self._left_at_s = dict.fromkeys(self._expected_s, self._clock.monotonic())
@@ -137,7 +153,9 @@ class QueryBroker:
         return self._streams.node_ids()
 
     def awaited(self, answered: Set[str]) -> list[Node]:
-        """The other nodes that may answer later: suspect ones, and those that may be restarting."""
+        """Returns the nodes outside ``answered`` that may still answer later: those with overdue heartbeats, and
+        those that may be restarting.
+        """
         now_s = self._clock.monotonic()
         return [
             node
@@ -147,7 +165,9 @@ class QueryBroker:
         ]
 
     async def more_listen(self, known: Set[str]) -> bool:
-        """Waits until a node listens that is not among ``known``. Returns False once none is expected to."""
+        """Waits until a node outside ``known`` listens for queries, and returns True. Returns False once no such
+        node is expected any more.
+        """
         while known >= set(self.listening()):
             self._streams.require_leading()
             now_s = self._clock.monotonic()
@@ -160,7 +180,11 @@ class QueryBroker:
         return True
 
     def _may_return(self, node_id: str) -> bool:
-        """A former leader that has died is still ready in the store, but Raft's connection to it has ended."""
+        """Returns whether a node can be expected to open its query stream: it exists, is neither away nor suspect,
+        and if it is a manager, is reachable.
+
+        A former leader that has died is still ready in the store, but Raft's connection to it has ended.
+        """
         node = self._store.view.nodes.get(node_id)
         if node is None or node.status.is_away or node.status.is_suspect:
             return False
@@ -176,8 +200,11 @@ class QueryBroker:
         extra_s: float = 0.0,
         at_most_s: float = math.inf,
     ) -> Reply:
-        """The node's reply. Raises the node's own error, InvalidReply, or NodeUnreachable when no reply comes in
-        time. ``extra_s`` is added to that time, for work that takes a node longer; ``at_most_s`` limits it."""
+        """Sends a query to a node and returns its decoded reply.
+
+        Raises the node's own error, InvalidReply, or NodeUnreachable if the node is down or no reply comes in
+        time. ``extra_s`` extends the timeout, for work that takes a node longer, and ``at_most_s`` caps it.
+        """
         body = await self._send(node_id, query.name, encode_body(request, query.request), extra_s, at_most_s)
         try:
             return decode_body(body, query.reply)
@@ -215,7 +242,9 @@ class QueryBroker:
         extra_s: float = 0.0,
         at_most_s: float = math.inf,
     ) -> Answers[Reply]:
-        """Asks several nodes at once, each its own question."""
+        """Sends a query to several nodes concurrently, and returns their replies and errors. ``requests`` has the
+        request for each node ID.
+        """
         self._streams.require_leading()
         answers = Answers[Reply]()
 
@@ -234,8 +263,11 @@ class QueryBroker:
     # --- what agents call ---
 
     async def listen(self, node_id: str, listener: str) -> AsyncGenerator[pb.NodeQuery, None]:
-        """The questions for a node, as they come up. Those that an earlier stream left unanswered are sent again
-        only to the same ``listener``, as the node may already have done what it was asked to."""
+        """Yields the queries for a node as they arise.
+
+        Queries that an earlier stream left unanswered are sent again only to the same ``listener``, which
+        identifies the agent's process. Another process could not know whether they were carried out already.
+        """
         self._streams.require_member(node_id)
         stream = _Stream(next(self._stream_numbers), listener)
         try:
@@ -247,13 +279,18 @@ class QueryBroker:
             self._expected_s[node_id] = now_s + RETURN_S
 
     def _due(self, node_id: str, stream: _Stream) -> Iterator[pb.NodeQuery]:
+        """Yields the node's unanswered queries that are to be sent, or sent again, on ``stream``, and marks them
+        as sent on it.
+        """
         for pending in list(self._waiting.get(node_id, {}).values()):
             if not pending.over.is_set() and (pending.sent_on is None or stream.continues(pending.sent_on)):
                 pending.sent_on = stream
                 yield pending.query
 
     def answer(self, node_id: str, answer: pb.QueryAnswer) -> None:
-        """Takes a node's answer. Raises SessionInvalid if nobody waits for it."""
+        """Passes a node's answer to the caller that waits for it. Raises SessionInvalid if that query is not
+        pending.
+        """
         self._streams.require_leading()
         pending = self._waiting.get(node_id, {}).get(answer.id)
         if pending is None or pending.over.is_set():
@@ -266,13 +303,15 @@ class QueryBroker:
 
 
 class NodeQueriesServicer(nodequery_pb2_grpc.NodeQueriesServicer):
-    """Agents call it. All nodes may (``proto.roles``)."""
+    """The gRPC service through which agents receive the leader's queries and send their answers. All nodes may
+    call it (``proto.roles``).
+    """
 
     def __init__(self, broker: QueryBroker) -> None:
         self._broker = broker
 
     async def Listen(self, request: pb.ListenQueriesRequest, context: Any) -> AsyncIterator[pb.NodeQuery]:
-        """Questions for the node."""
+        """Streams the leader's queries to the calling node."""
         async with (
             errors_to_caller(context),
             aclosing(self._broker.listen(peer_identity(context).node_id, request.listener)) as queries,
@@ -281,7 +320,7 @@ class NodeQueriesServicer(nodequery_pb2_grpc.NodeQueriesServicer):
                 yield query
 
     async def Answer(self, answer: pb.QueryAnswer, context: Any) -> Any:
-        """The node's answer to one question."""
+        """Receives the calling node's answer to one query, and passes it to the broker."""
         async with errors_to_caller(context):
             self._broker.answer(peer_identity(context).node_id, answer)
             return pb.QueryAnswerReply()

@@ -13,7 +13,9 @@ T = TypeVar("T")
 
 
 class _NodeStream:
-    """The stream of one node."""
+    """The state of one node's stream of requests: an event that wakes it, and whether it has ended, with which
+    error.
+    """
 
     def __init__(self) -> None:
         self.wakeup = asyncio.Event()
@@ -26,7 +28,9 @@ class _NodeStream:
 
 
 class NodeStreams:
-    """The streams of all nodes that listen, while this manager leads. A node's second stream ends its first."""
+    """Tracks the streams on which nodes receive requests while this manager leads. A node's new stream ends its
+    previous stream.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership) -> None:
         self._store = store
@@ -36,7 +40,9 @@ class NodeStreams:
 
     @contextmanager
     def leading(self) -> Iterator[None]:
-        """Lets nodes listen. At the end, all streams end with NotLeader."""
+        """Lets nodes open streams for the duration of the ``with`` block. At its end, all streams end with
+        NotLeader.
+        """
         self._leading = True
         try:
             yield
@@ -48,29 +54,31 @@ class NodeStreams:
             self._streams.clear()
 
     def require_leading(self) -> None:
-        """Raises NotLeader unless nodes may listen now."""
+        """Raises NotLeader unless the ``with`` block of ``leading`` is running."""
         if not self._leading:
             raise not_leader(self._raft)
 
     def require_member(self, node_id: str) -> None:
-        """Raises NotLeader, or PermissionDenied for a node that may not listen."""
+        """Raises NotLeader unless this manager leads, and PermissionDenied if the node is not in the swarm."""
         self.require_leading()
         if node_id not in self._store.view.nodes:
             raise PermissionDenied(f"node {node_id} is not a member of this swarm")
 
     def node_ids(self) -> list[str]:
-        """The ids of the nodes that listen."""
+        """Returns the IDs of the nodes that have a stream open."""
         return list(self._streams)
 
     def notify(self, node_id: str) -> None:
-        """Has the node's stream look for new messages."""
+        """Wakes the node's stream, if it has one, so that it checks for new messages to send."""
         stream = self._streams.get(node_id)
         if stream is not None:
             stream.wakeup.set()
 
     async def listen(self, node_id: str, due: Callable[[], Iterable[T]]) -> AsyncGenerator[T, None]:
-        """The messages that ``due`` returns, now and each time ``notify`` is called. Raises the error that the
-        stream was ended with."""
+        """Opens a node's stream, and yields the messages that ``due`` returns, at once and after each ``notify``.
+
+        It ends when a newer stream of the node replaces it, and raises NotLeader when the leadership ends.
+        """
         earlier = self._streams.get(node_id)
         if earlier is not None:
             earlier.end(None)

@@ -1,1 +1,1 @@
-"""Byte streams of nodes: to each other through this manager, and to its own services."""
+"""Nodes' byte streams, which a manager either relays to another node or serves itself."""

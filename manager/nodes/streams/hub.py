@@ -24,12 +24,13 @@ log = get_logger("streams")
 PEER_TIMEOUT_S = 30.0
 MAX_STREAMS_PER_NODE = 64
 
-#: Gets the calling node's id, its request and the stream. It has to authorise the node itself.
+#: A function that serves a stream. It gets the calling node's ID, its request and the stream, and has to authorise
+#: the node itself.
 Handler = Callable[[str, bytes, ByteStream], Awaitable[None]]
 
 
 class _Waiting:
-    """A node whose peer has not come yet."""
+    """A node's byte stream that waits for the peer node to connect, so that the two can be relayed."""
 
     def __init__(self, stream: ByteStream) -> None:
         self.stream = stream
@@ -38,27 +39,35 @@ class _Waiting:
 
 
 class StreamHub:
-    """The streams that one manager relays or serves."""
+    """Accepts nodes' byte streams, and either relays them between two nodes or passes them to a handler on this
+    manager.
+    """
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
         self._clock = clock
         self._handlers: dict[str, Handler] = {}
-        #: By the stream's id, the waiting node and its peer.
+        #: The streams that wait for their peer, by (order ID, ID of the waiting node, ID of its peer).
         self._waiting: dict[tuple[str, str, str], _Waiting] = {}
         self._open: Counter[str] = Counter()
-        # Both ends get a relay's error. It ends with their calls.
+        # A relay's error is ignored here, because both of its nodes get the error. A relay ends with their calls.
         self._relays = TaskGroupOwner("streams", on_failure=lambda _name, _error: None)
 
     def serve(self, service: str, handler: Handler) -> None:
-        """Has ``handler`` take the streams to ``service``. Its error reaches the node; if it returns, the node
-        reads the end of the stream."""
+        """Registers ``handler`` for the streams that nodes open to ``service``.
+
+        An error of the handler is sent to the node. When the handler returns, the node reads the end of the
+        stream.
+        """
         self._handlers[service] = handler
 
     async def open(
         self, node_id: str, first: pb.GivenData, messages: AsyncIterator[pb.GivenData]
     ) -> AsyncGenerator[pb.ReturnedData, None]:
-        """Carries a node's stream, and yields what the node is sent."""
+        """Runs one byte stream of a node: reads the node's ``messages``, and yields the frames to send back.
+
+        ``first`` names either the peer node to relay to, or the service of this manager to call.
+        """
         outgoing: asyncio.Queue[Frame | None] = asyncio.Queue(1)
         stream = ByteStream(outgoing.put)
         pump = asyncio.ensure_future(stream.pump(frame_of(message) async for message in messages))
@@ -105,6 +114,9 @@ class StreamHub:
                 pass
 
     async def _join(self, node_id: str, first: pb.GivenData, stream: ByteStream) -> None:
+        """Pairs a node's stream with its peer's, waiting for the peer if necessary, and returns when the relay
+        between them has ended.
+        """
         peer = self._waiting.pop((first.order_id, first.peer, node_id), None)
         if peer is not None:
             relay = peer.relay = self._relays.spawn(_relay(stream, peer.stream), "relay")
@@ -126,7 +138,7 @@ class StreamHub:
 
 
 async def _relay(one: ByteStream, other: ByteStream) -> None:
-    """Passes data on until both ends have finished, or one has failed."""
+    """Copies data between two streams in both directions, until both have ended or either has failed."""
     unfinished, finished = {one, other}, asyncio.Event()
 
     async def copy(source: ByteStream, target: ByteStream) -> None:
