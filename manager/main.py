@@ -68,7 +68,7 @@ def main(argv: Sequence[str] | None = None) -> None:
     except PyswarmError as exc:
         code = exit_code(exc)
         log.error("manager cannot run" if code == EXIT_FATAL else "manager cannot run now", reason=str(exc))
-        _tell(args.failure_file, exc)
+        _write_failure_file(args.failure_file, exc)
         sys.exit(code)
 
 
@@ -82,7 +82,7 @@ def exit_code(failure: PyswarmError) -> int:
     return 1 if failure.retryable or isinstance(failure, OutcomeUnknown) else EXIT_FATAL
 
 
-def _tell(path: str, exc: PyswarmError) -> None:
+def _write_failure_file(path: str, exc: PyswarmError) -> None:
     """Writes the reason into a file for the daemon, which shows it to users."""
     try:
         Path(path).write_text(str(exc))

@@ -180,7 +180,7 @@ class Manager:
         if members is not None:
             await self._membership.confirm(members)
         else:
-            self._owner.spawn(self._membership.make_known(raft), "address")
+            self._owner.spawn(self._membership.announce_address(raft), "address")
 
     @property
     def has_engine_connections(self) -> bool:

@@ -72,7 +72,7 @@ def create_root(cluster_id: str, now: datetime | None = None, serial: str = "") 
     )
 
 
-def succession(old_cert_pem: bytes, old_key_pem: bytes, new_cert_pem: bytes) -> bytes:
+def cross_sign(old_cert_pem: bytes, old_key_pem: bytes, new_cert_pem: bytes) -> bytes:
     """Cross-signs the new root: returns a CA certificate with the new root's name and key, signed by the old root.
 
     ``common.security.roots`` explains how nodes use it to come to trust the new root.

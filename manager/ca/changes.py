@@ -64,7 +64,9 @@ class CAChanges:
             if key_id(roots_in(cert)[0]) == key_id(present):
                 if cert != cluster.root_ca_cert:
                     raise InvalidArgument("Cannot update to a cert with an identical key")
-                return lambda view, now: _keep(_in(now, settings), view, cert, key)
+                return lambda view, current: _keep_current_root(
+                    _with_ca_settings(current, settings), view, cert, key
+                )
         elif spec.ca.force_rotate not in (0, cluster.spec.ca.force_rotate):
             if any(endpoint.startswith("https") for endpoint in cluster.etcd_endpoints):
                 raise FailedPrecondition(
@@ -75,8 +77,10 @@ class CAChanges:
         else:
             if settings.spec.ca != cluster.spec.ca and not signer(cluster)[1]:
                 await self._require_signer(settings, signer(cluster)[0], "current")
-            return lambda _view, now: _in(now, settings)
-        return lambda view, now: begin(_in(now, settings), view.nodes.values(), cert, key, at)
+            return lambda _view, current: _with_ca_settings(current, settings)
+        return lambda view, current: begin(
+            _with_ca_settings(current, settings), view.nodes.values(), cert, key, at
+        )
 
     async def _require_signer(self, cluster: Cluster, cert: bytes, which: str) -> None:
         """Raises InvalidArgument unless an external CA signs test certificates with the root ``cert``.
@@ -91,10 +95,10 @@ class CAChanges:
             raise InvalidArgument(text)
         trial = replace(cluster, root_ca_cert=cert, root_ca_key=b"", root_rotation=None)
         csr = new_key_and_request()[1]
-        mine = self._identity
+        identity = self._identity
         try:
-            for role, addr in (("worker", ""), ("manager", next(iter(mine.addrs), ""))):
-                await certify(trial, mine, csr_pem=csr, node_id=mine.node_id, role=role, addr=addr)
+            for role, addr in (("worker", ""), ("manager", next(iter(identity.addrs), ""))):
+                await certify(trial, identity, csr_pem=csr, node_id=identity.node_id, role=role, addr=addr)
         except Unavailable as exc:
             raise InvalidArgument(f"{text}: {exc}") from exc
 
@@ -105,18 +109,18 @@ def settled(cluster: Cluster, spec: ClusterSpec) -> Cluster:
 
     A ``force_rotate`` of 0 keeps the current value. Raises InvalidArgument.
     """
-    cas = tuple(_checked(ca, cluster) for ca in spec.ca.external_cas)
+    cas = tuple(_checked_external_ca(ca, cluster) for ca in spec.ca.external_cas)
     # Clients leave out a value of zero, so zero can only mean "unchanged".
     count = spec.ca.force_rotate or cluster.spec.ca.force_rotate
     return replace(cluster, spec=replace(spec, ca=replace(spec.ca, force_rotate=count, external_cas=cas)))
 
 
-def _in(now: Cluster, settings: Cluster) -> Cluster:
-    """Returns the cluster ``now`` with the CA settings of the cluster ``settings``."""
-    return replace(now, spec=replace(now.spec, ca=settings.spec.ca))
+def _with_ca_settings(current: Cluster, settings: Cluster) -> Cluster:
+    """Returns the cluster ``current`` with the CA settings of the cluster ``settings``."""
+    return replace(current, spec=replace(current.spec, ca=settings.spec.ca))
 
 
-def _keep(cluster: Cluster, view: View, cert: bytes, key: bytes) -> Cluster:
+def _keep_current_root(cluster: Cluster, view: View, cert: bytes, key: bytes) -> Cluster:
     """Returns the cluster with ``key`` as the key of its current root, and with a rotation away from that root
     reversed.
 
@@ -127,7 +131,7 @@ def _keep(cluster: Cluster, view: View, cert: bytes, key: bytes) -> Cluster:
     return undo(cluster, view.nodes.values(), key)
 
 
-def _checked(ca: ExternalCA, cluster: Cluster) -> ExternalCA:
+def _checked_external_ca(ca: ExternalCA, cluster: Cluster) -> ExternalCA:
     """Returns an external CA's settings with defaults for protocol and root certificate. Raises InvalidArgument if
     they are invalid.
     """

@@ -47,7 +47,7 @@ class ReturningNode(NamedTuple):
     is_locked: bool
 
 
-def proven(cluster_id: str, request: ReturnRequest) -> x509.Certificate:
+def proven_certificate(cluster_id: str, request: ReturnRequest) -> x509.Certificate:
     """Returns the old certificate in a returning node's request, after verifying that the request was signed with
     that certificate's key.
 
@@ -79,8 +79,9 @@ def returning_node(view: View, certificate: x509.Certificate, now: datetime) -> 
         raise NodeRemoved(f"node {peer.node_id} was removed from the swarm")
     if node is None:
         raise PermissionDenied(f"node {peer.node_id} is not a member of this swarm")
-    said, key = node.description, key_id(certificate)
-    reported = next((c for c in (credentials_of(said), unlocked_credentials_of(said)) if c and c.key == key), None)
+    description, key = node.description, key_id(certificate)
+    all_reported = (credentials_of(description), unlocked_credentials_of(description))
+    reported = next((credentials for credentials in all_reported if credentials and credentials.key == key), None)
     if reported is None and not issuer_among(certificate, _roots_of(cluster)):
         raise PermissionDenied("the certificate is not from this swarm")
     expires_s = certificate.not_valid_after_utc.timestamp()
@@ -91,7 +92,7 @@ def returning_node(view: View, certificate: x509.Certificate, now: datetime) -> 
     # A readmission that ends much later than it could was set by a clock that was ahead, and does not count.
     is_readmitted = node.readmit_until is not None and now < node.readmit_until <= now + 2 * READMISSION
     if (reported is not None and is_valid) or is_readmitted:
-        is_hosts_key = is_locked(said) and reported == credentials_of(said)
+        is_hosts_key = is_locked(description) and reported == credentials_of(description)
         return ReturningNode(node, peer.is_locked or is_hosts_key)
     ref = view.nodes.ref_of(node.id)
     expired = f"expired on {datetime.fromtimestamp(expires_s, UTC):%Y-%m-%d}"

@@ -26,7 +26,7 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.security.credentials import credentials_of, is_locked
 from pyswarm.common.security.roots import root_ids
 from pyswarm.common.types import Cluster, JoinTokens, Node, NodeRole, NodeState, RootRotation, RotationStage
-from pyswarm.manager.ca.authority import succession
+from pyswarm.manager.ca.authority import cross_sign
 
 #: How long a silent node is waited for. It may only have lost its session because a manager restarted.
 NODE_TIMEOUT = timedelta(seconds=30)
@@ -82,19 +82,19 @@ def begin(cluster: Cluster, nodes: Iterable[Node], new_cert: bytes, new_key: byt
         raise FailedPrecondition(
             "the swarm's root certificate is being replaced already"
             + (f"; it waits for {names}" if names else "")
-            + (undo_hint if _is_open(rotation, cluster) else "")
+            + (undo_hint if _can_be_undone(rotation, cluster) else "")
         )
-    earlier = sorted(
-        n.description.hostname for n in nodes if _is_there(n) and credentials_of(n.description) is None
+    first_release_hosts = sorted(
+        n.description.hostname for n in nodes if _is_up(n) and credentials_of(n.description) is None
     )
-    if earlier:
+    if first_release_hosts:
         raise FailedPrecondition(
             "nodes of the first release of pyswarm cannot follow when the root certificate is replaced: upgrade "
-            + ", ".join(earlier)
+            + ", ".join(first_release_hosts)
         )
     successors = cluster.successors or (cluster.root_ca_cert,)
     if cluster.root_ca_key:
-        successors = (*successors, succession(cluster.root_ca_cert, cluster.root_ca_key, new_cert))
+        successors = (*successors, cross_sign(cluster.root_ca_cert, cluster.root_ca_key, new_cert))
     return replace(
         cluster,
         root_rotation=RootRotation(old_cert=cluster.root_ca_cert, new_cert=new_cert, new_key=new_key),
@@ -111,7 +111,7 @@ def undo(cluster: Cluster, nodes: Iterable[Node], key: bytes) -> Cluster:
     nodes still trust the old root, and before the stage RENEW they all have certificates from it.
     """
     rotation = cluster.root_rotation
-    if rotation is None or not _is_open(rotation, cluster):
+    if rotation is None or not _can_be_undone(rotation, cluster):
         return replace(cluster, root_ca_key=key)
     renews = rotation.stage is RotationStage.RENEW
     back = RootRotation(
@@ -200,12 +200,12 @@ def is_manager(node: Node) -> bool:
     return is_meant and not is_locked(node.description)
 
 
-def _is_open(rotation: RootRotation, cluster: Cluster) -> bool:
+def _can_be_undone(rotation: RootRotation, cluster: Cluster) -> bool:
     """Returns whether the rotation can still be undone, because its new root is not the swarm's root yet."""
     return rotation.new_cert != cluster.root_ca_cert
 
 
-def _is_there(node: Node) -> bool:
+def _is_up(node: Node) -> bool:
     return node.status.state in (NodeState.READY, NodeState.DISCONNECTED) or node.status.engineless
 
 
@@ -214,5 +214,5 @@ def _is_awaited(node: Node, now: datetime) -> bool:
     follow a rotation.
     """
     fell_silent = node.status.since if node.status.is_away else None
-    is_there = _is_there(node) or (fell_silent is not None and fell_silent + NODE_TIMEOUT > now)
-    return is_there and credentials_of(node.description) is not None
+    is_up = _is_up(node) or (fell_silent is not None and fell_silent + NODE_TIMEOUT > now)
+    return is_up and credentials_of(node.description) is not None

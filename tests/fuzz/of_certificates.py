@@ -28,7 +28,7 @@ from pyswarm.daemon.certificates.join_port import JoinPort, cluster_in, trusted_
 from pyswarm.manager.ca import create_root, sign_node_certificate
 from pyswarm.manager.ca.authority import node_names, node_subject, requested_key
 from pyswarm.manager.ca.external import CertificateSubject, certificate_from
-from pyswarm.manager.ca.returning import proven, returning_node
+from pyswarm.manager.ca.returning import proven_certificate, returning_node
 from pyswarm.manager.cluster.membership.joining import decode_request, new_member, role_of_token
 from pyswarm.manager.consensus.state.view import LiveView
 
@@ -115,7 +115,7 @@ def let_return(data: bytes) -> None:
     view.nodes.put(Node(id="n1", readmit_until=NOW + timedelta(hours=1)))
     for given in (request, proved(request, key_pem)):
         try:
-            returning_node(view, proven("c", given), NOW)
+            returning_node(view, proven_certificate("c", given), NOW)
             sign(given.csr_pem.encode())
         except PyswarmError:
             continue

@@ -134,7 +134,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "former-leaders-kept",
         "a manager does not keep its connections to all former leaders",
-        "LeaderCalls._calls_to",
+        "LeaderCalls._client_for",
         "if len(self._leaders) > MAX_CHANNELS:",
         "if False:",
         f"{_FORWARDING}::test_connections_to_former_leaders_are_closed",

@@ -25,7 +25,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "anybody-returns",
         "whoever asks for a member's new certificate has its old key",
-        "proven",
+        "proven_certificate",
         "        key.verify(signature, to_prove(cluster_id, request.csr_pem), ec.ECDSA(hashes.SHA256()))\n",
         "",
         f"{_RETURNING}::test_only_the_owner_of_the_old_key_can_ask",

@@ -49,7 +49,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "no-pre-vote",
         "no term is raised without a majority that would vote for it",
         "Election.tick",
-        "            self._ask_before_election(now)\n",
+        "            self._start_pre_vote(now)\n",
         "            self._campaign_now = True\n            engine.campaign_at_once()\n",
         f"{VOTING}::test_no_term_is_raised_without_a_majority_in_the_pre_vote",
     ),
@@ -76,13 +76,13 @@ MUTANTS: tuple[Mutant, ...] = (
         (
             Edit(
                 "Election.may_campaign",
-                "return engine.is_voter and self._standing.confirmed and (self._campaign_now or",
-                "return self._standing.confirmed and (self._campaign_now or",
+                "return engine.is_voter and self._eligibility.confirmed and (self._campaign_now or",
+                "return self._eligibility.confirmed and (self._campaign_now or",
             ),
             Edit(
                 "Election.tick",
-                "elif engine.others and engine.is_voter and self._standing.confirmed and now",
-                "elif engine.others and self._standing.confirmed and now",
+                "elif engine.others and engine.is_voter and self._eligibility.confirmed and now",
+                "elif engine.others and self._eligibility.confirmed and now",
             ),
         ),
         (f"{VOTING}::test_a_node_that_is_no_member_never_starts_an_election",),
@@ -114,7 +114,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "put-back-tail-accepted",
         "an old uncommitted entry does not stand for the committed one that was acknowledged in its place",
-        "_forgotten",
+        "_describe_rollback",
         "journal.term_at(index) != entry_term:",
         "False:",
         f"{LAST_SEEN}::test_old_entries_do_not_pass_for_newer_ones_that_the_disk_lost",

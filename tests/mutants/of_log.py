@@ -124,7 +124,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "found-entries-not-synced",
         "what a killed process wrote is synced before the next one relies on it",
         "RaftJournal.load",
-        "        # Also without a cut: a process that was killed may have written without having synced.\n"
+        "        # This is needed even without a cut, as a killed process may have written without syncing.\n"
         "        self._disk.sync(self._fd)\n",
         "",
         f"{SIM_DISK}::test_a_power_cut_loses_nothing_that_a_process_found_when_it_started",
@@ -141,8 +141,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "segments-removed-in-any-order",
         "a power cut while segments are removed leaves no gap",
         "RaftJournal._drop_segments",
-        "a gap means damage.\n            self._disk.sync_dir(self._folder)\n",
-        "a gap means damage.\n",
+        "count as damage.\n            self._disk.sync_dir(self._folder)\n",
+        "count as damage.\n",
         f"{SIM_DISK}::test_a_power_cut_loses_nothing_that_was_synced_and_the_folder_can_be_opened",
     ),
     # -- reading back

@@ -39,7 +39,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "moved-in-silence",
         "a manager that starts at another address than the leader knows has it stored",
         "Manager.start",
-        'self._owner.spawn(self._membership.make_known(raft), "address")',
+        'self._owner.spawn(self._membership.announce_address(raft), "address")',
         "pass",
         "component/manager/cluster/test_new_address.py",
     ),
@@ -62,7 +62,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "full-leader-leads-on",
         "a leader that cannot store anything leads nobody",
-        "RaftNode._lead_nobody",
+        "RaftNode._report_disk_trouble",
         "core.withhold_leadership()",
         "pass",
         f"{RAFT_DISKS}::test_a_leader_with_a_full_disk_refuses_writes_and_leads_again_with_space",
@@ -78,7 +78,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "others-stay-managers",
         "after a rescue no other certificate opens a manager's door",
-        "carry_out",
+        "_demoted",
         "replace(node, spec=replace(node.spec, role=NodeRole.WORKER), manager_status=None)",
         "replace(node, manager_status=None)",
         f"{ORDERS}::test_after_a_rescue_the_other_managers_are_workers",

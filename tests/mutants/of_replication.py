@@ -32,8 +32,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "old-snapshot-installed",
         "an older snapshot never replaces newer state",
         "Follower._chunk",
-        "if m.index <= engine.commit_index:\n            # Everything",
-        "if False:\n            # Everything",
+        "if m.index <= engine.commit_index:\n            # This node",
+        "if False:\n            # This node",
         f"{FOLLOWING}::test_an_old_snapshot_never_replaces_newer_state",
     ),
     safeguard(
@@ -187,7 +187,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "leads-before-current",
         "leadership is told only with everything of earlier leaders applied",
-        "Applier._progressed",
+        "Applier._release_applied_waiters",
         "if leading is not None and self.applied_index >= leading.index:",
         "if leading is not None:",
         CORE,

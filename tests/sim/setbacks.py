@@ -151,7 +151,7 @@ class Setbacks:
 
     def _is_confirmed(self, machine: Machine) -> bool:
         storage = machine.manager.node._storage if machine.manager is not None else None
-        return storage is not None and storage.standing.confirmed
+        return storage is not None and storage.eligibility.confirmed
 
     def _all_have(self, members: list[str], index: int) -> bool:
         return all(self._applied(self._cluster.machines[name]) >= index for name in members)

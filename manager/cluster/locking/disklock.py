@@ -88,14 +88,14 @@ class DiskLock:
         await self._raft.protect(key, cluster.version.index)
         if key != self._moved_for:
             if key:
-                worker = await self._as_worker(cluster)
+                worker = await self._new_worker_identity(cluster)
                 await asyncio.to_thread(self._files.hide, self._identity, worker, self._keys)
             else:
                 await asyncio.to_thread(self._files.show)
             self._moved_for = key
         self.as_of = cluster.version.index
 
-    async def _as_worker(self, cluster: Cluster) -> TLSIdentity:
+    async def _new_worker_identity(self, cluster: Cluster) -> TLSIdentity:
         """Returns a new worker's key and certificate, with which this host goes on as a worker while its manager
         is locked.
         """

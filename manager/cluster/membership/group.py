@@ -127,11 +127,11 @@ class RoleReconciler:
             for node_id in sorted(self._group.members):
                 node = self._store.view.nodes.get(node_id)
                 if node is None or node.spec.role is not NodeRole.MANAGER:
-                    await self._count_out(node_id)
-            await self._note_addrs()
+                    await self._remove_demoted(node_id)
+            await self._store_new_addrs()
             await self._clock.sleep(SETTLE_S)
 
-    async def _note_addrs(self) -> None:
+    async def _store_new_addrs(self) -> None:
         addrs = self._group.addrs
 
         def build(tx: Transaction) -> None:
@@ -144,7 +144,7 @@ class RoleReconciler:
             except PyswarmError as exc:
                 log.warning("the new address of a manager cannot be stored yet", reason=str(exc))
 
-    async def _count_out(self, node_id: str) -> None:
+    async def _remove_demoted(self, node_id: str) -> None:
         """Removes a demoted or deleted manager from Raft if the quorum allows it. A failure is only logged."""
         try:
             async with asyncio.timeout(CHANGE_TIMEOUT_S):

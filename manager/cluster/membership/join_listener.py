@@ -30,7 +30,7 @@ HTTP_LIMITS = HttpLimits(
 )
 _BACKLOG = 1024
 #: How long to wait when the process has no file descriptor left for another connection.
-_NO_ROOM_S = 1.0
+_ACCEPT_RETRY_S = 1.0
 
 
 class JoinListener:
@@ -46,7 +46,7 @@ class JoinListener:
         self._tasks = TaskGroupOwner("join-listener")
         self._listener: socket.socket | None = None
         self._budget = CallBudget()
-        self._turn = asyncio.Lock()
+        self._rate_limit_lock = asyncio.Lock()
         self._handshakes = ConnectionLimit(MAX_OPEN, MAX_OPEN_EACH)
 
     def listen(self, host: str, port: int) -> None:
@@ -71,7 +71,7 @@ class JoinListener:
                 connection, peer = await loop.sock_accept(listener)
             except OSError as exc:
                 log.warning("cannot accept a connection from a joining host", reason=exc.strerror)
-                await self._clock.sleep(_NO_ROOM_S)
+                await self._clock.sleep(_ACCEPT_RETRY_S)
                 continue
             self._admit(connection, str(peer[0]))
 
@@ -80,12 +80,12 @@ class JoinListener:
         open.
         """
         # The transport gets a duplicate of the socket, so the original can be closed however the task ends.
-        task = self._tasks.spawn(self._greet(connection), "greet")
+        task = self._tasks.spawn(self._handshake(connection), "greet")
         task.add_done_callback(lambda _task: connection.close())
         task.add_done_callback(self._handshakes.release)
         self._handshakes.admit(task, host, task.cancel)
 
-    async def _greet(self, connection: socket.socket) -> None:
+    async def _handshake(self, connection: socket.socket) -> None:
         """Waits for the client's first byte and for the rate limit, then performs the TLS handshake and hands the
         connection over.
         """
@@ -96,7 +96,7 @@ class JoinListener:
                 await _readable(connection)
             if not connection.recv(1, socket.MSG_PEEK):
                 return
-            async with self._turn:
+            async with self._rate_limit_lock:
                 if wait_s := self._budget.wait_s(CONNECTION_S, self._clock.monotonic()):
                     await self._clock.sleep(wait_s)
             await asyncio.get_running_loop().connect_accepted_socket(

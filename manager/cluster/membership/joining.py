@@ -52,7 +52,7 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.manager.access.audit import AuditedRequest
-from pyswarm.manager.ca.returning import proven, returning_node
+from pyswarm.manager.ca.returning import proven_certificate, returning_node
 from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.ca.signing import certify, recertify
 from pyswarm.manager.cluster.membership.formats import require_reader
@@ -132,10 +132,10 @@ class JoinServer:
     async def start(self, host: str, port: int) -> None:
         """Starts to serve joining hosts on ``host`` and ``port``. Raises Unavailable if the port is taken."""
         app = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=[self._guard])
-        app.router.add_get(ROOT_PATH, self._root)
-        app.router.add_post(CERTIFICATE_PATH, self._certificate)
-        app.router.add_post(DATA_PATH_CERTIFICATE_PATH, self._certificate)
-        app.router.add_post(RETURN_PATH, self._return)
+        app.router.add_get(ROOT_PATH, self._serve_root)
+        app.router.add_post(CERTIFICATE_PATH, self._serve_certificate)
+        app.router.add_post(DATA_PATH_CERTIFICATE_PATH, self._serve_certificate)
+        app.router.add_post(RETURN_PATH, self._serve_return)
         runner = HttpRunner(app, HTTP_LIMITS, shutdown_timeout=1.0)
         await runner.setup()
         make = runner.server
@@ -171,7 +171,7 @@ class JoinServer:
         except TimeoutError:
             return _reply(ErrorReply("unavailable", "the swarm could not store the new node in time"), 503)
 
-    async def _root(self, _request: web.Request) -> web.Response:
+    async def _serve_root(self, _request: web.Request) -> web.Response:
         identity = self._identity
         # While this manager starts, hosts may already begin to join.
         cluster = self._store.view.cluster or Cluster(id=identity.cluster_id, root_ca_cert=identity.ca_pem)
@@ -184,10 +184,10 @@ class JoinServer:
         )
         return _reply(reply)
 
-    async def _certificate(self, request: web.Request) -> web.Response:
+    async def _serve_certificate(self, request: web.Request) -> web.Response:
         """Handles a request to join: checks the token, stores the new node, and replies with its certificate."""
         wanted = decode_request(await request.read())
-        cluster, client = self._cluster_to_lead(), request.remote or ""
+        cluster, client = self._cluster_if_leader(), request.remote or ""
         if not self._guesses.may_try(client):
             return _reply(ErrorReply("unavailable", "too many wrong tokens from this address; wait a moment"), 429)
         try:
@@ -207,7 +207,7 @@ class JoinServer:
         log.info("node admitted", node=reply.node_id, role=role, hostname=wanted.hostname, addr=wanted.addr)
         return _reply(reply)
 
-    def _cluster_to_lead(self) -> Cluster:
+    def _cluster_if_leader(self) -> Cluster:
         """Returns the cluster object if this manager leads.
 
         Raises NotLeader with the leader's join address otherwise, and Unavailable while the store has no cluster
@@ -220,7 +220,7 @@ class JoinServer:
             raise Unavailable("this manager is still starting; try again in a moment")
         return self._store.view.cluster
 
-    async def _return(self, request: web.Request) -> web.Response:
+    async def _serve_return(self, request: web.Request) -> web.Response:
         """Handles the request of a node whose certificate is no longer accepted, and replies with a new
         certificate if the node is admitted.
         """
@@ -228,11 +228,11 @@ class JoinServer:
             wanted = msgspec.json.decode(await request.read(), type=ReturnRequest)
         except UNREADABLE_DATA as exc:
             raise InvalidArgument("the request of a member that returns cannot be read") from exc
-        cluster, client = self._cluster_to_lead(), request.remote or ""
+        cluster, client = self._cluster_if_leader(), request.remote or ""
         if not self._guesses.may_try(client):
             return _reply(ErrorReply("unavailable", "too many wrong requests from this address; wait"), 429)
         try:
-            certificate = proven(cluster.id, wanted)
+            certificate = proven_certificate(cluster.id, wanted)
         except PermissionDenied:
             self._guesses.count_wrong(client)
             raise

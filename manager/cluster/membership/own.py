@@ -80,7 +80,7 @@ class OwnMembership:
             log.info("joined the managers", managers=len(addrs) + 1)
         write_durably(self._counted_in, b"")
 
-    async def make_known(self, raft: RaftNode) -> None:
+    async def announce_address(self, raft: RaftNode) -> None:
         """Updates this manager's address in the Raft membership if it has changed, retrying until the membership
         agrees and a leader is known.
 

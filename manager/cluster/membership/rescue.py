@@ -13,6 +13,7 @@ hold:
 - The file with the order is removed last, so that the rescue is repeated after a crash.
 """
 
+from datetime import datetime
 from pathlib import Path
 
 import msgspec
@@ -110,19 +111,7 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
                     manager_status=ManagerStatus(addr=manager_addr),
                 )
             else:
-                changed = replace(node, spec=replace(node.spec, role=NodeRole.WORKER), manager_status=None)
-                if order.restored and node.manager_status is not None:
-                    gone = node.status.turned(NodeState.DOWN, RESTORED_MESSAGE, tx.now)
-                    changed = replace(changed, status=gone)
-                elif order.hosts_lost and not node.status.is_away:
-                    changed = replace(
-                        changed, status=node.status.turned(NodeState.DOWN, RECOVERED_MESSAGE, tx.now)
-                    )
-                elif order.newcomer is not None and node.underlay_addr == order.addr:
-                    # The node that had this address is gone. It is marked at once, so that the new one does not
-                    # have to wait until that is noticed.
-                    gone = node.status.turned(NodeState.DOWN, "another node has its address now", tx.now)
-                    changed = replace(changed, status=gone)
+                changed = _demoted(node, order, tx.now)
             if changed != node:
                 tx.update(changed)
         if order.restored:
@@ -143,6 +132,22 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
     await store.update(build, reason="force new cluster")
     remove_durably(path)
     log.warning("this is the swarm's only manager now; promote nodes to have more", node=node_id)
+
+
+def _demoted(node: Node, order: RescueOrder, now: datetime) -> Node:
+    """Returns another node as the rescue leaves it: a worker, and marked as down if it is known to be gone."""
+    worker = replace(node, spec=replace(node.spec, role=NodeRole.WORKER), manager_status=None)
+    if order.restored and node.manager_status is not None:
+        message = RESTORED_MESSAGE
+    elif order.hosts_lost and not node.status.is_away:
+        message = RECOVERED_MESSAGE
+    elif order.newcomer is not None and node.underlay_addr == order.addr:
+        # The node that had this address is gone. It is marked at once, so that the new node does not have to wait
+        # until that is noticed.
+        message = "another node has its address now"
+    else:
+        return worker
+    return replace(worker, status=node.status.turned(NodeState.DOWN, message, now))
 
 
 def _end_operations(tx: Transaction) -> None:

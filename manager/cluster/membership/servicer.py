@@ -95,7 +95,9 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
                 members = await self._raft.add_member(Member(node_id, request.addr), CHANGE_TIMEOUT_S)
         if request.confirm:
             log.info("manager joined", node=node_id, addr=request.addr, managers=len(members))
-            await self._store.update(lambda tx: _now_a_manager(tx, node_id, request.addr), reason="manager joins")
+            await self._store.update(
+                lambda tx: _set_manager_status(tx, node_id, request.addr), reason="manager joins"
+            )
         cluster = self._store.view.cluster
         return raft_pb2.RaftJoinReply(
             members=[raft_pb2.RaftMember(node_id=m.node_id, addr=m.addr) for m in members],
@@ -172,7 +174,7 @@ async def _require_open_ports(request: raft_pb2.RaftJoinRequest, cluster: Cluste
         raise error(f"the leader cannot connect to {', '.join(closed)}: allow that in the firewall")
 
 
-def _now_a_manager(tx: Transaction, node_id: str, addr: str) -> None:
+def _set_manager_status(tx: Transaction, node_id: str, addr: str) -> None:
     """Gives a promoted node its manager status, with which it is shown as a manager."""
     node, status = tx.view.nodes.get(node_id), ManagerStatus(addr=addr)
     if node is not None and node.spec.role is NodeRole.MANAGER and node.manager_status != status:

@@ -29,7 +29,7 @@ def closed_paths_entry(view: View) -> ServiceEntry | None:
         name=CLOSED_PATHS_ID,
         # Hosts ignore a service without a mesh network. Any network will do, because there is no task to reach.
         mesh_network_id=max(endpoint.mesh_network_id for endpoint in routed),
-        domains=tuple(each.domain for each in closed),
+        domains=tuple(path.domain for path in closed),
         domain_options=_NOBODY,
         domain_target=DomainTarget(),
         scaled_to_zero=True,

@@ -91,7 +91,9 @@ def restricted_ports(
     endpoint = service.endpoint if service is not None else Endpoint()
     published = {(port.protocol, port.published_port) for port in endpoint.ports}
     found = []
-    for port in (each for each in task.ports if each.publish_mode == "host"):
+    for port in task.ports:
+        if port.publish_mode != "host":
+            continue
         allow = endpoint.ports_allow
         if not allow and (port.protocol, port.published_port) not in published:
             allow = known[0].allow if known else allowed_at_creation(task)
@@ -165,7 +167,7 @@ def _ingress(ports: Iterable[PortConfig]) -> tuple[PublishedPort, ...]:
     )
 
 
-def _led_to(
+def _mesh_ports(
     task: Task, network_id: str, service: ServiceEntry | None
 ) -> tuple[PublishedPort, ...] | msgspec.UnsetType:
     """Returns the ingress ports that the routing mesh forwards to the task on this network, which are none unless
@@ -206,7 +208,7 @@ def network_entry(network: Network) -> NetworkEntry:
     )
 
 
-def _left_alone(endpoint: EndpointEntry) -> EndpointEntry:
+def _marked_away(endpoint: EndpointEntry) -> EndpointEntry:
     """Returns the endpoint marked as away and not ready, for a task whose node does not report."""
     return msgspec.structs.replace(endpoint, ready=False, started=msgspec.UNSET, away=True)
 
@@ -282,7 +284,7 @@ def endpoints_of(
             slot=task.slot,
             place=msgspec.UNSET if task.number in (None, task.slot) else task.slot_name,
             names=own_names or msgspec.UNSET,
-            ports=_led_to(task, attached.network_id, service),
+            ports=_mesh_ports(task, attached.network_id, service),
             http_port=_http_port(task, attached.network_id),
             domain_target=_domain_target(task, attached.network_id),
             ready=ready,
@@ -293,4 +295,4 @@ def endpoints_of(
         for attached in task.networks
         if attached.network_id in networks and attached.addr
     }
-    return {key: _left_alone(one) for key, one in found.items()} if node.status.is_away else found
+    return {key: _marked_away(endpoint) for key, endpoint in found.items()} if node.status.is_away else found

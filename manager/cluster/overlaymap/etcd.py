@@ -44,8 +44,8 @@ RELAYS_SINCE = 2
 
 
 class Controller(Protocol):
-    """The interface that ``keep`` needs of ``overlay.etcd.controller.EtcdController``, which manages etcd's
-    members and users.
+    """The interface that ``run_controller`` needs of ``overlay.etcd.controller.EtcdController``, which manages
+    etcd's members and users.
     """
 
     async def tick(self, plan: EtcdPlan, managers: EtcdHosts, roles: Mapping[str, str]) -> EtcdStep:
@@ -92,11 +92,9 @@ class EtcdManagement:
         cluster = self._store.view.cluster
         if cluster is None or decode_plan(cluster.etcd_plan).member(node_id) is None:
             return float("inf")
-        return (
-            self._controller.healthy_at_s.get(node_id, float("-inf"))
-            if self._controller is not None
-            else float("-inf")
-        )
+        if self._controller is None:
+            return float("-inf")
+        return self._controller.healthy_at_s.get(node_id, float("-inf"))
 
     def installed(self, node_id: str, version: str) -> None:
         """Records which release of etcd is installed on a manager. A version that cannot be parsed is ignored."""
@@ -181,7 +179,8 @@ class EtcdManagement:
         owner = TaskGroupOwner("etcd", on_failure)
         try:
             owner.spawn(
-                keep(controller, self._store, self._identity.node_id, self._clock, self._releases), "keeper"
+                run_controller(controller, self._store, self._identity.node_id, self._clock, self._releases),
+                "keeper",
             )
             owner.spawn(self._sync(controller.client).run(), "sync")
             await failed
@@ -211,7 +210,7 @@ class EtcdManagement:
         await self._store.update(store, reason="etcd plan")
 
 
-async def keep(
+async def run_controller(
     controller: Controller, store: Store, self_id: str, clock: Clock, releases: Mapping[str, Release]
 ) -> None:
     """Runs the etcd controller until cancelled: every second while it has work, or after the managers, roles or

@@ -87,12 +87,12 @@ class OverlayMap:
         for kind, table, known in kinds:
             for object_id in _ids(table, known):
                 changed: dict[EntryKey, object] = {}
-                self._take(kind, object_id, changed)
+                self._update_entry(kind, object_id, changed)
                 yield changed
         # All tasks are recomputed here, so the tasks that were returned above need no extra pass.
         for task_id in _ids(view.tasks, (*self._network_ids, *self._restricted)):
             changed = {}
-            self._take_task(task_id, changed)
+            self._update_task(task_id, changed)
             yield changed
 
     def follow(self, events: Iterable[Event]) -> dict[EntryKey, object]:
@@ -120,26 +120,37 @@ class OverlayMap:
                 affected, self._isolated = isolated ^ self._isolated, isolated
                 others |= {(Service, s.id): None for s in view.services.values() if _is_in(s, affected)}
                 tasks |= {task.id: None for task in view.tasks.values() if _is_in(task, affected)}
-        if has_cluster or any(kind is Service for kind, _ in others):
-            others[Service, CLOSED_PATHS_ID] = None
-            others |= {(Service, service.id): None for service in self._follow_protected_names()}
-        if has_volumes:
-            others |= {(Node, node_id): None for node_id in self._follow_replicated_ports()}
-        if is_encrypted(view) != self._encrypted:
-            self._encrypted = not self._encrypted
-            others |= {(Node, node.id): None for node in view.nodes.values()}
-        if _has_ipv6_ports(view) != self._has_ipv6_ports:
-            self._has_ipv6_ports = not self._has_ipv6_ports
-            others |= {(Service, service.id): None for service in view.services.values()}
+        self._add_dependent_entries(others, has_cluster=has_cluster, has_volumes=has_volumes)
         for kind, object_id in others:
-            for task in self._take(kind, object_id, changed):
+            for task in self._update_entry(kind, object_id, changed):
                 tasks[task.id] = None
                 service_ids.add(task.service_id)
         for node_id in sorted(self._suspect_ids):
             tasks |= {task.id: None for task in view.tasks.by_node(node_id) if task.service_id in service_ids}
         for task_id in tasks:
-            self._take_task(task_id, changed)
+            self._update_task(task_id, changed)
         return changed
+
+    def _add_dependent_entries(
+        self, outdated: dict[tuple[type, str], None], *, has_cluster: bool, has_volumes: bool
+    ) -> None:
+        """Adds to ``outdated`` the nodes and services whose entries depend on something else that has changed.
+
+        That may be the closed or protected paths, the volumes' DRBD ports, or a setting of the swarm.
+        ``has_cluster`` and ``has_volumes`` say whether the cluster object or a volume has changed.
+        """
+        view = self._store.view
+        if has_cluster or any(kind is Service for kind, _ in outdated):
+            outdated[Service, CLOSED_PATHS_ID] = None
+            outdated |= {(Service, service.id): None for service in self._follow_protected_names()}
+        if has_volumes:
+            outdated |= {(Node, node_id): None for node_id in self._follow_replicated_ports()}
+        if is_encrypted(view) != self._encrypted:
+            self._encrypted = not self._encrypted
+            outdated |= {(Node, node.id): None for node in view.nodes.values()}
+        if _has_ipv6_ports(view) != self._has_ipv6_ports:
+            self._has_ipv6_ports = not self._has_ipv6_ports
+            outdated |= {(Service, service.id): None for service in view.services.values()}
 
     def _follow_protected_names(self) -> list[Service]:
         """Updates the set of host names that have a protected path, and returns the services whose names have
@@ -155,9 +166,13 @@ class OverlayMap:
         changed.
         """
         before, self._replicated = self._replicated, replicated_ports(self._store.view.volumes.values())
-        return [each for each in before | self._replicated if before.get(each) != self._replicated.get(each)]
+        return [
+            node_id
+            for node_id in before | self._replicated
+            if before.get(node_id) != self._replicated.get(node_id)
+        ]
 
-    def _take(self, kind: type, object_id: str, changed: dict[EntryKey, object]) -> list[Task]:
+    def _update_entry(self, kind: type, object_id: str, changed: dict[EntryKey, object]) -> list[Task]:
         """Recomputes the map entry of a node, network or service. Returns the tasks whose endpoints may have
         changed with it.
         """
@@ -176,9 +191,9 @@ class OverlayMap:
             return view.tasks.by_service(object_id) if _inherited(entry) != _inherited(before) else []
         if kind is Network:
             network = view.networks.get(object_id)
-            entry_there = None if network is None else network_entry(network)
-            before_there = _put(state.networks, "networks", object_id, entry_there, changed)
-            return view.tasks.by_network(object_id) if (entry_there is None) != (before_there is None) else []
+            new_network = None if network is None else network_entry(network)
+            old_network = _put(state.networks, "networks", object_id, new_network, changed)
+            return view.tasks.by_network(object_id) if (new_network is None) != (old_network is None) else []
         node = view.nodes.get(object_id)
         self._put_node(object_id, changed)
         self._suspect_ids.discard(object_id)
@@ -199,7 +214,7 @@ class OverlayMap:
             )
         _put(self.state.nodes, "nodes", node_id, entry, changed)
 
-    def _take_restricted_ports(self, task_id: str, task: Task | None, changed: dict[EntryKey, object]) -> None:
+    def _update_restricted_ports(self, task_id: str, task: Task | None, changed: dict[EntryKey, object]) -> None:
         """Recomputes a task's restricted host ports, and updates its node's entry if they have changed."""
         node_id, known = self._restricted.pop(task_id, ("", ()))
         ports: tuple[RestrictedPort, ...] = ()
@@ -211,11 +226,11 @@ class OverlayMap:
         if ports != known:
             self._put_node(node_id, changed)
 
-    def _take_task(self, task_id: str, changed: dict[EntryKey, object]) -> None:
+    def _update_task(self, task_id: str, changed: dict[EntryKey, object]) -> None:
         """Recomputes a task's endpoints and restricted ports, and records what changed in ``changed``."""
         view, state = self._store.view, self.state
         task = view.tasks.get(task_id)
-        self._take_restricted_ports(task_id, task, changed)
+        self._update_restricted_ports(task_id, task, changed)
         node = None if task is None else view.nodes.get(task.node_id)
         found: dict[tuple[str, str], EndpointEntry] = {}
         if task is not None and node is not None and node.id in state.nodes:
@@ -237,13 +252,13 @@ class OverlayMap:
         """
         view = self._store.view
         if service_id not in self._served:
-            self._served[service_id] = {
-                reached_by(task)
-                for task in (view.tasks.by_service(service_id) if service_id else ())
-                if is_ready(task)
-                and (node := view.nodes.get(task.node_id)) is not None
-                and not (node.status.is_away or node.status.is_suspect)
-            }
+            keys: set[Hashable] = set()
+            tasks = view.tasks.by_service(service_id) if service_id else []
+            for task in filter(is_ready, tasks):
+                node = view.nodes.get(task.node_id)
+                if node is not None and not (node.status.is_away or node.status.is_suspect):
+                    keys.add(reached_by(task))
+            self._served[service_id] = keys
         return self._served[service_id]
 
 
@@ -251,15 +266,12 @@ def withdraws(changed: Mapping[EntryKey, object], present: OverlayState) -> bool
     """Returns whether any of the changes takes a task out of load balancing: an endpoint that was ready is now
     gone or not ready.
     """
-    return any(
-        isinstance(before, EndpointEntry)
-        and before.ready
-        and (
-            (endpoint := present.endpoints.get((before.network_id, before.endpoint_id))) is None
-            or not endpoint.ready
-        )
-        for before in changed.values()
-    )
+    for before in changed.values():
+        if isinstance(before, EndpointEntry) and before.ready:
+            endpoint = present.endpoints.get((before.network_id, before.endpoint_id))
+            if endpoint is None or not endpoint.ready:
+                return True
+    return False
 
 
 def _has_ipv6_ports(view: View) -> bool:

@@ -104,7 +104,7 @@ class LeaderCalls:
         self, leader: LeaderRef, call: Call[Request, Reply], request: Request, timeout_s: float
     ) -> Reply:
         """Forwards one call to ``leader`` and returns the reply. Raises _NotSent if the call may be retried."""
-        calls = await self._calls_to(leader)
+        calls = await self._client_for(leader)
         reply: asyncio.Future[Reply] = asyncio.ensure_future(
             calls.call(
                 call.name, request, timeout_s, metadata=((FORWARDED_KEY, self._node_id), *origin_metadata())
@@ -113,7 +113,7 @@ class LeaderCalls:
         try:
             await self._until_done(reply, leader)
             if not reply.done():
-                raise _lost(leader, call.effect)
+                raise _broken_connection_error(leader, call.effect)
             return await reply
         except grpc.aio.AioRpcError as exc:
             error = error_from_rpc(exc, leader.addr)
@@ -132,7 +132,7 @@ class LeaderCalls:
                 raise _NotSent(str(error)) from exc
             if exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED and call.effect is Effect.READ:
                 raise error from exc
-            raise _lost(leader, call.effect) from exc
+            raise _broken_connection_error(leader, call.effect) from exc
         finally:
             reply.cancel()
 
@@ -145,7 +145,7 @@ class LeaderCalls:
             if present is not None and present.node_id != leader.node_id:
                 return
 
-    async def _calls_to(self, leader: LeaderRef) -> ServiceCalls:
+    async def _client_for(self, leader: LeaderRef) -> ServiceCalls:
         """Returns a cached client for ``leader``. Beyond ``MAX_CHANNELS`` clients, the oldest is closed."""
         key = (leader.node_id, leader.addr)
         calls = self._leaders.get(key)
@@ -189,7 +189,7 @@ def leader_elsewhere(raft: RaftLeadership, node_id: str, *, forwarded: bool) -> 
     return leader
 
 
-def _lost(leader: LeaderRef, effect: Effect) -> PyswarmError:
+def _broken_connection_error(leader: LeaderRef, effect: Effect) -> PyswarmError:
     """Returns the error for a call whose connection broke: _NotSent for a read, and OutcomeUnknown for a
     change.
     """

@@ -44,18 +44,19 @@ class RedatingLoop(StoreLoop):
     async def begin(self, view: View) -> None:
         self._latest, self._began_s, self._noticed_s = EPOCH, self.clock.monotonic(), None
         for obj in self._objects():
-            self._note(obj)
+            self._track_latest_time(obj)
             await self.slices.pause()
 
     def handle(self, event: Event) -> None:
         if event.new is not None:
-            self._note(event.new)
+            self._track_latest_time(event.new)
 
-    def _note(self, obj: Stored) -> None:
+    def _track_latest_time(self, obj: Stored) -> None:
         """Raises the latest known stored time to the latest time in ``obj``."""
         # Of a task only ``updated_at`` is read, because tasks are too many, and change too often, to search all
         # their fields.
-        self._latest = max([self._latest, *((obj.updated_at,) if isinstance(obj, Task) else past_times(obj))])
+        times = (obj.updated_at,) if isinstance(obj, Task) else past_times(obj)
+        self._latest = max([self._latest, *times])
 
     def _objects(self) -> list[Stored]:
         return [obj for table in self.store.view.tables.values() for obj in table.values()]

@@ -104,7 +104,7 @@ class Applier:
         except Exception as exc:  # noqa: BLE001 - a state that lacks something must not be served, or added to
             self._failure = exc
             self._fail_queued(exc)
-            self._lose()
+            self._end_leadership()
             self._on_failure(exc)
 
     def _fail_queued(self, exc: Exception) -> None:
@@ -129,12 +129,12 @@ class Applier:
             case fx.LeadershipGained():
                 if effect.term != self.leads_in:
                     self._leading = effect
-                    self._progressed()
+                    self._release_applied_waiters()
             case fx.LeadershipLost():
-                self._lose()
+                self._end_leadership()
             case fx.ReadIndex():
                 self._readers.append(effect)
-                self._progressed()
+                self._release_applied_waiters()
             case fx.Resolve():
                 self._resolve(effect.waiter, effect.result)
             case fx.Fail():
@@ -178,7 +178,7 @@ class Applier:
                     waiter.future.set_exception(error)
             if (self._position % 32 == 0 or len(command) > _LARGE_ENTRY_BYTES) and self._monotonic() > until:
                 break
-        self._progressed()
+        self._release_applied_waiters()
         if self._position < len(entries):
             return False
         self._position = 0
@@ -193,13 +193,13 @@ class Applier:
         self.applied_index, self._applied_term = snapshot.index, snapshot.term
         self._members = snapshot.members
         self._snapshot_index = max(self._snapshot_index, snapshot.index)
-        self._progressed()
+        self._release_applied_waiters()
 
     def _resolve(self, waiter: Waiter, result: object) -> None:
         if not waiter.future.done():
             waiter.future.set_result(result)
 
-    def _progressed(self) -> None:
+    def _release_applied_waiters(self) -> None:
         """Announces a pending leadership, and releases waiting readers, if the entries that they wait for are
         applied.
         """
@@ -207,21 +207,21 @@ class Applier:
         if leading is not None and self.applied_index >= leading.index:
             self._leading = None
             self.leads_in = leading.term
-            self._tell(True, leading.term)
+            self._notify_leadership(True, leading.term)
         if self._readers:
             for reader in self._readers:
                 if reader.index <= self.applied_index:
                     self._resolve(reader.waiter, self.applied_index)
             self._readers = [r for r in self._readers if r.index > self.applied_index]
 
-    def _lose(self) -> None:
+    def _end_leadership(self) -> None:
         """Ends this node's leadership, and tells the callbacks if the leadership had been announced."""
         self._leading = None
         if self.leads_in is not None:
             term, self.leads_in = self.leads_in, None
-            self._tell(False, term)
+            self._notify_leadership(False, term)
 
-    def _tell(self, leads: bool, term: int) -> None:
+    def _notify_leadership(self, leads: bool, term: int) -> None:
         for callback in self._callbacks:
             try:
                 callback(leads, term)

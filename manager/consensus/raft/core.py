@@ -64,7 +64,7 @@ class RaftCore:
         self._changes = MembershipChanges(self.engine, self._fail, self._resolve, self._await_entry, sender.forget)
         self._messages: deque[tuple[str, bytes]] = deque()
         self._requests: deque[Waiter] = deque()
-        self._hints: deque[Callable[[], None]] = deque()
+        self._connection_events: deque[Callable[[], None]] = deque()
         self._saved: deque[SnapshotInfo] = deque()
         self._pending: dict[int, tuple[int, Waiter]] = {}
         self._barriers: list[Barrier] = []
@@ -96,13 +96,13 @@ class RaftCore:
         """Tells the next step that a new stream to a member is open, so earlier messages to the member may be
         lost.
         """
-        self._hints.append(lambda: self.engine.reconnected(node_id))
+        self._connection_events.append(lambda: self.engine.reconnected(node_id))
 
     def ended(self, node_id: str) -> None:
         """Tells the next step that a member's process has ended. If the member was the leader, the election starts
         sooner.
         """
-        self._hints.append(lambda: self.engine.ended(node_id))
+        self._connection_events.append(lambda: self.engine.ended(node_id))
 
     def snapshot_saved(self, snapshot: SnapshotInfo) -> None:
         """Notes that a snapshot taken here is durable, so that the log can be compacted."""
@@ -148,7 +148,7 @@ class RaftCore:
             self._effects.append(fx.Restore(snapshot, data))
         self._take_committed()
         self._note_leadership()
-        self._take_up_leadership()
+        self._resume_leadership()
         self._check_barriers()
         self._check_hand_over(now)
         self._send_entries()
@@ -166,10 +166,13 @@ class RaftCore:
         durable, early, rest = self._journal.durable_index, list[Outgoing](), list[Outgoing]()
         for item in self._outbox:
             message = item[1]
-            (early if isinstance(message, Append) and message.commit <= durable else rest).append(item)
+            if isinstance(message, Append) and message.commit <= durable:
+                early.append(item)
+            else:
+                rest.append(item)
         if early:
             self._outbox = rest
-            self._let_out(early)
+            self._transmit(early)
 
     def finish(self) -> None:
         """Makes the step durable, then sends its messages, hands its effects to the applier, and compacts the log
@@ -180,7 +183,7 @@ class RaftCore:
         began = self._monotonic()
         self.sync_s = self._monotonic() - began if self._journal.sync() else None
         outbox, self._outbox = self._outbox, []
-        self._let_out(outbox)
+        self._transmit(outbox)
         self._publish_status()
         if self._effects:
             effects, self._effects = self._effects, []
@@ -233,7 +236,7 @@ class RaftCore:
         effects, self._effects = self._effects, []
         self._emit(effects)
 
-    def _let_out(self, messages: list[Outgoing]) -> None:
+    def _transmit(self, messages: list[Outgoing]) -> None:
         for node_id, message in messages:
             addr = self._addr_of(node_id)
             if addr:
@@ -265,8 +268,8 @@ class RaftCore:
                 log.warning("no space for a snapshot; requesting it again", sender=sender)
         # Connection events are handled after the messages that arrived before them. Otherwise the last message of
         # a process that has ended would count as a sign that it is alive.
-        while self._hints and not self._messages:
-            self._hints.popleft()()
+        while self._connection_events and not self._messages:
+            self._connection_events.popleft()()
 
     def _take_requests(self) -> None:
         """Starts the queued requests of local callers, or fails them with NotLeader. Requests wait during a
@@ -327,7 +330,7 @@ class RaftCore:
         if leading is not None:
             self._effects.append(fx.LeadershipGained(leading, self.engine.noop_index))
 
-    def _take_up_leadership(self) -> None:
+    def _resume_leadership(self) -> None:
         """Announces the leadership again after ``withhold_leadership``, if this node still leads."""
         if self._withheld:
             self._withheld = False

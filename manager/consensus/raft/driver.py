@@ -83,7 +83,7 @@ class LoopDriver:
         self._calls.bind()
         self._ended = asyncio.get_running_loop().create_future()
         self._work = work
-        threading.Thread(target=self._beside, name="raft", daemon=True).start()
+        threading.Thread(target=self._run_thread, name="raft", daemon=True).start()
         self._calls.soon(self._advance)
 
     def wake(self) -> None:
@@ -93,16 +93,16 @@ class LoopDriver:
         """
         if not self._woken:
             self._woken = True
-            self._calls.soon(self._rouse)
+            self._calls.soon(self._end_pause_if_idle)
 
-    def _rouse(self) -> None:
+    def _end_pause_if_idle(self) -> None:
         if self._idle:
-            self._time_is_up()
+            self._end_pause()
 
     def _advance(self) -> None:
-        self._go_on(self._next())
+        self._continue_on_loop(self._next())
 
-    def _go_on(self, coming: Next | None) -> None:
+    def _continue_on_loop(self, coming: Next | None) -> None:
         """Continues the work on the event loop until it ends, pauses, or reaches a piece that the thread has to
         do.
         """
@@ -112,7 +112,7 @@ class LoopDriver:
                     self._end()
                     return
                 case Pause():
-                    self._rest(coming)
+                    self._pause(coming)
                     return
                 case TakeStep(long=True) | FinishStep(writes=True):
                     self._more.put(True)
@@ -120,12 +120,12 @@ class LoopDriver:
                 case _:
                     coming = self._next()
 
-    def _beside(self) -> None:
+    def _run_thread(self) -> None:
         """Runs on the driver's thread: does one piece of work whenever asked to, and hands control back to the
         event loop.
         """
         while self._more.get():
-            self._calls.soon(self._go_on, self._next())
+            self._calls.soon(self._continue_on_loop, self._next())
 
     def _next(self) -> Next | None:
         """Does one piece of work and returns the description of the next piece, or None when the work has
@@ -136,22 +136,22 @@ class LoopDriver:
         except BaseException as exc:  # noqa: BLE001 - handed on
             # The work reports its own failures, but this exception escaped. Returning None ends the work, so that
             # nobody waits for its end for ever.
-            self._calls.soon(self._broke, exc)
+            self._calls.soon(self._reraise, exc)
             return None
 
-    def _broke(self, exc: BaseException) -> None:
+    def _reraise(self, exc: BaseException) -> None:
         raise exc
 
-    def _rest(self, pause: Pause) -> None:
+    def _pause(self, pause: Pause) -> None:
         if not pause.until_woken:
             asyncio.get_running_loop().call_later(pause.seconds, self._advance)
         elif self._woken or not pause.seconds:
             self._calls.soon(self._begin)
         else:
             self._idle = True
-            self._timer = asyncio.get_running_loop().call_later(pause.seconds, self._time_is_up)
+            self._timer = asyncio.get_running_loop().call_later(pause.seconds, self._end_pause)
 
-    def _time_is_up(self) -> None:
+    def _end_pause(self) -> None:
         self._idle = False
         if self._timer is not None:
             self._timer.cancel()

@@ -38,10 +38,10 @@ class Election:
     """Answers requests for votes, counts votes and pre-votes, and decides when this node campaigns."""
 
     def __init__(
-        self, engine: StockEngine, standing: VotingEligibility, send: Callable[[str, Message], None]
+        self, engine: StockEngine, eligibility: VotingEligibility, send: Callable[[str, Message], None]
     ) -> None:
         self._engine = engine
-        self._standing = standing
+        self._eligibility = eligibility
         self._send = send
         self._voters: set[str] = set()
         self._pre_votes: set[str] | None = None
@@ -62,8 +62,8 @@ class Election:
             engine.wait_for_leader(now)
         if self._campaign_now:
             engine.campaign_at_once()
-        elif engine.others and engine.is_voter and self._standing.confirmed and now > engine.election_deadline:
-            self._ask_before_election(now)
+        elif engine.others and engine.is_voter and self._eligibility.confirmed and now > engine.election_deadline:
+            self._start_pre_vote(now)
 
     def ticked(self) -> None:
         """Clears a pending request to campaign. Call it after PySyncObj's tick, which had the chance to start the
@@ -78,7 +78,7 @@ class Election:
         pre-vote or been asked by the leader to take over.
         """
         engine = self._engine
-        return engine.is_voter and self._standing.confirmed and (self._campaign_now or not engine.others)
+        return engine.is_voter and self._eligibility.confirmed and (self._campaign_now or not engine.others)
 
     def take_over(self) -> None:
         """Makes this node campaign at the next tick, without a pre-vote, because the leader is transferring its
@@ -117,7 +117,7 @@ class Election:
         """
         self._voters.discard(node_id)
 
-    def _ask_before_election(self, now: float) -> None:
+    def _start_pre_vote(self, now: float) -> None:
         """Starts a pre-vote: no term is raised until a majority would vote for this node."""
         engine = self._engine
         engine.wait_for_leader(now)
@@ -147,7 +147,7 @@ class Election:
             return
         if request.pre:
             granted = (
-                self._standing.confirmed
+                self._eligibility.confirmed
                 and request.term > engine.term
                 and not self.leader_is_heard()
                 and (request.last_term, request.last_index)
@@ -158,7 +158,7 @@ class Election:
         if request.term < engine.term:
             self._send(sender, VoteReply(engine.term, False, False))
             return
-        if not self._standing.may_vote(request.term):
+        if not self._eligibility.may_vote(request.term):
             return
         # A node that was cut off must not disturb the leader, unless the leader itself asked for the election.
         wanted = request.transfer and engine.is_member(sender)

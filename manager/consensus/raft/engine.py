@@ -59,7 +59,7 @@ class RaftEngine(StockEngine):
         self._ticked_at = monotonic()
         self._next_beat = 0.0
         self._follower = Follower(self, storage.snapshots, send)
-        self._election = Election(self, storage.standing, send)
+        self._election = Election(self, storage.eligibility, send)
         self._last_seen = LastSeenExchange(self, storage, send)
         super().__init__(config, storage.journal, self._from_stock, monotonic)
         self._replicator = LogReplicator(

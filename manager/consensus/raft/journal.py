@@ -119,8 +119,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         self._fd = self._disk.open_rw(self._segments[-1].path)
         if self.cut_bytes:
             self._disk.truncate(self._fd, self._end)
-        # The file is synced even if nothing was cut, because a process that was killed may have written without
-        # syncing.
+        # This is needed even without a cut, as a killed process may have written without syncing.
         self._disk.sync(self._fd)
         follows = self._align(base, entries, initial_members, snapshot)
         # The log is rewritten if it does not fit the snapshot, or if a segment does not use the newest data key.
@@ -160,7 +159,12 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         follows = True
         if snapshot is None:
             snapshot = SnapshotInfo(GENESIS_INDEX, GENESIS_TERM, initial_members)
-        first = entries[0][1] if entries else base[0] + 1 if base else snapshot.index + 1
+        if entries:
+            first = entries[0][1]
+        elif base:
+            first = base[0] + 1
+        else:
+            first = snapshot.index + 1
         last = entries[-1][1] if entries else first - 1
         if first > snapshot.index + 1:
             raise RaftStorageError(

@@ -22,7 +22,7 @@ class LastSeenExchange:
     def __init__(self, engine: StockEngine, storage: RaftStorage, send: Callable[[str, Message], None]) -> None:
         self._engine = engine
         self._witness = storage.witness
-        self._standing = storage.standing
+        self._eligibility = storage.eligibility
         self._send = send
         self._tell_at = 0.0
         self._was_asked_to_vote = False
@@ -33,13 +33,13 @@ class LastSeenExchange:
         """Asks the other members for the newest term and entry that they have seen this node with, if such a
         request is due.
         """
-        if now < self._standing.ask_at:
+        if now < self._eligibility.ask_at:
             return
         engine, others = self._engine, self._others()
         # A candidate may need the vote of a new member that has not got the entry of its admission yet.
         if not engine.is_voter and not (self._was_asked_to_vote and others):
             return
-        for node_id, request in self._standing.requests(now, engine.config.addr, engine.term, others).items():
+        for node_id, request in self._eligibility.requests(now, engine.config.addr, engine.term, others).items():
             self._send(node_id, request)
 
     def answered(self, sender: str, reply: LastSeenReply) -> None:
@@ -47,7 +47,7 @@ class LastSeenExchange:
         disk was rolled back.
         """
         engine = self._engine
-        self._standing.answer(engine.monotonic(), sender, reply, engine.term, engine.journal, self._others())
+        self._eligibility.answer(engine.monotonic(), sender, reply, engine.term, engine.journal, self._others())
 
     def _others(self) -> list[str]:
         return [n.id for n in self._engine.others]
@@ -125,4 +125,4 @@ class LastSeenExchange:
         answer = LastSeenReply(self._engine.term, request.run, mark.term, mark.index, mark.entry_term)
         self._send(sender, answer)
         self._witness.runs_on(sender, request.folder_id)
-        self._standing.met(sender, request.run)
+        self._eligibility.met(sender, request.run)

@@ -24,7 +24,7 @@ log = get_logger("raft")
 #: on.
 _CLOSE_ENOUGH_ENTRIES = 256
 #: How long a removed member still receives the log, so that it learns of its removal.
-_FAREWELL_S = 2.0
+_DEPARTURE_TIMEOUT_S = 2.0
 
 
 class _AwaitEntry(Protocol):
@@ -49,7 +49,11 @@ class _DepartingMember:
         Once the removal is committed and the member has the entry, this requests the heartbeat that tells the
         member.
         """
-        if self._seq is None and engine.commit_index >= self._index <= engine.match_of(self.node_id):
+        if (
+            self._seq is None
+            and engine.commit_index >= self._index
+            and engine.match_of(self.node_id) >= self._index
+        ):
             self._seq = engine.want_answers()
             engine.send_soon(beat=True)
         told = self._seq is not None and engine.answered_since(self.node_id, self._seq)
@@ -73,19 +77,19 @@ class MembershipChanges:
         self._await_entry = await_entry
         self._forget = forget
         self._change: MemberChange | None = None
-        self._farewell: _DepartingMember | None = None
+        self._departure: _DepartingMember | None = None
 
     @property
     def busy(self) -> bool:
         """Whether a change or a member's departure is in progress, so that ``advance`` has to be called
         regularly.
         """
-        return self._change is not None or self._farewell is not None
+        return self._change is not None or self._departure is not None
 
     @property
     def departing(self) -> str | None:
         """The ID of the removed member that still receives the log, or None."""
-        return self._farewell.node_id if self._farewell is not None else None
+        return self._departure.node_id if self._departure is not None else None
 
     @property
     def learner(self) -> Member | None:
@@ -105,7 +109,7 @@ class MembershipChanges:
         """Fails a change that has no log entry yet with ``error``, and stops replicating to a removed member. Call
         it when the leadership ends.
         """
-        self._end_farewell()
+        self._end_departure()
         if self._change is not None:
             self._fail(self._change, error)
             self._drop()
@@ -115,9 +119,9 @@ class MembershipChanges:
         if change is not None and change.learning:
             self._engine.drop_learner(change.member.node_id)
 
-    def _end_farewell(self) -> None:
-        if self._farewell is not None:
-            node_id, self._farewell = self._farewell.node_id, None
+    def _end_departure(self) -> None:
+        if self._departure is not None:
+            node_id, self._departure = self._departure.node_id, None
             self._engine.drop_learner(node_id)
             self._forget(node_id)
 
@@ -126,8 +130,8 @@ class MembershipChanges:
         passed.
         """
         change, engine = self._change, self._engine
-        if self._farewell is not None and self._farewell.is_over(engine, now):
-            self._end_farewell()
+        if self._departure is not None and self._departure.is_over(engine, now):
+            self._end_departure()
         if change is None:
             return
         if now >= change.deadline:
@@ -157,7 +161,7 @@ class MembershipChanges:
                 self._append(change, (*engine.members, member))
             return
         if self.departing == member.node_id:
-            self._end_farewell()
+            self._end_departure()
         current = next((m for m in engine.members if m.node_id == member.node_id), None)
         if current == member:
             self._done(change)
@@ -178,9 +182,9 @@ class MembershipChanges:
             self._fail(change, NotLeader())
             self._drop()
         else:
-            self._end_farewell()
+            self._end_departure()
             index = engine.journal.last_index + 1
-            self._farewell = _DepartingMember(change.member.node_id, index, now + _FAREWELL_S)
+            self._departure = _DepartingMember(change.member.node_id, index, now + _DEPARTURE_TIMEOUT_S)
             self._append(change, remaining)
             engine.add_learner(change.member.node_id)
 

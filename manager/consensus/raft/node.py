@@ -90,7 +90,7 @@ class RaftNode:
         self._changing = asyncio.Lock()
         self._outstanding = 0
         self._replay_until_index = 0
-        self._limits: set[asyncio.Timeout] = set()
+        self._timeouts: set[asyncio.Timeout] = set()
         #: Why this node cannot write its log at the moment (the disk is full or hangs), or an empty string.
         self.trouble = ""
         self.failure: Exception | None = None
@@ -188,13 +188,13 @@ class RaftNode:
                 core.step()
                 yield from self._finish(core)
         except Exception as exc:  # noqa: BLE001 - handed on
-            self._broke(exc)
+            self._report_crash(exc)
         try:
             core.abandon()
         except Exception as exc:  # noqa: BLE001 - handed on
-            self._broke(exc)
+            self._report_crash(exc)
 
-    def _broke(self, exc: Exception) -> None:
+    def _report_crash(self, exc: Exception) -> None:
         log.error("raft stopped", reason=str(exc), exc_info=exc)
         self.failure = exc
         self._calls.soon(self._failed, exc)
@@ -216,7 +216,7 @@ class RaftNode:
                 )
                 if self.trouble != no_space:
                     log.error("no space for the raft log; waiting", folder=self._config.data_dir, reason=str(exc))
-                    self._lead_nobody(core, no_space)
+                    self._report_disk_trouble(core, no_space)
                 if self._stopping:
                     return
                 yield Pause(_FULL_RETRY_S)
@@ -247,7 +247,7 @@ class RaftNode:
             log.error(
                 "the disk is not responding; stepping down as leader until it does", folder=self._config.data_dir
             )
-            self._lead_nobody(
+            self._report_disk_trouble(
                 core, f"the disk of this manager hangs, with the raft log in {self._config.data_dir}"
             )
         self._steps_seen = last, core.steps
@@ -255,20 +255,20 @@ class RaftNode:
             self._config.quorum_timeout_s / 2, self._watch_disk, core
         )
 
-    def _lead_nobody(self, core: RaftCore, trouble: str) -> None:
+    def _report_disk_trouble(self, core: RaftCore, trouble: str) -> None:
         """Records ``trouble`` with the disk, reports the leadership as lost, and shortens the timeouts of waiting
         callers.
         """
         self.trouble = trouble
         core.withhold_leadership()
-        self._calls.soon(self._hurry)
+        self._calls.soon(self._shorten_timeouts)
 
-    def _hurry(self) -> None:
+    def _shorten_timeouts(self) -> None:
         """Shortens the timeouts of all waiting callers to ``_DISK_TIMEOUT_S``, because the disk accepts no
         writes.
         """
         soon = asyncio.get_running_loop().time() + _DISK_TIMEOUT_S
-        for limit in self._limits:
+        for limit in self._timeouts:
             when = limit.when()
             if when is None or when > soon:
                 limit.reschedule(soon)
@@ -338,7 +338,9 @@ class RaftNode:
         self._metrics.proposals.inc()
         self._outstanding += 1
         try:
-            return cast(bytes, await self._ask(Proposal(self._future(), command), timeout_s, "store a change"))
+            return cast(
+                bytes, await self._submit_and_wait(Proposal(self._future(), command), timeout_s, "store a change")
+            )
         finally:
             self._outstanding -= 1
 
@@ -349,7 +351,7 @@ class RaftNode:
         """
         waiter = Barrier(self._future())
         try:
-            return cast(int, await self._ask(waiter, timeout_s, "confirm the leadership"))
+            return cast(int, await self._submit_and_wait(waiter, timeout_s, "confirm the leadership"))
         except OutcomeUnknown as exc:
             raise Unavailable("no majority of the managers confirmed the leadership in time") from exc
 
@@ -376,7 +378,7 @@ class RaftNode:
             # Raft keeps the deadline itself and says what was in the way; the longer limit is for when it cannot.
             wait_s = deadline - self._monotonic() + 0.5
             waiter = MemberChange(self._future(), member, add, deadline)
-            return cast(tuple[Member, ...], await self._ask(waiter, wait_s, "change the managers"))
+            return cast(tuple[Member, ...], await self._submit_and_wait(waiter, wait_s, "change the managers"))
         finally:
             self._changing.release()
 
@@ -386,12 +388,14 @@ class RaftNode:
         Raises NotLeader on a follower, and Unavailable if no member takes over in time.
         """
         deadline = self._monotonic() + timeout_s
-        await self._ask(HandOver(self._future(), deadline), timeout_s + 0.5, "hand over the leadership")
+        await self._submit_and_wait(
+            HandOver(self._future(), deadline), timeout_s + 0.5, "hand over the leadership"
+        )
 
     def _future(self) -> "asyncio.Future[Any]":
         return asyncio.get_running_loop().create_future()
 
-    async def _ask(self, waiter: Waiter, timeout_s: float, what: str) -> Any:
+    async def _submit_and_wait(self, waiter: Waiter, timeout_s: float, what: str) -> Any:
         """Submits a request to Raft and returns its result. ``what`` describes the request in errors.
 
         On a timeout it raises Unavailable if Raft has not begun the request, and otherwise OutcomeUnknown.
@@ -405,18 +409,18 @@ class RaftNode:
         self._driver.wake()
         try:
             async with asyncio.timeout(min(timeout_s, _DISK_TIMEOUT_S) if self.trouble else timeout_s) as limit:
-                self._limits.add(limit)
+                self._timeouts.add(limit)
                 try:
                     return await waiter.future
                 finally:
-                    self._limits.discard(limit)
+                    self._timeouts.discard(limit)
         except TimeoutError as exc:
             within = "" if self.trouble else f" within {timeout_s:g} s"
             if waiter.claim():
-                raise Unavailable(f"could not {what}{within}: {self._reach()}") from exc
-            raise OutcomeUnknown(f"could not {what}{within}; it may still happen: {self._reach()}") from exc
+                raise Unavailable(f"could not {what}{within}: {self._timeout_hint()}") from exc
+            raise OutcomeUnknown(f"could not {what}{within}; it may still happen: {self._timeout_hint()}") from exc
 
-    def _reach(self) -> str:
+    def _timeout_hint(self) -> str:
         """Returns a hint for timeout errors: the disk's trouble, the leader's address, or that there is no
         leader.
         """

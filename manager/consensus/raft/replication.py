@@ -52,7 +52,7 @@ class FollowerProgress:
         #: The last sequence number used before this record was created. Acknowledgements up to it belong to an
         #: earlier membership of the node.
         self.since = since
-        self.loss_told = False
+        self.loss_logged = False
         #: Whether it is still unknown where the two logs agree. Until the first success, one batch is in flight at
         #: a time.
         self.probing = True
@@ -153,7 +153,7 @@ class LogReplicator:
         """
         progress = self._progress_of(node.id)
         if progress.transfer is not None:
-            self._pump(node.id, progress.transfer, term, now)
+            self._send_chunks(node.id, progress.transfer, term, now)
             if beat:
                 self._append(node.id, progress, term, commit, GENESIS_INDEX, GENESIS_TERM, [])
             return
@@ -242,8 +242,8 @@ class LogReplicator:
         # Only an answer to a message sent after the match was known proves a loss: others may have been overtaken
         # on their way. A low ``hint`` proves none: after a restart a member does not know up to where its log is
         # committed.
-        if ack.match < match and ack.seq > progress.matched_at and not progress.loss_told:
-            progress.loss_told = True
+        if ack.match < match and ack.seq > progress.matched_at and not progress.loss_logged:
+            progress.loss_logged = True
             log.error("member lost entries it had acknowledged", member=node.id, had=match, has=ack.match)
         self.next_index[node] = max(match + 1, min(ack.hint, self._journal.last_index + 1))
         progress.clear_inflight()
@@ -260,9 +260,9 @@ class LogReplicator:
         log.info("sending a snapshot", member=node_id, index=reader.snapshot.index, size_bytes=reader.size)
         progress.clear_inflight()
         progress.transfer = Transfer(reader, now)
-        self._pump(node_id, progress.transfer, term, now)
+        self._send_chunks(node_id, progress.transfer, term, now)
 
-    def _pump(self, node_id: str, transfer: Transfer, term: int, now: float) -> None:
+    def _send_chunks(self, node_id: str, transfer: Transfer, term: int, now: float) -> None:
         """Sends the snapshot's next chunks as far as the window allows. Resends the unacknowledged chunks after a
         time without progress.
         """
@@ -309,5 +309,5 @@ class LogReplicator:
             # The member started over.
             transfer.acked = transfer.sent = ack.offset
             transfer.moved_at = now
-        self._pump(node.id, transfer, term, now)
+        self._send_chunks(node.id, transfer, term, now)
         return False

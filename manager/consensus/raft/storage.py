@@ -37,7 +37,7 @@ class RaftStorage:
         journal: RaftJournal,
         snapshots: SnapshotStore,
         witness: Witness,
-        standing: VotingEligibility,
+        eligibility: VotingEligibility,
         restored: tuple[SnapshotInfo, bytes] | None,
         generation: RaftGeneration,
     ) -> None:
@@ -47,7 +47,7 @@ class RaftStorage:
         self.journal = journal
         self.snapshots = snapshots
         self.witness = witness
-        self.standing = standing
+        self.eligibility = eligibility
         self.restored = restored
 
     def forget_old_keys(self) -> None:
@@ -116,8 +116,8 @@ def _open(
         folder_id = base36(random.getrandbits(128), ID_LENGTH)
         meta = Meta(config.node_id, config.cluster_id, initial_members, folder_id, config.generation)
         save_meta(folder, meta, disk)
-        standing = VotingEligibility(folder, meta.folder_id, disk, fresh=True)
-        return RaftStorage(lock, keys, journal, snapshots, witness, standing, None, meta.generation)
+        eligibility = VotingEligibility(folder, meta.folder_id, disk, fresh=True)
+        return RaftStorage(lock, keys, journal, snapshots, witness, eligibility, None, meta.generation)
     if meta.node_id != config.node_id:
         raise RaftStorageError(f"{folder} belongs to node {meta.node_id}, not to {config.node_id}")
     if config.cluster_id and meta.cluster_id and meta.cluster_id != config.cluster_id:
@@ -134,8 +134,8 @@ def _open(
         # Loading has encrypted again, with the newest key, all files that needed an old key.
         keys.forget_old()
     witness.load()
-    standing = VotingEligibility(folder, meta.folder_id, disk, fresh=False)
-    return RaftStorage(lock, keys, journal, snapshots, witness, standing, restored, meta.generation)
+    eligibility = VotingEligibility(folder, meta.folder_id, disk, fresh=False)
+    return RaftStorage(lock, keys, journal, snapshots, witness, eligibility, restored, meta.generation)
 
 
 def _clear_unfinished(folder: Path, disk: Disk) -> None:

@@ -141,9 +141,9 @@ class Witness:
 
     def learn(self, known: list[MemberMark]) -> None:
         """Merges another member's last-seen records into this node's, keeping the newer values."""
-        for one in known:
-            mark = self._marks.setdefault((one.node_id, one.folder_id), Mark())
-            if mark.rise(one.term, one.index, one.entry_term):
+        for record in known:
+            mark = self._marks.setdefault((record.node_id, record.folder_id), Mark())
+            if mark.rise(record.term, record.index, record.entry_term):
                 self._dirty = True
 
     def save_is_due(self, now: float) -> bool:
@@ -157,7 +157,7 @@ class Witness:
         folders: dict[str, list[str]] = {}
         for node_id, folder_id in self._marks:
             folders.setdefault(node_id, []).append(folder_id)
-        for node_id in self._too_many(members, folders):
+        for node_id in self._non_members_to_drop(members, folders):
             for folder_id in folders.pop(node_id):
                 del self._marks[node_id, folder_id]
             self._running.pop(node_id, None)
@@ -167,7 +167,7 @@ class Witness:
                 if self._running.get(node_id) != folder_id:
                     del self._marks[node_id, folder_id]
 
-    def _too_many(self, members: set[str], folders: dict[str, list[str]]) -> set[str]:
+    def _non_members_to_drop(self, members: set[str], folders: dict[str, list[str]]) -> set[str]:
         """Returns the non-members whose records should be dropped: those with neither the newest marks nor the
         latest requests.
         """
@@ -243,7 +243,7 @@ class VotingEligibility:
         """
         if self._asked_at is None:
             self._asked_at = now
-        self._count(now, term, others)
+        self._confirm_if_answered(now, term, others)
         missing = [node_id for node_id in others if node_id not in self._informed]
         self.ask_at = now + (_REMIND_EVERY_S if self.confirmed else _ASK_EVERY_S)
         return {node_id: LastSeenRequest(addr, term, self._run, self._folder_id) for node_id in missing}
@@ -268,7 +268,7 @@ class VotingEligibility:
         """
         if reply.run != self._run or sender in self._informed:
             return
-        what = _forgotten(reply, term, journal)
+        what = _describe_rollback(reply, term, journal)
         if what:
             problem = (
                 f"the raft data in {self._folder} was rolled back to an earlier state: {what} "
@@ -281,9 +281,9 @@ class VotingEligibility:
             raise RaftStorageError(problem)
         self._answered.add(sender)
         self._informed.add(sender)
-        self._count(now, term, others)
+        self._confirm_if_answered(now, term, others)
 
-    def _count(self, now: float, term: int, others: list[str]) -> None:
+    def _confirm_if_answered(self, now: float, term: int, others: list[str]) -> None:
         """Allows this node to vote once all other members have answered, or once a majority has and the reply
         timeout has passed.
         """
@@ -296,7 +296,7 @@ class VotingEligibility:
             self._no_vote_up_to = term
 
 
-def _forgotten(reply: LastSeenReply, term: int, journal: RaftJournal) -> str:
+def _describe_rollback(reply: LastSeenReply, term: int, journal: RaftJournal) -> str:
     """Returns a description of the term or entry that ``reply`` knows of and this node's disk lacks, or an empty
     string if nothing is lacking.
     """

@@ -11,7 +11,9 @@ from pyswarm.manager.consensus.state.view import View
 def taken_domains(view: View, service: Service) -> Iterator[tuple[Domain, Service]]:
     """Yields each domain of ``service`` that another service has too, together with that other service."""
     wanted = frozenset(service.endpoint.domains)
-    for other in _others(view, service) if wanted else ():
+    if not wanted:
+        return
+    for other in _others(view, service):
         yield from ((domain, other) for domain in other.endpoint.domains if domain in wanted)
 
 
@@ -20,7 +22,9 @@ def sharing_names(view: View, service_id: str, names: Iterable[str]) -> Iterator
     domain's path.
     """
     wanted = frozenset(names)
-    for other in view.services.values() if wanted else ():
+    if not wanted:
+        return
+    for other in view.services.values():
         if other.id != service_id:
             yield from ((domain.name, other) for domain in other.endpoint.domains if domain.name in wanted)
 

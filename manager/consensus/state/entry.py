@@ -171,7 +171,7 @@ def encode_entry(records: Sequence[bytes], schema: int = 1) -> bytes:
 
 def decode_entry(data: bytes) -> tuple[TransactionRecord, ...]:
     """Decodes an entry. Raises msgspec.DecodeError for a damaged one, NewerRelease for one of a newer format."""
-    return _records.decode(_open(data))
+    return _records.decode(_unwrap_envelope(data))
 
 
 def schema_of(data: bytes) -> int:
@@ -233,10 +233,10 @@ def _map_header(length: int) -> bytes:
 
 def decode_snapshot(data: bytes) -> SnapshotBody:
     """Decodes a snapshot. Raises msgspec.DecodeError for a damaged one, NewerRelease for one of a newer format."""
-    return _snapshot.decode(_open(data))
+    return _snapshot.decode(_unwrap_envelope(data))
 
 
-def _open(data: bytes) -> msgspec.Raw:
+def _unwrap_envelope(data: bytes) -> msgspec.Raw:
     """Returns the body of an entry or snapshot. Raises NewerRelease if its format is newer than this release can
     read.
     """

@@ -32,8 +32,9 @@ def past_times(value: object) -> Iterator[datetime]:
     """Yields the timestamps of past events (``PAST_FIELDS``) in a stored object and its nested structs."""
     for name, part in _fields(value):
         if not isinstance(part, datetime):
-            for each in part if isinstance(part, tuple) else (part,):
-                yield from past_times(each)
+            items = part if isinstance(part, tuple) else (part,)
+            for item in items:
+                yield from past_times(item)
         elif name in PAST_FIELDS:
             yield part
 
@@ -53,7 +54,7 @@ def redated(value: T, corrected: Mapping[datetime, datetime]) -> T:
     changes: dict[str, Any] = {}
     for name, part in _fields(value):
         if isinstance(part, tuple):
-            new: Any = tuple(redated(each, corrected) for each in part)
+            new: Any = tuple(redated(item, corrected) for item in part)
         elif isinstance(part, datetime):
             new = corrected.get(part, part) if name in PAST_FIELDS else part
         else:

@@ -81,25 +81,25 @@ class ProposalQueue:
         if not taken:
             return
         try:
-            entry = encode_entry([each.record for each in taken], max(each.schema for each in taken))
+            entry = encode_entry([queued.record for queued in taken], max(queued.schema for queued in taken))
             outcomes = decode_outcomes(await propose(entry))
         except BaseException as exc:
             failure = exc
             if not isinstance(exc, Exception):
                 # Stopped while the proposal was on its way: it may be in the log by now.
                 failure = OutcomeUnknown("the manager is stopping; the change may be stored")
-            for each in taken:
-                if not each.future.done():
-                    each.future.set_exception(failure)
+            for queued in taken:
+                if not queued.future.done():
+                    queued.future.set_exception(failure)
             if isinstance(exc, PyswarmError):
                 return
             raise
         if len(outcomes) != len(taken):
             # An entry that could not be read has one answer for all of its records.
             outcomes = outcomes[:1] * len(taken)
-        for each, outcome in zip(taken, outcomes, strict=True):
-            if not each.future.done():
-                each.future.set_result(outcome)
+        for queued, outcome in zip(taken, outcomes, strict=True):
+            if not queued.future.done():
+                queued.future.set_result(outcome)
 
     async def close(self) -> None:
         """Stops proposing; whoever still waits gets an error."""

@@ -29,12 +29,12 @@ def missing_files(view: View, spec: ServiceSpec) -> list[FileUse]:
     missing = []
     for use in file_uses(spec.task_template.container_spec):
         found = file_content(view, use.kind, use.id)
-        if found is None or not _has(found, use.name):
+        if found is None or not _matches_name(found, use.name):
             missing.append(use)
     return missing
 
 
-def _has(file: Secret | Config, name: str) -> bool:
+def _matches_name(file: Secret | Config, name: str) -> bool:
     """Returns whether ``name``, with or without a version number, can refer to this version of a secret or
     config.
     """

@@ -38,13 +38,13 @@ class SharedParts:
         """
         parts: dict[str, Any] = {"version": version, "updated_at": self._time(task.updated_at)}
         if isinstance(old, Task):
-            self._as_before(task, old, parts)
+            self._share_with_previous(task, old, parts)
         else:
             parts["created_at"] = self._time(task.created_at)
         if "spec" not in parts:
             service = view.services.get(task.service_id)
             if service is not None:
-                _as_in_service(task, service, parts)
+                _share_with_service(task, service, parts)
         if "node_id" not in parts and task.node_id:
             node = view.nodes.get(task.node_id)
             if node is not None:
@@ -57,7 +57,7 @@ class SharedParts:
             parts["history"] = self._history(task, old.history if isinstance(old, Task) else ())
         return replace(task, **parts)
 
-    def _as_before(self, task: Task, old: Task, parts: dict[str, Any]) -> None:
+    def _share_with_previous(self, task: Task, old: Task, parts: dict[str, Any]) -> None:
         """Adds to ``parts`` the values of ``old`` for fields that have not changed in ``task``, so that they are
         reused.
         """
@@ -106,7 +106,7 @@ class SharedParts:
         return newest
 
 
-def _as_in_service(task: Task, service: Service, parts: dict[str, Any]) -> None:
+def _share_with_service(task: Task, service: Service, parts: dict[str, Any]) -> None:
     """Adds to ``parts`` the service's own objects for the task's fields that equal them, such as the spec and
     labels.
     """

@@ -38,12 +38,14 @@ def _desired(view: View, service: Service, tasks: list[Task]) -> int:
         case "replicated-job":
             return service.spec.max_concurrent
         case "global":
-            return _on_each_node(view, tasks)
+            return _desired_of_global(view, tasks)
         case _:
-            return _on_each_node(view, [task for task in tasks if task.status.state is not TaskState.COMPLETE])
+            return _desired_of_global(
+                view, [task for task in tasks if task.status.state is not TaskState.COMPLETE]
+            )
 
 
-def _on_each_node(view: View, tasks: list[Task]) -> int:
+def _desired_of_global(view: View, tasks: list[Task]) -> int:
     """Returns the desired number of tasks of a global service or job, counted from ``tasks``.
 
     A task that is held back, such as during its restart delay, counts unless another task is to run on its node

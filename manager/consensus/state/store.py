@@ -55,7 +55,7 @@ class Store:
         self._admit: Admit = lambda _format: nullcontext()
         self._common_format: Callable[[], int] = lambda: NEWEST_FORMAT
         #: The subject and reason of each change that was skipped as too large, so that it is logged only once.
-        self._left_out: set[tuple[str, str]] = set()
+        self._logged_as_skipped: set[tuple[str, str]] = set()
 
     def bind(
         self, propose: Propose, admit: Admit | None = None, common_format: Callable[[], int] | None = None
@@ -186,21 +186,21 @@ class Store:
             if len(items) == 1:
                 parts = instead(items[0])
                 if not parts:
-                    self._leave_out(exc, reason)
+                    self._log_skipped(exc, reason)
                 for part in parts:
                     if await self.update_each([part], carry_out, reason=reason, instead=instead):
                         return list(items)
                 return []
         middle = len(items) // 2
-        void = await self.update_each(items[:middle], carry_out, reason=reason, instead=instead)
-        return void + await self.update_each(items[middle:], carry_out, reason=reason, instead=instead)
+        obsolete = await self.update_each(items[:middle], carry_out, reason=reason, instead=instead)
+        return obsolete + await self.update_each(items[middle:], carry_out, reason=reason, instead=instead)
 
-    def _leave_out(self, error: ChangeTooLarge, reason: str) -> None:
+    def _log_skipped(self, error: ChangeTooLarge, reason: str) -> None:
         """Logs that a change is skipped as too large. Each change is logged only once, because its planner will
         try it again.
         """
-        if (error.about, reason) not in self._left_out:
-            self._left_out.add((error.about, reason))
+        if (error.about, reason) not in self._logged_as_skipped:
+            self._logged_as_skipped.add((error.about, reason))
             log.error("skipping a change", about=error.about, reason=reason, error=str(error))
 
     def watch(self, max_pending: int = MAX_PENDING_EVENTS) -> Watch:

@@ -380,9 +380,14 @@ class LiveTaskTable(LiveTable[Task], TaskTable):
         target = obj.domain_target
         if target.ports or target.is_h2c or obj.stop_grace_ns is not None or obj.network_container or obj.volumes:
             return format_of(obj)
-        is_new = obj.image_key or obj.replaces or obj.domain_port is not None
-        own = 5 if obj.build_architecture or obj.paths else 3 if is_new else 1
-        return max(self._seen_format, format_of(obj.status), own)
+        has_format_3_field = obj.image_key or obj.replaces or obj.domain_port is not None
+        if obj.build_architecture or obj.paths:
+            own_format = 5
+        elif has_format_3_field:
+            own_format = 3
+        else:
+            own_format = 1
+        return max(self._seen_format, format_of(obj.status), own_format)
 
 
 class LiveServiceTable(LiveTable[Service], ServiceTable):

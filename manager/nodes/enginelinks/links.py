@@ -126,7 +126,7 @@ class EngineLinks:
             if not connection.taken.is_set():
                 raise Unavailable(f"node {name} does not answer")
             if connection.call is not None:
-                await until_first_ends(_carried(connection, sock), _until_lost(connection))
+                await until_first_ends(_copy_both_ways(connection, sock), _until_lost(connection))
         except asyncio.CancelledError:
             # Reading from a call that the node has lost ends like this too.
             if not connection.lost.is_set():
@@ -201,7 +201,7 @@ async def _until_lost(connection: _Connection) -> None:
     await connection.lost.wait()
 
 
-async def _carried(connection: _Connection, sock: socket.socket) -> None:
+async def _copy_both_ways(connection: _Connection, sock: socket.socket) -> None:
     """Copies data between ``sock`` and the node's stream in both directions, until the engine or the client closes
     the connection.
     """

@@ -20,7 +20,7 @@ from pyswarm.manager.nodes.enginelinks.links import EngineLinks
 log = get_logger("engine-links")
 
 #: How long to wait after ``accept`` has failed, as when the process has no file descriptor left.
-_NO_ROOM_S = 1.0
+_ACCEPT_RETRY_S = 1.0
 
 
 class EngineSockets:
@@ -78,7 +78,7 @@ class EngineSockets:
                 sock, _ = await asyncio.get_running_loop().sock_accept(listener)
             except OSError as exc:
                 log.warning("cannot accept a connection for a remote engine", node=node_id, reason=exc.strerror)
-                await asyncio.sleep(_NO_ROOM_S)
+                await asyncio.sleep(_ACCEPT_RETRY_S)
                 continue
             self._connections.spawn(self._serve(node_id, sock, for_user), "connection")
 

@@ -58,7 +58,7 @@ class LogBroker:
             with self._streams.leading():
                 async with asyncio.TaskGroup() as group:
                     group.create_task(self._store.follow(self._follow), name="logs.follow")
-                    group.create_task(self._tell_again(), name="logs.tell-again")
+                    group.create_task(self._retry_interrupted_feeds(), name="logs.tell-again")
         finally:
             error = not_leader(self._raft)
             for subscription in self._subscriptions.values():
@@ -78,7 +78,7 @@ class LogBroker:
             if any(subscription.target.concerns(event.obj) for event in events):
                 subscription.sync()
 
-    async def _tell_again(self) -> None:
+    async def _retry_interrupted_feeds(self) -> None:
         """Periodically asks nodes again for logs whose stream was interrupted, as long as there are readers."""
         while True:
             await self._reading.wait()

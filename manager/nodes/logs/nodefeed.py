@@ -282,7 +282,7 @@ class NodeFeed:
             self._room.set()
         return item
 
-    def lineless(self) -> list[pb.LogPosition]:
+    def positions_without_lines(self) -> list[pb.LogPosition]:
         """Returns the log positions of the tasks that have a position but no lines. The reader derives the other
         tasks' positions from their lines.
         """

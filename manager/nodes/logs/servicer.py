@@ -55,9 +55,9 @@ class LogsServicer(logs_pb2_grpc.LogsServicer):
         if self._raft.is_leader:
             return self._broker.read(request)
         leader = leader_elsewhere(self._raft, self._identity.node_id, forwarded=forwarded)
-        return self._from(leader, request)
+        return self._read_from_leader(leader, request)
 
-    async def _from(
+    async def _read_from_leader(
         self, leader: LeaderRef, request: pb.ReadLogsRequest
     ) -> AsyncGenerator[pb.ReadLogsMessage, None]:
         """Forwards a request for logs to the leader, and yields the leader's messages.

@@ -108,9 +108,9 @@ class LogSubscription:
         self._expire_timeouts(now_s)
         message = pb.ReadLogsMessage()
         if self._merge is not None:
-            chunks = self._in_order(self._merge, message, now_s)
+            chunks = self._take_sorted(self._merge, message, now_s)
         else:
-            chunks = self._as_it_comes(message)
+            chunks = self._take_unsorted(message)
         for chunk in chunks:
             message.chunks.add(
                 task_id=chunk.task_id,
@@ -122,7 +122,7 @@ class LogSubscription:
             message.gone.extend(self.target.forget_gone())
         return message if message.chunks or message.positions or message.gone else None
 
-    def _in_order(self, merge: Merge, message: pb.ReadLogsMessage, now_s: float) -> list[Chunk]:
+    def _take_sorted(self, merge: Merge, message: pb.ReadLogsMessage, now_s: float) -> list[Chunk]:
         """Returns the next chunks of the backlog in time order, as far as no node can still send earlier lines.
 
         A node that holds up the merge for ``ORDER_TIMEOUT_S`` is no longer waited for.
@@ -153,14 +153,14 @@ class LogSubscription:
                     feed.failures[item.task_id] = "its node sent lines that cannot be read"
                     feed.give_up()
             elif isinstance(item, BacklogEnd):
-                message.positions.extend(feed.lineless())
+                message.positions.extend(feed.positions_without_lines())
                 merge.end(feed.node_id)
             elif feed.is_exhausted:
                 merge.end(feed.node_id)
             else:
                 break
 
-    def _as_it_comes(self, message: pb.ReadLogsMessage) -> list[Chunk]:
+    def _take_unsorted(self, message: pb.ReadLogsMessage) -> list[Chunk]:
         """Returns buffered chunks from all nodes in turn, unsorted, up to about ``MESSAGE_BYTES``."""
         chunks: list[Chunk] = []
         size = 0
@@ -172,6 +172,6 @@ class LogSubscription:
                     chunks.append(item)
                     size += len(item.frames)
                 elif isinstance(item, BacklogEnd):
-                    message.positions.extend(feed.lineless())
+                    message.positions.extend(feed.positions_without_lines())
             feeds = [feed for feed in feeds if feed.has_changes]
         return chunks

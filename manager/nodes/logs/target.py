@@ -79,11 +79,14 @@ class LogTarget:
         self._sync_nodes(view)
 
     def _sync_tasks(self, view: View) -> None:
-        task = view.tasks.get(self._task_id)
-        found = view.tasks.by_service(self._service_id) if self._service_id else [task] if task else []
+        if self._service_id:
+            found = view.tasks.by_service(self._service_id)
+        else:
+            only_task = view.tasks.get(self._task_id)
+            found = [only_task] if only_task else []
         for task in found:
             if task.id not in self._node_of:
-                self._place(task, view)
+                self._request_log(task, view)
             elif task.status.state.ended:
                 self.feeds[self._node_of[task.id]].end(task.id, gone=False)
         ids = {task.id for task in found}
@@ -93,7 +96,7 @@ class LogTarget:
         ended = all(task.status.state.ended for task in found)
         self.is_gone = ended and (self._service_id == "" or self._service_id not in view.services)
 
-    def _place(self, task: Task, view: View) -> None:
+    def _request_log(self, task: Task, view: View) -> None:
         """Requests a task's log from its node, creating the node's feed if necessary. A task without a node is
         noted as unplaced.
         """

@@ -157,12 +157,13 @@ class QueryBroker:
         those that may be restarting.
         """
         now_s = self._clock.monotonic()
-        return [
-            node
-            for node in self._store.view.nodes.values()
-            if node.id not in answered and node.status.state in _HEARD_OF
-            if node.status.is_suspect or now_s - self._left_at_s.get(node.id, -math.inf) < RESTART_S
-        ]
+        awaited: list[Node] = []
+        for node in self._store.view.nodes.values():
+            if node.id in answered or node.status.state not in _HEARD_OF:
+                continue
+            if node.status.is_suspect or now_s - self._left_at_s.get(node.id, -math.inf) < RESTART_S:
+                awaited.append(node)
+        return awaited
 
     async def more_listen(self, known: Set[str]) -> bool:
         """Waits until a node outside ``known`` listens for queries, and returns True. Returns False once no such

@@ -137,9 +137,9 @@ class StreamHub:
         return own.relay
 
 
-async def _relay(one: ByteStream, other: ByteStream) -> None:
+async def _relay(left: ByteStream, right: ByteStream) -> None:
     """Copies data between two streams in both directions, until both have ended or either has failed."""
-    unfinished, finished = {one, other}, asyncio.Event()
+    unfinished, finished = {left, right}, asyncio.Event()
 
     async def copy(source: ByteStream, target: ByteStream) -> None:
         async for data in source:
@@ -150,4 +150,4 @@ async def _relay(one: ByteStream, other: ByteStream) -> None:
             finished.set()
         await finished.wait()
 
-    await until_first_ends(copy(one, other), copy(other, one), one.failed(), other.failed())
+    await until_first_ends(copy(left, right), copy(right, left), left.failed(), right.failed())

@@ -16,7 +16,7 @@ from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.roots import roots_in, succeeds
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import timestamp
-from pyswarm.manager.ca.authority import create_root, sign_node_certificate, succession
+from pyswarm.manager.ca.authority import create_root, cross_sign, sign_node_certificate
 from pyswarm.manager.ca.given import checked_key, checked_root
 
 Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
@@ -71,7 +71,7 @@ async def test_nodes_with_certificates_of_ones_own_root_talk_to_each_other(key: 
     await server.stop(None)
     # Its successor is vouched for by its key.
     later, _ = create_root("c1", serial="later")
-    assert succeeds(roots_in(later)[0], roots_in(root), roots_in(succession(root, root_key, later)))
+    assert succeeds(roots_in(later)[0], roots_in(root), roots_in(cross_sign(root, root_key, later)))
 
 
 def test_a_weak_key_is_refused() -> None:

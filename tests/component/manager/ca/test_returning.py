@@ -25,7 +25,7 @@ from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Cluster, Node, NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus
 from pyswarm.daemon.certificates import recovery
 from pyswarm.daemon.certificates.recovery import CertificateRecovery, leads_to, returned
-from pyswarm.manager.ca.authority import succession
+from pyswarm.manager.ca.authority import cross_sign
 from pyswarm.manager.cluster.membership.joining import JoinServer
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.control.nodes import NodeHandlers
@@ -48,7 +48,7 @@ class Swarm:
             root_ca_key=self.second.key_pem,
             successors=(
                 self.first.root_pem,
-                succession(self.first.root_pem, self.first.key_pem, self.second.root_pem),
+                cross_sign(self.first.root_pem, self.first.key_pem, self.second.root_pem),
             ),
         )
 

@@ -9,7 +9,7 @@ from support.virtual_clock import VirtualClock
 
 from pyswarm.common.security.credentials import Credentials, with_credentials
 from pyswarm.common.types import Cluster, ManagerStatus, Node, NodeDescription, NodeState, NodeStatus, timestamp
-from pyswarm.manager.cluster.overlaymap.etcd import CHECK_INTERVAL_S, TICK_S, keep, managers_of
+from pyswarm.manager.cluster.overlaymap.etcd import CHECK_INTERVAL_S, TICK_S, managers_of, run_controller
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.dispatcher.liveness import described
 from pyswarm.overlay.etcd.controller import EtcdHosts, EtcdPlan
@@ -53,7 +53,7 @@ def found(tx: Transaction) -> None:
 async def rig() -> AsyncIterator[Rig]:
     rig = Rig()
     await rig.store.update(found)
-    running = asyncio.ensure_future(keep(rig.controller, rig.store, "n", rig.clock, {}))
+    running = asyncio.ensure_future(run_controller(rig.controller, rig.store, "n", rig.clock, {}))
     await rig.clock.settle()
     yield rig
     running.cancel()

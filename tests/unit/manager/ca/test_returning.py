@@ -18,7 +18,7 @@ from pyswarm.common.security.joining import ReturnRequest, to_prove
 from pyswarm.common.security.roots import roots_in
 from pyswarm.common.security.tls import TLSIdentity, locked_name
 from pyswarm.common.types import Cluster, Node, NodeDescription
-from pyswarm.manager.ca.returning import READMISSION, ReturningNode, proven, returning_node
+from pyswarm.manager.ca.returning import READMISSION, ReturningNode, proven_certificate, returning_node
 from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.tasks.dispatcher.liveness import described
 
@@ -144,7 +144,7 @@ def test_only_the_owner_of_the_old_key_can_ask() -> None:
         return ReturnRequest(swarm.identity.cert_pem.decode(), csr, proof)
 
     genuine = request(swarm.identity, to_prove("c1", csr))
-    assert proven("c1", genuine) == roots_in(swarm.identity.cert_pem)[0]
+    assert proven_certificate("c1", genuine) == roots_in(swarm.identity.cert_pem)[0]
     for wrong in (
         request(swarm.pki.identity("worker", "w1"), to_prove("c1", csr)),
         request(swarm.identity, to_prove("c2", csr)),
@@ -154,4 +154,4 @@ def test_only_the_owner_of_the_old_key_can_ask() -> None:
         replace(genuine, certificate_pem=of_version_67(swarm.identity).decode()),
     ):
         with pytest.raises(PermissionDenied, match="does not prove"):
-            proven("c1", wrong)
+            proven_certificate("c1", wrong)
