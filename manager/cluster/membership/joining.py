@@ -101,7 +101,7 @@ class GuessLimit:
         return self._level(client) >= 1.0
 
     def count_wrong(self, client: str) -> None:
-        """Counts a wrong token of ``client``."""
+        """Charges one wrong token to the rate limit of the address ``client``."""
         level = self._level(client)
         self._buckets.pop(client, None)
         self._buckets[client] = (level - 1.0, self._clock.monotonic())

@@ -89,11 +89,10 @@ class Disk:
         os.ftruncate(fd, size)
 
     def sync(self, fd: int) -> None:
-        """Makes written data durable."""
+        """Flushes an open file's written data to disk, with fdatasync."""
         os.fdatasync(fd)
 
     def close(self, fd: int) -> None:
-        """Closes a descriptor."""
         os.close(fd)
 
     def rename(self, old: Path, new: Path) -> None:

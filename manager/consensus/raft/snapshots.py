@@ -97,7 +97,6 @@ class SnapshotReader:
             return bytes(min(PART_BYTES, self.size - number * PART_BYTES))
 
     def close(self) -> None:
-        """Closes the file."""
         self._disk.close(self._fd)
 
 
@@ -173,7 +172,7 @@ class SnapshotStore:
         self._disk.write_beside(path, content)
 
     def path_of(self, snapshot: SnapshotInfo) -> Path:
-        """Returns where a snapshot is kept."""
+        """Returns the path of a snapshot's file, whose name has the snapshot's index and term."""
         return self._folder / f"snapshot-{snapshot.index:020d}-{snapshot.term:020d}.snap"
 
     def save(self, snapshot: SnapshotInfo, data: bytes) -> None:
@@ -311,5 +310,4 @@ class IncomingSnapshot:
         return self.received == self.size
 
     def close(self) -> None:
-        """Closes the file."""
         self._disk.close(self._fd)

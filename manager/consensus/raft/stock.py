@@ -102,7 +102,7 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
 
     @property
     def state(self) -> int:
-        """FOLLOWER, CANDIDATE or LEADER."""
+        """This node's role in Raft: FOLLOWER, CANDIDATE or LEADER."""
         return int(self._SyncObj__raftState)
 
     @property

@@ -24,7 +24,7 @@ class UnlockKeys:
         return self._fd
 
     def read(self) -> tuple[bytes, ...]:
-        """Returns the keys, the newest first."""
+        """Returns the unlock keys that the in-memory file holds, newest first."""
         data = os.pread(self._fd, _MAX_BYTES, 0)
         return msgspec.msgpack.decode(data, type=tuple[bytes, ...]) if data else ()
 

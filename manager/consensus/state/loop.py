@@ -70,7 +70,7 @@ class WakeTimer:
         self._wake()
 
     async def stop(self) -> None:
-        """Stops the timer."""
+        """Cancels a pending call of ``wake``."""
         await self._owner.stop()
 
 

@@ -102,7 +102,9 @@ class ProposalQueue:
                 queued.future.set_result(outcome)
 
     async def close(self) -> None:
-        """Stops proposing; whoever still waits gets an error."""
+        """Stops proposing, and fails all waiting callers. A transaction that was already proposed gets
+        OutcomeUnknown.
+        """
         await self._owner.stop()
         while self._queue:
             future = self._queue.popleft().future

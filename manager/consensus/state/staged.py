@@ -27,7 +27,7 @@ class StagedTable(Table[T]):
     """
 
     def __init__(self, live: Table[T], make_table: Callable[[str], LiveTable[T]]) -> None:
-        """``make_table`` makes an empty table of the same kind."""
+        """Wraps the table ``live``, with no changes yet. ``make_table`` makes an empty table of the same kind."""
         super().__init__(live.kind)
         self.live = live
         self.staged: dict[str, T | None] = {}
@@ -82,20 +82,20 @@ class StagedTable(Table[T]):
 
 
 class StagedNodeTable(StagedTable[Node], NodeTable):
-    """Nodes as a transaction would leave them."""
+    """The table of nodes, with a transaction's uncommitted changes on top."""
 
 
 class StagedServiceTable(StagedTable[Service], ServiceTable):
-    """Services as a transaction would leave them."""
+    """The table of services, with a transaction's uncommitted changes on top."""
 
 
 class StagedTaskTable(StagedTable[Task], TaskTable):
-    """Tasks as a transaction would leave them."""
+    """The table of tasks, with a transaction's uncommitted changes on top."""
 
 
 class StagedVolumeTable(StagedTable[Volume], VolumeTable):
-    """Volumes as a transaction would leave them."""
+    """The table of volumes, with a transaction's uncommitted changes on top."""
 
 
 class StagedFileTable(StagedTable[FileT], FileTable[FileT]):
-    """Secrets or configs as a transaction would leave them."""
+    """The table of secrets or configs, with a transaction's uncommitted changes on top."""

@@ -293,7 +293,7 @@ class LiveTable(Table[T]):
         return self.indexes
 
     def remove(self, object_id: str) -> T | None:
-        """Removes an object and returns it."""
+        """Removes an object from the table and its indexes. Returns the object, or None if there was none."""
         old = self._objects.pop(object_id, None)
         if old is not None:
             for index, ids in self._ids.items():

@@ -89,7 +89,7 @@ class EngineLinks:
             link.wakeup.set()
 
     def is_member(self, node_id: str) -> bool:
-        """Whether the node is in the swarm."""
+        """Returns whether the node is in the swarm."""
         return node_id in self._store.view.nodes
 
     def is_linked(self, node_id: str) -> bool:
