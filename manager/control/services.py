@@ -9,13 +9,11 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import Option, option, quoted_command
 from pyswarm.common.compatibility import features
-from pyswarm.common.docker.image import registry_of
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.security.registry_auth import is_blank
 from pyswarm.common.services.port_families import FAMILY_LABELS
 from pyswarm.common.services.published_ports import kept_by_rollback
 from pyswarm.common.text import excerpt
@@ -29,8 +27,7 @@ from pyswarm.common.types import (
     ServiceSpec,
     timestamp,
 )
-from pyswarm.manager.access.registries import ANONYMOUS
-from pyswarm.manager.access.users import callers_view, may_use_logins, require_caller
+from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.domains import require_own_domains
 from pyswarm.manager.access.users.volumes import require_no_adoption
 from pyswarm.manager.consensus.state import Store, Transaction, View
@@ -40,6 +37,7 @@ from pyswarm.manager.control.order import in_order_of
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.secrets_configs import require_files
+from pyswarm.manager.control.service_credentials import auth_in_request, callers_auth, kept_auth
 from pyswarm.manager.control.service_names import new_name
 from pyswarm.manager.control.validate import cluster as cluster_checks
 from pyswarm.manager.control.validate import specs
@@ -83,9 +81,6 @@ from pyswarm.manager.volume_data.synchronous.warnings import kept_standbys
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: The longest credentials in a request. Most credentials for a registry have a few hundred bytes, but some contain
-#: long tokens.
-MAX_AUTH_CHARS = 64 * 1024
 #: How long a service waits for a name that a standalone container has, as the user may just have removed that
 #: container.
 REMOVED_TIMEOUT_S = 1.5
@@ -175,12 +170,12 @@ class ServiceChanges:
             services = self._store.view.services
             spec = replace(spec, name=new_name(lambda name: services.by_name(name) is not None))
         await run_check(specs.check_service, spec)
-        auth = _auth(registry_auth)
+        auth = auth_in_request(registry_auth)
         service_id, ingress_id = new_id(), new_id()
         now = timestamp(self._clock.now())
 
         def build(tx: Transaction) -> Service:
-            own = _own_auth(tx.view, auth or "")
+            own = callers_auth(tx.view, auth or "")
             service = add_service(tx, spec, NewService(service_id, ingress_id, now, own, self._is_upgraded))
             if not starts:
                 tx.update(service := not_started(service, None, now))
@@ -206,7 +201,7 @@ class ServiceChanges:
         await run_check(specs.check_service, spec, present.spec)
 
         return await self._change(
-            ref, version, partial(changed_spec, spec), _auth(registry_auth), auth_from, starts=starts
+            ref, version, partial(changed_spec, spec), auth_in_request(registry_auth), auth_from, starts=starts
         )
 
     async def restart(self, ref: str, version: int) -> StoredService:
@@ -246,7 +241,9 @@ class ServiceChanges:
             return spec
 
         auth_from = auth_from or "previous-spec"
-        stored = await self._change(ref, version, change, _auth(registry_auth), auth_from, is_rollback=True)
+        stored = await self._change(
+            ref, version, change, auth_in_request(registry_auth), auth_from, is_rollback=True
+        )
         return stored._replace(warnings=[*warnings, *stored.warnings])
 
     async def _change(
@@ -289,7 +286,9 @@ class ServiceChanges:
                 replaced_spec(service, spec) if is_rollback else updated(service, spec, on_trial=on_trial),
                 job_status=_next_run(service, spec, now, is_rollback) if spec.mode.is_job else None,
                 pull_auth=(
-                    _own_auth(tx.view, auth) if auth is not None else _kept_auth(tx.view, service, spec, auth_from)
+                    callers_auth(tx.view, auth)
+                    if auth is not None
+                    else kept_auth(tx.view, service, spec, auth_from)
                 ),
                 pulled_image=service.pulled_image if spec.image == service.spec.image else "",
             )
@@ -360,42 +359,6 @@ def _rolls_back_on_failure(spec: ServiceSpec) -> bool:
     must not lead to an earlier release of the application.
     """
     return spec.update_config is not None and spec.update_config.failure_action == "rollback"
-
-
-def _own_auth(view: View, auth: str) -> GivenAuth:
-    """Returns the registry credentials for a service whose image the caller has chosen: ``auth``, with the name of
-    the user who gave it.
-
-    The tasks of a service without credentials get the swarm's. So if ``auth`` is empty and the caller may not use
-    the swarm's credentials, the result is ``ANONYMOUS``.
-    """
-    caller = require_caller(view, ORIGIN.get())
-    if auth:
-        return GivenAuth(value=auth, given_by=caller.name if caller is not None else "")
-    return GivenAuth(value="" if may_use_logins(caller) else ANONYMOUS.value)
-
-
-def _kept_auth(view: View, service: Service, spec: ServiceSpec, auth_from: str) -> GivenAuth:
-    """Returns the registry credentials for a service that is updated to ``spec`` by a request without credentials.
-
-    ``auth_from`` chooses between the credentials of the current and of the previous spec. The service keeps them
-    if that spec has the same image. For another image it keeps them only if the registry is the same, as another
-    registry would learn them, and if the caller gave them or may use the swarm's logins.
-    """
-    if auth_from == "previous-spec":
-        former, auth = service.previous_spec, service.previous_pull_auth
-    else:
-        former, auth = service.spec, service.pull_auth
-    if former is not None and former.image == spec.image:
-        return auth
-    caller = require_caller(view, ORIGIN.get())
-    goes_on = (
-        former is not None
-        and registry_of(former.image) == registry_of(spec.image)
-        and auth.value != ANONYMOUS.value
-        and (caller is None or caller.name == auth.given_by or may_use_logins(caller))
-    )
-    return auth if goes_on else _own_auth(view, "")
 
 
 class NewService(NamedTuple):
@@ -484,19 +447,6 @@ def changed_spec(spec: ServiceSpec, view: View, service: Service) -> ServiceSpec
         _require_allowed(view, spec)
     cluster_checks.require_dependencies(view, spec)
     return stored
-
-
-def _auth(text: str) -> str | None:
-    """Returns the registry credentials in a request: None if it has none, and an empty string if they are blank.
-    Raises InvalidArgument if they are too long.
-    """
-    if len(text) > MAX_AUTH_CHARS:
-        raise InvalidArgument(
-            f"registry credentials have {len(text)} characters, at most {MAX_AUTH_CHARS} are allowed"
-        )
-    if not text:
-        return None
-    return "" if is_blank(text) else text
 
 
 def _removing_options(labels: Iterable[str]) -> list[Option]:

@@ -26,7 +26,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "login-for-all-images",
         "images that an operator chooses are pulled without the swarm's login",
-        "_own_auth",
+        "callers_auth",
         '"" if may_use_logins(caller) else ANONYMOUS.value',
         '""',
         f"{_REGISTRIES}::test_images_that_operators_choose_are_pulled_without_the_swarms_login_unless_an_admin_allows_it",
@@ -34,7 +34,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "others-credentials",
         "an operator chooses no other image for credentials that somebody else gave",
-        "_kept_auth",
+        "kept_auth",
         "(caller is None or caller.name == auth.given_by or may_use_logins(caller))",
         "True",
         f"{_REGISTRIES}::test_an_operator_chooses_no_other_image_for_the_credentials_that_somebody_else_gave_a_service",

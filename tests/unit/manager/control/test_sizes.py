@@ -73,7 +73,7 @@ def test_a_service_may_have_far_more_than_people_use() -> None:
 def test_a_spec_of_the_largest_size_can_also_be_changed() -> None:
     # The record of a change has two specs, and credentials for each.
     from pyswarm.manager.consensus.state.transaction import MAX_RECORD_BYTES
-    from pyswarm.manager.control.services import MAX_AUTH_CHARS
+    from pyswarm.manager.control.service_credentials import MAX_AUTH_CHARS
 
     assert 2 * (MAX_SPEC_BYTES + MAX_AUTH_CHARS) + 50_000 < MAX_RECORD_BYTES
 
