@@ -37,7 +37,9 @@ def permissions_of(spec: TaskSpec) -> frozenset[str]:
         found.add("bind")
     if container.capability_add:
         found.add("cap-add")
-    if _loosens(container.privileges) or any(not _tightens(option) for option in options.security_opt):
+    if _may_loosen_confinement(container.privileges) or any(
+        not _only_restricts(option) for option in options.security_opt
+    ):
         found.add("security-opt")
     if options.devices:
         found.add("device")
@@ -66,7 +68,7 @@ def _mounts_the_host(mount: Mount) -> bool:
     return given and driver.name in ("", "local") and (binds or not lies_elsewhere(driver))
 
 
-def _loosens(privileges: Privileges) -> bool:
+def _may_loosen_confinement(privileges: Privileges) -> bool:
     """Returns whether the privileges have any seccomp, AppArmor or SELinux setting. Such a setting may weaken the
     container's confinement.
     """
@@ -74,6 +76,6 @@ def _loosens(privileges: Privileges) -> bool:
     return any(part is not None for part in given) or privileges.selinux_context not in (None, SELinuxContext())
 
 
-def _tightens(option: str) -> bool:
+def _only_restricts(option: str) -> bool:
     """Returns whether a security option only restricts the container further."""
     return option in ("no-new-privileges", "no-new-privileges=true", "no-new-privileges:true")

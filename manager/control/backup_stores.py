@@ -110,7 +110,7 @@ class BackupStoreControl:
                     f"backup store {new.name} already exists, and {new.url} does not have its backups: "
                     "copy them there first, or choose another name"
                 )
-            _use_every_right(bucket)
+            _test_bucket_rights(bucket)
 
         try:
             async with asyncio.timeout(PROBE_TIMEOUT_S):
@@ -173,12 +173,12 @@ def _check_addition(view: View, new: BackupStore) -> None:
         raise FailedPrecondition(f"the swarm has {MAX_STORES} backup stores, which is the limit: remove one first")
 
 
-def _same_location(one: BackupStore, other: BackupStore) -> bool:
-    first, second = parse_s3_url(one.url), parse_s3_url(other.url)
+def _same_location(store: BackupStore, other: BackupStore) -> bool:
+    first, second = parse_s3_url(store.url), parse_s3_url(other.url)
     return (first.endpoint, first.bucket, first.prefix) == (second.endpoint, second.bucket, second.prefix)
 
 
-def _use_every_right(bucket: ObjectStore) -> None:
+def _test_bucket_rights(bucket: ObjectStore) -> None:
     """Lists, writes, reads and deletes a test object, to check the credentials' rights on the bucket. A missing
     right would otherwise show only in the first backup, or when old backups are removed.
     """

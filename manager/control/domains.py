@@ -61,7 +61,7 @@ class DomainControl:
         await wait_until_readable(self._store, self._raft, request.stale)
         view, slices = callers_view(self._store.view), Slices(self._clock)
         statuses = DomainStatuses(view, timestamp(self._clock.now()), self._observer.availability)
-        found = [statuses.of_closed(each) for each in closed_paths(view, require_caller(view, ORIGIN.get()))]
+        found = [statuses.of_closed(path) for path in closed_paths(view, require_caller(view, ORIGIN.get()))]
         for service in [service for service in view.services.values() if service.endpoint.domains]:
             found += statuses.of(service)
             await slices.pause()

@@ -38,7 +38,7 @@ def select(view: View, kind: str, filters: Filters) -> list[Stored]:
     if kind == "task":
         # As in Docker, containers that users attached to networks are not listed as tasks.
         hidden = "_network" not in filters
-        tasks = (task for task in _candidates(view, filters) if not (hidden and task.is_attachment))
+        tasks = (task for task in _candidate_tasks(view, filters) if not (hidden and task.is_attachment))
         return [*_passing(view, tasks, _TASK, filters)]
     if kind == "node":
         return [*_passing(view, view.nodes.values(), _NODE, filters)]
@@ -49,13 +49,7 @@ def select(view: View, kind: str, filters: Filters) -> list[Stored]:
     if kind == "config":
         return _files(view, "config", filters)
     if kind == "backup" and not filters:
-        # Each backup is followed by its other copies.
-        copies = records.by_original(backups := records.listed(view))
-        return [
-            each
-            for best in records.distinct(view, backups)
-            for each in (best, *(copy for copy in copies[best.original_id] if copy is not best))
-        ]
+        return _backups_with_copies(view)
     if kind == "volume":
         # Only volumes in which services keep data are listed. Claims of removed services do not count.
         kept = (v for v in view.volumes.values() if any(claim.service_id in view.services for claim in v.claims))
@@ -63,12 +57,23 @@ def select(view: View, kind: str, filters: Filters) -> list[Stored]:
     raise InvalidArgument(f'objects of kind "{kind}" cannot be listed')
 
 
+def _backups_with_copies(view: View) -> list[Stored]:
+    """Returns the best copy of each backup, each followed by that backup's other copies."""
+    backups = records.listed(view)
+    copies = records.by_original(backups)
+    found: list[Stored] = []
+    for best in records.distinct(view, backups):
+        found.append(best)
+        found += (copy for copy in copies[best.original_id] if copy is not best)
+    return found
+
+
 def _files(view: View, kind: FileKind, filters: Filters) -> list[Stored]:
     names = [*filters.get("name", ()), *filters.get("names", ())]
     return [*_passing(view, listed(view, kind, names), _FILE, filters)]
 
 
-def _candidates(view: View, filters: Filters) -> Iterator[Task]:
+def _candidate_tasks(view: View, filters: Filters) -> Iterator[Task]:
     """Yields all tasks that can pass the filters, and as few other tasks as the store's indexes allow. This has to
     be fast, as clients that wait for a service poll its tasks.
     """
@@ -109,7 +114,7 @@ def _prefix(read: Callable[[T], str]) -> _Build[T]:
     """Returns a filter that passes an object if the text from ``read`` begins with one of the filter's values."""
 
     def build(_view: View, values: Sequence[str]) -> _Predicate[T]:
-        prefixes = _shortest(values)
+        prefixes = _without_redundant(values)
 
         def passes(obj: T) -> bool:
             text = read(obj)
@@ -123,7 +128,7 @@ def _prefix(read: Callable[[T], str]) -> _Build[T]:
     return build
 
 
-def _shortest(prefixes: Iterable[str]) -> list[str]:
+def _without_redundant(prefixes: Iterable[str]) -> list[str]:
     """Returns the prefixes sorted, without each prefix that begins with another prefix and so is redundant."""
     found: list[str] = []
     for prefix in sorted(prefixes):
@@ -142,7 +147,7 @@ def _equal(read: Callable[[T], str]) -> _Build[T]:
     return build
 
 
-def _part(read: Callable[[T], str]) -> _Build[T]:
+def _substring(read: Callable[[T], str]) -> _Build[T]:
     """Returns a filter that passes an object if the text from ``read`` contains one of the filter's values, as
     Docker matches the names of networks. In a value, ``^`` and ``$`` stand for the text's start and end.
     """
@@ -284,8 +289,8 @@ _NODE: dict[str, _Build[Node]] = {
     "role": _choice("role", ("manager", "worker"), lambda n: n.spec.role.value),
 }
 _NETWORK: dict[str, _Build[Network]] = {
-    "id": _part(lambda n: n.id),
-    "name": _part(lambda n: n.spec.name),
+    "id": _substring(lambda n: n.id),
+    "name": _substring(lambda n: n.spec.name),
     "label": _labels(lambda n: n.spec.labels),
     "driver": _equal(lambda n: n.spec.driver),
     "scope": _equal(lambda _n: "swarm"),

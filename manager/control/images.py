@@ -38,7 +38,7 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 Filters = Mapping[str, Sequence[str]]
 #: The types of the nodes' answers about images. Each has the fields ``node_id`` and ``hostname``.
-SaidT = TypeVar("SaidT", ImageInfo, ImagesPruned, ImageArrival)
+AnswerT = TypeVar("AnswerT", ImageInfo, ImagesPruned, ImageArrival)
 
 _LISTED = frozenset({"before", "dangling", "label", "reference", "since", "until"})
 _PRUNED = frozenset({"dangling", "label", "label!", "until"})
@@ -69,7 +69,7 @@ class ImageControl:
         listed = sorted(answers.replies.items())
         tags = source_tags(self._store.view.nodes.values())
         found = [
-            replace(_on(nodes[node_id], image), source_tags=tags.get(image.key, ()))
+            replace(_attributed_to(nodes[node_id], image), source_tags=tags.get(image.key, ()))
             for node_id, images in listed
             for image in images
         ]
@@ -84,9 +84,9 @@ class ImageControl:
         """
         wanted = decode_filters(request.filters)
         _check_names(wanted, _PRUNED)
-        order = ImageFilter(filters=_tuples(wanted), keep=tuple(sorted(_only_here(self._store.view))))
+        order = ImageFilter(filters=_tuples(wanted), keep=tuple(sorted(_images_without_digest(self._store.view))))
         nodes, answers = await self._ask(PRUNE_IMAGES, order, request.node, PRUNE_EXTRA_S)
-        pruned = [_on(nodes[node_id], reply) for node_id, reply in sorted(answers.replies.items())]
+        pruned = [_attributed_to(nodes[node_id], reply) for node_id, reply in sorted(answers.replies.items())]
         return list_reply(pruned, left_out(nodes, answers))
 
     async def _ask(
@@ -123,16 +123,15 @@ class ImageControl:
         if problem:
             raise Unavailable(problem)  # another host's image may be an older build
         push = await self._progress(ImagePush(key=copies[0].key, push_id=new_id()), name, request.node)
-        said = difference(name, copies)
-        return _pushed(
-            replace(push, warnings=(f"{said}; all get that of {copies[0].hostname} now",) if said else ())
-        )
+        mismatch = difference(name, copies)
+        warnings = (f"{mismatch}; all get that of {copies[0].hostname} now",) if mismatch else ()
+        return _push_reply(replace(push, warnings=warnings))
 
     @handles(calls.FOLLOW_IMAGE)
     async def follow(self, request: pb.PushImageRequest, _context: HandlerContext) -> pb.PushImageReply:
         """Returns each node's progress in getting the image of an earlier ``push``."""
         push = ImagePush(key=request.key, push_id=request.push_id)
-        return _pushed(await self._progress(push, request.name, request.node))
+        return _push_reply(await self._progress(push, request.name, request.node))
 
     @handles(calls.COPY_IMAGES)
     async def copy(self, request: pb.CopyImagesRequest, _context: HandlerContext) -> pb.ListReply:
@@ -159,21 +158,21 @@ class ImageControl:
         nodes = asked_nodes(self._store.view, node_ref)
         request = ImageQuery(name=name, key=push.key, push_id=push.push_id)
         answers = await self._queries.ask_all(PUSH_IMAGE, dict.fromkeys(nodes, request))
-        arrivals = [_on(nodes[node_id], arrival) for node_id, arrival in answers.replies.items()]
+        arrivals = [_attributed_to(nodes[node_id], arrival) for node_id, arrival in answers.replies.items()]
         for node_id, failure in answers.failed.items():
             host = nodes[node_id].display_name
             arrivals.append(ImageArrival(node_id=node_id, hostname=host, state=FAILED, error=str(failure)))
         return replace(push, arrivals=tuple(sorted(arrivals, key=lambda a: (a.hostname, a.node_id))))
 
 
-def _on(node: Node, said: SaidT) -> SaidT:
+def _attributed_to(node: Node, answer: AnswerT) -> AnswerT:
     """Returns a node's answer with that node's own ID and host name in it, so that a node cannot report in another
     node's name.
     """
-    return replace(said, node_id=node.id, hostname=node.display_name)
+    return replace(answer, node_id=node.id, hostname=node.display_name)
 
 
-def _only_here(view: View) -> Iterable[str]:
+def _images_without_digest(view: View) -> Iterable[str]:
     """Returns the images in the services' current and previous specs that have no registry digest. They may exist
     only on the nodes.
     """
@@ -192,7 +191,7 @@ def _check_names(wanted: Filters, known: frozenset[str]) -> None:
             raise InvalidArgument(f"invalid filter '{excerpt(name)}'")
 
 
-def _pushed(push: ImagePush) -> pb.PushImageReply:
+def _push_reply(push: ImagePush) -> pb.PushImageReply:
     return pb.PushImageReply(
         key=push.key,
         push_id=push.push_id,

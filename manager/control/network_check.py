@@ -53,7 +53,7 @@ class NetworkCheckControl:
         nodes = {node.id: node for node in view.nodes.values()}
         query = NetworkCheckQuery(networks=ids)
         answers = await self._queries.ask_all(CHECK_NETWORKS, dict.fromkeys(nodes, query), EXTRA_S)
-        reports = {node.id: _of(node, answers) for node in nodes.values()}
+        reports = {node.id: _report_of(node, answers) for node in nodes.values()}
         ingress = {network.spec.name for network in view.networks.values() if network.spec.ingress}
         checks = [with_paths(_without_ingress_mtu(report, ingress), reports) for report in reports.values()]
         return object_reply(NetworkCheck(nodes=tuple(sorted(checks, key=lambda c: (c.hostname, c.node_id)))))
@@ -63,7 +63,9 @@ def _without_ingress_mtu(report: NodeReport, ingress: Container[str]) -> NodeRep
     """Returns the report without its findings about the MTU of the ingress network. That MTU may be too large, as
     the routing mesh limits the segment size of its connections.
     """
-    findings = tuple(each for each in report.findings if each.kind != "mtu" or each.network not in ingress)
+    findings = tuple(
+        finding for finding in report.findings if finding.kind != "mtu" or finding.network not in ingress
+    )
     return msgspec.structs.replace(report, findings=findings)
 
 
@@ -73,7 +75,9 @@ def with_paths(report: NodeReport, reports: Mapping[str, NodeReport]) -> NodeChe
     ``reports`` are those of all hosts, by node ID. A container is left out if its own host reports that it does
     not run. Findings beyond ``MAX_NAMED`` are only counted.
     """
-    findings = [_unanswered(each, reports) for each in report.unanswered if not _may_be_idle(each, reports)]
+    findings = [
+        _unanswered_finding(silent, reports) for silent in report.unanswered if not _may_be_idle(silent, reports)
+    ]
     given = {name: getattr(report, name) for name in NodeCheck.__struct_fields__}
     more = report.more + max(0, len(findings) - MAX_NAMED)
     return NodeCheck(**{**given, "findings": (*findings[:MAX_NAMED], *report.findings), "more": more})
@@ -85,20 +89,20 @@ def _may_be_idle(silent: UnreachableContainer, reports: Mapping[str, NodeReport]
     The report of the container's own host decides. Without such a report, a standalone container may be stopped,
     whereas a service's task should run.
     """
-    there = reports.get(silent.node_id)
-    if there is None or there.idle is None:
+    own_host_report = reports.get(silent.node_id)
+    if own_host_report is None or own_host_report.idle is None:
         return silent.own
-    return silent.addr in there.idle
+    return silent.addr in own_host_report.idle
 
 
-def _unanswered(silent: UnreachableContainer, reports: Mapping[str, NodeReport]) -> Finding:
-    there = reports.get(silent.node_id)
-    host = there.hostname if there is not None else silent.node_id
+def _unanswered_finding(silent: UnreachableContainer, reports: Mapping[str, NodeReport]) -> Finding:
+    own_host_report = reports.get(silent.node_id)
+    host = own_host_report.hostname if own_host_report is not None else silent.node_id
     text = f"no answer from {silent.name} on {host} at {silent.addr}, {silent.mac}"
     return Finding("path", "failed", text, silent.network, repaired=False)
 
 
-def _of(node: Node, answers: Answers[NodeReport]) -> NodeReport:
+def _report_of(node: Node, answers: Answers[NodeReport]) -> NodeReport:
     """Returns a node's report from the answers, or a report with only an error if the node failed to answer."""
     hostname = node.display_name
     failed: PyswarmError | None = answers.failed.get(node.id)
@@ -106,11 +110,11 @@ def _of(node: Node, answers: Answers[NodeReport]) -> NodeReport:
         return NodeReport(node_id=node.id, hostname=hostname, error=str(failed))
     check = answers.replies[node.id]
     # Earlier releases name no transport, as they have only one.
-    reached = tuple(
-        msgspec.structs.replace(each, transports=(TransportProbe("vxlan", True),))
-        if each.ok and not each.transports
-        else each
-        for each in check.reached
-    )
+    reached = []
+    for peer in check.reached:
+        if peer.ok and not peer.transports:
+            reached.append(msgspec.structs.replace(peer, transports=(TransportProbe("vxlan", True),)))
+        else:
+            reached.append(peer)
     # The ID and name are overwritten, so that a host cannot report in another host's name.
-    return msgspec.structs.replace(check, node_id=node.id, hostname=hostname, reached=reached)
+    return msgspec.structs.replace(check, node_id=node.id, hostname=hostname, reached=tuple(reached))

@@ -6,7 +6,7 @@ from pyswarm.common.errors import AlreadyExists, InUse
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.types import Network, NetworkSpec, NodeState, Task, TaskState
+from pyswarm.common.types import Network, NetworkSpec, NodeState, Service, Task, TaskState
 from pyswarm.manager.access.users import callers_view, require_caller, require_owner
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
@@ -26,7 +26,7 @@ from pyswarm.proto.v1 import control_pb2 as pb
 STOPPING_TIMEOUT_S = 20.0
 STOPPING_POLL_S = 0.25
 #: How many services or containers an error names.
-_NAMED = 5
+_MAX_NAMED = 5
 
 
 def add_network(tx: Transaction, spec: NetworkSpec, network_id: str) -> Network:
@@ -66,17 +66,19 @@ class NetworkControl:
         """Removes a network that no service uses. Waits for tasks that are stopping and still have addresses in
         it, as scripts remove a service and its network one right after the other."""
         deadline_s = self._clock.monotonic() + min(STOPPING_TIMEOUT_S, context.timeout_s - COMMIT_RESERVE_S)
-        own_s = self._clock.monotonic() + REMOVED_TIMEOUT_S
+        containers_deadline_s = self._clock.monotonic() + REMOVED_TIMEOUT_S
         await self._raft.read_barrier()
 
         def build(tx: Transaction) -> None:
             network = _removable(tx.view, request.ref)
-            user = _task_in(callers_view(tx.view), network)
+            user = _any_task_in(callers_view(tx.view), network)
             if user is not None and user.is_attachment:
                 raise InUse(f"network {network.spec.name} is in use by {_containers_in(tx.view, network)}")
             if user is not None:
-                raise InUse(f"network {network.spec.name} is in use by task {user.name} ({_doing(tx.view, user)})")
-            if _task_in(tx.view, network) is not None:
+                raise InUse(
+                    f"network {network.spec.name} is in use by task {user.name} ({_state_in_words(tx.view, user)})"
+                )
+            if _any_task_in(tx.view, network) is not None:
                 raise InUse(f"network {network.spec.name} is in use outside its stack")
             tx.delete(network)
 
@@ -84,7 +86,9 @@ class NetworkControl:
             view = self._store.view
             network = _removable(view, request.ref)
             users = view.tasks.by_network(network.id)
-            if not users or (self._clock.monotonic() > own_s and all(task.is_attachment for task in users)):
+            if not users or (
+                self._clock.monotonic() > containers_deadline_s and all(task.is_attachment for task in users)
+            ):
                 break
             await self._clock.sleep(STOPPING_POLL_S)
         await self._store.update(build, reason="network remove")
@@ -98,20 +102,22 @@ def _removable(view: View, ref: str) -> Network:
     visible = callers_view(view)
     network = visible.networks.find(ref)
     require_owner(require_caller(view, ORIGIN.get()), network, view)
-    users = [
-        service
-        for service in view.services.values()
-        if service.endpoint.mesh_network_id == network.id
-        or any(a.target == network.id for a in service.spec.task_template.networks)
-    ]
+    users = [service for service in view.services.values() if _uses_network(service, network)]
     if names := [service.spec.name for service in users if service.id in visible.services]:
-        raise InUse(f"network {network.spec.name} is in use by {_named('service', names)}")
+        raise InUse(f"network {network.spec.name} is in use by {_noun_and_names('service', names)}")
     if users:
         raise InUse(f"network {network.spec.name} is in use outside its stack")
     return network
 
 
-def _task_in(view: View, network: Network) -> Task | None:
+def _uses_network(service: Service, network: Network) -> bool:
+    """Returns whether a service is attached to the network, or publishes its ports through it."""
+    if service.endpoint.mesh_network_id == network.id:
+        return True
+    return any(attachment.target == network.id for attachment in service.spec.task_template.networks)
+
+
+def _any_task_in(view: View, network: Network) -> Task | None:
     return next(iter(view.tasks.by_network(network.id)), None)
 
 
@@ -125,18 +131,18 @@ def _containers_in(view: View, network: Network) -> str:
         if task.is_attachment:
             host = node.description.hostname if node is not None else task.node_id
             found.append(f"{task.name} on {host}")
-    return _named("container", found)
+    return _noun_and_names("container", found)
 
 
-def _named(noun: str, names: Sequence[str]) -> str:
+def _noun_and_names(noun: str, names: Sequence[str]) -> str:
     """Returns a noun and its first few names for an error message, such as ``services a, b, c, d, e and 7
     more``.
     """
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return f"{noun}{'s' if len(names) > 1 else ''} {', '.join(sorted(names)[:_NAMED])}{more}"
+    more = f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
+    return f"{noun}{'s' if len(names) > 1 else ''} {', '.join(sorted(names)[:_MAX_NAMED])}{more}"
 
 
-def _doing(view: View, task: Task) -> str:
+def _state_in_words(view: View, task: Task) -> str:
     """Returns words for the state of a task that still uses a network, such as ``still stopping``."""
     node = view.nodes.get(task.node_id)
     if node is not None and node.status.state is NodeState.DOWN:

@@ -2,9 +2,9 @@
 clients.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from msgspec.structs import replace
 
@@ -23,6 +23,7 @@ from pyswarm.common.types import (
     Service,
     timestamp,
 )
+from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.volume import RemovedNode
 from pyswarm.manager.ca.returning import READMISSION
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
@@ -73,6 +74,22 @@ class RaftMembers(Protocol):
         ...
 
 
+class _DataOnNode(NamedTuple):
+    """The data that becomes unreachable if a node is removed. The texts are lists for messages, and may be
+    empty."""
+
+    #: The slots that keep data on the node.
+    slots: str
+    #: Whether all managers can keep the records of that data after the removal.
+    is_kept: bool
+    #: The lost volumes of other nodes whose last standby or backup is on the node.
+    lost_volumes: str
+    #: The other volumes whose last standby or backup is on the node.
+    intact_volumes: str
+    #: The backups whose only copy is on the node.
+    backups: Sequence[Backup]
+
+
 class NodeHandlers:
     """Handles the calls that update, remove and readmit nodes. Runs on the leader only, except for ``shown``."""
 
@@ -101,8 +118,8 @@ class NodeHandlers:
             leader = None
         leads = leader is not None and leader.node_id == node.id
         # A follower has a stream to the leader only. Without a leader it asks all managers for their votes.
-        knows = self._managers is not None and (self._raft.is_leader or leader is None)
-        connected = self._managers is None or not knows or self._managers.is_reachable(node.id)
+        knows_reachability = self._managers is not None and (self._raft.is_leader or leader is None)
+        connected = self._managers is None or not knows_reachability or self._managers.is_reachable(node.id)
         reachable = leads or (connected and not node.status.is_away)
         status = replace(
             node.manager_status, leader=leads, reachability="reachable" if reachable else "unreachable"
@@ -128,7 +145,7 @@ class NodeHandlers:
                 return node
             require_version(node, version)
             if spec.role is NodeRole.MANAGER and node.spec.role is not NodeRole.MANAGER:
-                self._require_reader(node)
+                self._require_readable_format(node)
             # A promoted node gets its manager status once it has joined Raft's members.
             status = node.manager_status if spec.role is NodeRole.MANAGER else None
             changed = replace(node, spec=spec, manager_status=status)
@@ -150,7 +167,7 @@ class NodeHandlers:
                 about.hostname, node.underlay_addr, _MANAGER_PORT, public_addr(about), encrypted=encrypted
             )
 
-    def _require_reader(self, node: Node) -> None:
+    def _require_readable_format(self, node: Node) -> None:
         """Raises FailedPrecondition for a node whose release cannot read what managers store. If its agent has not
         reported the release yet, the node itself notices when it becomes a manager."""
         description = node.description
@@ -190,56 +207,38 @@ class NodeHandlers:
         leader's loops give up the node's tasks and replace them later, as they may be too many for one change.
         """
         now = timestamp(self._clock.now())
-        counted_out = await self._count_out_lost_manager(ref, force=force)
+        former_member_id = await self._remove_lost_manager_from_raft(ref, force=force)
 
         def build(tx: Transaction) -> list[str]:
             node = tx.view.nodes.find(ref)
-            if _is_manager(node) and node.id != counted_out:
+            if _is_manager(node) and node.id != former_member_id:
                 raise FailedPrecondition(_still_a_manager(node) + self._failover_advice(tx.view, node))
             backups = redundancy.only_on(tx.view, node.id)
-            has_backups = f"node {node.id} has the only copy of {records.summary(backups)}"
             if node.status.state is not NodeState.DOWN and not force:
-                drain = quoted_command("pyswarm node update --availability drain --move-data --wait", node.id)
-                can_copy = backups and tx.can_store(features.BACKUP_COPIES)
-                advice = (
-                    f". It has the only copy of {records.summary(backups)}: run {drain} first" if can_copy else ""
-                )
-                raise FailedPrecondition(f"node {node.id} is not down and can't be removed{advice}")
-            slots, keeps_data = slots_of_node(tx.view, node.id), tx.can_store(features.KEPT_VOLUMES)
-            needed, spare = (last_copies_on(tx.view, node.id, of_lost=is_lost) for is_lost in (True, False))
-            if slots and not force and (advice := self._failover_advice(tx.view, node)):
+                raise FailedPrecondition(_not_down(tx, node, backups))
+            data = _DataOnNode(
+                slots=slots_of_node(tx.view, node.id),
+                is_kept=tx.can_store(features.KEPT_VOLUMES),
+                lost_volumes=last_copies_on(tx.view, node.id, of_lost=True),
+                intact_volumes=last_copies_on(tx.view, node.id, of_lost=False),
+                backups=backups,
+            )
+            if data.slots and not force and (advice := self._failover_advice(tx.view, node)):
                 raise FailedPrecondition(
-                    f"node {node.id} has the data of {slots}{advice}. After --force, {_outlook(keeps_data)}"
+                    f"node {node.id} has the data of {data.slots}{advice}. "
+                    f"After --force, {_fate_of_slots(data.is_kept)}"
                 )
             cluster = cluster_of(tx.view)
             tx.update(replace(cluster, removed_nodes={**removals_to_keep(cluster, now), node.id: now}))
             seen_at = down_since(tx.view, node) if node.status.is_away else now
-            forget_node(tx, node.id, RemovedNode(node.description.hostname, seen_at) if keeps_data else None)
+            forget_node(tx, node.id, RemovedNode(node.description.hostname, seen_at) if data.is_kept else None)
             tx.delete(node)
             # The remedies have to be worded for the swarm without the node, so these checks come last. An error
             # discards the changes.
-            has_data, remedies = f"node {node.id} has the data of {slots}", remedies_of_node(tx.view, node.id)
-            has_copies = f"node {node.id} has the last standby or backup of"
-            if slots and not force:
-                raise FailedPrecondition(
-                    f"{has_data}. After --force, {'; '.join([_outlook(keeps_data), *remedies])}"
-                )
-            if needed and not force:
-                raise FailedPrecondition(
-                    f"{has_copies} the lost volume {needed}: bring its host back, or remove it with --force"
-                )
-            if backups and not force:
-                raise FailedPrecondition(
-                    f"{has_backups}: start its host or let it join again, so that another host gets a copy, or "
-                    f"give that up with {quoted_command('pyswarm node rm --force', node.id)}"
-                )
-            notes = [f"{has_data}: {_outlook(keeps_data)}"] if slots else []
-            if remedies and not slots:
-                notes.append(f"node {node.id} has the data of removed services, which a Compose project waits for")
-            notes += remedies
-            notes += [f"{has_copies} the lost volume {needed}"] if needed else []
-            notes += [f"{has_backups}, which cannot be read until its host joins again"] if backups else []
-            return notes + ([f"{has_copies} {spare}"] if spare else [])
+            remedies = remedies_of_node(tx.view, node.id)
+            if not force:
+                _require_no_needed_data(node.id, data, remedies)
+            return _removal_warnings(node.id, data, remedies)
 
         return await self._store.update(build, reason="node remove")
 
@@ -269,7 +268,7 @@ class NodeHandlers:
 
         return object_reply(self.shown(await self._store.update(build, reason="node readmit")))
 
-    async def _count_out_lost_manager(self, ref: str, *, force: bool) -> str:
+    async def _remove_lost_manager_from_raft(self, ref: str, *, force: bool) -> str:
         """Removes a manager that is down from Raft's members, if ``force`` is set. Returns its ID, or an empty
         string if nothing was removed.
 
@@ -299,6 +298,54 @@ def removals_to_keep(cluster: Cluster, now: datetime) -> dict[str, datetime]:
     return dict([entry for entry in removed[:-REMOVALS_KEPT] if entry[1] > oldest] + removed[-REMOVALS_KEPT:])
 
 
+def _not_down(tx: Transaction, node: Node, backups: Sequence[Backup]) -> str:
+    """Returns the error message for the removal of a node that is not down. ``backups`` are only on that node."""
+    message = f"node {node.id} is not down and can't be removed"
+    if not backups or not tx.can_store(features.BACKUP_COPIES):
+        return message
+    drain = quoted_command("pyswarm node update --availability drain --move-data --wait", node.id)
+    return f"{message}. It has the only copy of {records.summary(backups)}: run {drain} first"
+
+
+def _require_no_needed_data(node_id: str, data: _DataOnNode, remedies: list[str]) -> None:
+    """Raises FailedPrecondition if the node has data of slots, the last copy of a lost volume, or the only copy of
+    a backup."""
+    if data.slots:
+        consequences = "; ".join([_fate_of_slots(data.is_kept), *remedies])
+        raise FailedPrecondition(f"node {node_id} has the data of {data.slots}. After --force, {consequences}")
+    if data.lost_volumes:
+        raise FailedPrecondition(
+            f"node {node_id} has the last standby or backup of the lost volume {data.lost_volumes}: "
+            "bring its host back, or remove it with --force"
+        )
+    if data.backups:
+        raise FailedPrecondition(
+            f"node {node_id} has the only copy of {records.summary(data.backups)}: start its host or let it join "
+            "again, so that another host gets a copy, or give that up with "
+            f"{quoted_command('pyswarm node rm --force', node_id)}"
+        )
+
+
+def _removal_warnings(node_id: str, data: _DataOnNode, remedies: list[str]) -> list[str]:
+    """Returns the warnings about the data that was on a removed node, with the ``remedies`` for its volumes."""
+    warnings = []
+    if data.slots:
+        warnings.append(f"node {node_id} has the data of {data.slots}: {_fate_of_slots(data.is_kept)}")
+    elif remedies:
+        warnings.append(f"node {node_id} has the data of removed services, which a Compose project waits for")
+    warnings += remedies
+    if data.lost_volumes:
+        warnings.append(f"node {node_id} has the last standby or backup of the lost volume {data.lost_volumes}")
+    if data.backups:
+        warnings.append(
+            f"node {node_id} has the only copy of {records.summary(data.backups)}, which cannot be read until its "
+            "host joins again"
+        )
+    if data.intact_volumes:
+        warnings.append(f"node {node_id} has the last standby or backup of {data.intact_volumes}")
+    return warnings
+
+
 def _still_a_manager(node: Node) -> str:
     return (
         f"node {node.id} is a cluster manager and is a member of the raft cluster. "
@@ -306,7 +353,7 @@ def _still_a_manager(node: Node) -> str:
     )
 
 
-def _outlook(keeps_data: bool) -> str:
+def _fate_of_slots(keeps_data: bool) -> str:
     """Returns words for a message that say what becomes of the slots with data on a removed node."""
     if not keeps_data:
         return "these slots start on other nodes without their data, as not all managers are known to be upgraded"

@@ -50,7 +50,9 @@ class NotifyControl:
         """
         await wait_until_readable(self._store, self._raft, request.stale)
         stored = stored_in(self._store.view)
-        shown = Notifications(targets=tuple(replace(each, url=f"{each.scheme}://") for each in stored.targets))
+        shown = Notifications(
+            targets=tuple(replace(target, url=f"{target.scheme}://") for target in stored.targets)
+        )
         is_silent = stored.is_silent(timestamp(self._clock.now()))
         return object_reply(replace(shown, silent_until=stored.silent_until) if is_silent else shown)
 
@@ -66,10 +68,10 @@ class NotifyControl:
             raise InvalidArgument(f"cannot add {new.name}: {error}")
 
         def added(stored: Notifications) -> Notifications:
-            others = [each for each in stored.targets if each.name != new.name]
+            others = [target for target in stored.targets if target.name != new.name]
             if len(others) >= MAX_TARGETS:
                 raise FailedPrecondition(f"the swarm has {MAX_TARGETS} targets, which is the limit: remove one")
-            return replace(stored, targets=tuple(sorted([*others, new], key=lambda each: each.name)))
+            return replace(stored, targets=tuple(sorted([*others, new], key=lambda target: target.name)))
 
         await change(self._store, added)
         return pb.Empty()
@@ -84,7 +86,7 @@ class NotifyControl:
 
         def removed(stored: Notifications) -> Notifications:
             target = _find(stored, request.name)
-            left = replace(stored, targets=tuple(each for each in stored.targets if each != target))
+            left = replace(stored, targets=tuple(other for other in stored.targets if other != target))
             left = left.without_queued(target.name, stored.queued_for(target.name))
             return left if left.receivers else replace(left, alerts=())
 

@@ -61,7 +61,7 @@ class OperationControl:
         """Returns an operation with its progress, for clients. While the operation waits for child operations, the
         step and the progress of one child are shown.
         """
-        parts = _parts(view, op) if not op.state.ended else []
+        parts = _running_children(view, op) if not op.state.ended else []
         shown = min(parts, key=lambda part: bool(self._progress(part.id).waits_for), default=op)
         step = op.step if shown is op else f"{steps.title(shown)}: {shown.step}"
         return OperationStatus(operation=replace(op, step=step, data=b""), progress=self._progress(shown.id))
@@ -79,7 +79,7 @@ class OperationControl:
             tx.update(steps.cancelled(op))
             if op.spec.kind == standby_change.KIND and op.state is OperationState.RUNNING:
                 standby_change.undo(tx, op)
-            for part in _parts(tx.view, op):
+            for part in _running_children(tx.view, op):
                 if not part.is_committed:
                     tx.update(steps.cancelled(part))
             return replace(tx.view.operations.find(op.id), data=b"")
@@ -136,6 +136,6 @@ class OperationControl:
         return volume
 
 
-def _parts(view: View, op: Operation) -> list[Operation]:
+def _running_children(view: View, op: Operation) -> list[Operation]:
     """Returns the running child operations of an operation."""
     return [o for o in view.operations.values() if o.spec.parent == op.id and o.state is OperationState.RUNNING]

@@ -30,27 +30,27 @@ def in_order_of(present: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
     network.
     """
     template = spec.task_template
-    container = _container(present.task_template.container_spec, template.container_spec)
+    container = _container_in_order_of(present.task_template.container_spec, template.container_spec)
     if container is not template.container_spec:
         spec = replace(spec, task_template=replace(template, container_spec=container))
     before, endpoint = present.endpoint_spec, spec.endpoint_spec
-    if before is not None and endpoint is not None and _same(before.ports, endpoint.ports, _port):
+    if before is not None and endpoint is not None and _has_same_items(before.ports, endpoint.ports, _port):
         spec = replace(spec, endpoint_spec=replace(endpoint, ports=before.ports))
     return spec
 
 
-def _container(present: ContainerSpec, spec: ContainerSpec) -> ContainerSpec:
-    kept = {
-        name: before
-        for name, key in _UNORDERED
-        if (before := getattr(present, name)) != (after := getattr(spec, name)) and _same(before, after, key)
-    }
+def _container_in_order_of(present: ContainerSpec, spec: ContainerSpec) -> ContainerSpec:
+    kept = {}
+    for name, key in _UNORDERED:
+        before, after = getattr(present, name), getattr(spec, name)
+        if before != after and _has_same_items(before, after, key):
+            kept[name] = before
     return replace(spec, **kept) if kept else spec
 
 
-def _same(one: tuple[Any, ...], other: tuple[Any, ...], key: Callable[[Any], Any]) -> bool:
+def _has_same_items(first: tuple[Any, ...], second: tuple[Any, ...], key: Callable[[Any], Any]) -> bool:
     """Returns whether two tuples have the same items, in any order."""
-    return sorted(one, key=key) == sorted(other, key=key)
+    return sorted(first, key=key) == sorted(second, key=key)
 
 
 def _port(port: PortConfig) -> tuple[str, int, int, str, str]:

@@ -74,13 +74,16 @@ def _needing_for_domains(view: View, file: Secret | Config) -> list[Service]:
     """Returns the services whose update may still be rolled back to a spec that names this secret for its
     domains.
     """
-    return [
-        service
-        for service in (view.services.values() if isinstance(file, Secret) else ())
-        if (is_active(service) or is_halted(service))
-        and service.previous_spec is not None
-        and any(labels_of(service.previous_spec).get(label) == file.spec.name for label in DOMAIN_SECRET_LABELS)
-    ]
+    if not isinstance(file, Secret):
+        return []
+    found = []
+    for service in view.services.values():
+        if not (is_active(service) or is_halted(service)) or service.previous_spec is None:
+            continue
+        labels = labels_of(service.previous_spec)
+        if any(labels.get(label) == file.spec.name for label in DOMAIN_SECRET_LABELS):
+            found.append(service)
+    return found
 
 
 def _check_for_domains(view: View, file: Secret | Config, data: bytes, stack: str) -> None:
@@ -253,7 +256,7 @@ class FileControl:
         Scripts remove the old secret as soon as the new tasks run, which is before the update is complete.
         """
         until_s = self._clock.monotonic() + min(MONITOR_WAIT_S, limit_s)
-        while self._clock.monotonic() < until_s and _is_almost_free(self._store.view, kind, ref):
+        while self._clock.monotonic() < until_s and _is_needed_only_by_ending_updates(self._store.view, kind, ref):
             await self._clock.sleep(_POLL_S)
 
     @contextmanager
@@ -267,7 +270,7 @@ class FileControl:
             tx.update(replace(file_versions(tx.view, kind, file_id)[-1], deployed_digest=digest))
 
 
-def _is_almost_free(view: View, kind: FileKind, ref: str) -> bool:
+def _is_needed_only_by_ending_updates(view: View, kind: FileKind, ref: str) -> bool:
     """Returns whether a secret or config is needed only for the rollback of updates that have replaced all their
     tasks.
     """

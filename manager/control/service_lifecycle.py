@@ -45,7 +45,7 @@ class ServiceLifecycle:
 
         def build(tx: Transaction) -> list[Task]:
             service = _own_service(tx.view, request.ref)
-            tasks = _with_process(tx.view, service)
+            tasks = _tasks_with_process(tx.view, service)
             if grace_ns is not None:
                 require_format(_nodes_of(tx.view, tasks), features.STOPPED_SERVICES, "a kill or a timeout")
             if service.stopped is None:
@@ -80,7 +80,7 @@ class ServiceLifecycle:
         if not 0 < request.signal <= signal.SIGRTMAX:
             raise InvalidArgument(f"invalid signal: {request.signal}")
         view = self._store.view
-        tasks = _with_process(view, _own_service(view, request.ref))
+        tasks = _tasks_with_process(view, _own_service(view, request.ref))
         for task in tasks:
             require_rights_of(view, task)
         require_format(_nodes_of(view, tasks), features.STOPPED_SERVICES, "sending a signal")
@@ -136,7 +136,7 @@ def _own_service(view: View, ref: str) -> Service:
     return service
 
 
-def _with_process(view: View, service: Service) -> list[Task]:
+def _tasks_with_process(view: View, service: Service) -> list[Task]:
     tasks = view.tasks.by_service(service.id)
     return [task for task in tasks if task.status.has_process and is_on_live_node(view, task)]
 

@@ -125,12 +125,13 @@ class ServiceControl:
         """Gives a service a new spec, rolls it back to its previous spec, or restarts its tasks, as the request
         says. Returns the service with warnings.
         """
-        target, auth = (request.ref, request.version), (request.registry_auth, request.registry_auth_from)
+        ref, version = request.ref, request.version
+        auth, auth_from = request.registry_auth, request.registry_auth_from
         if request.rollback:
-            stored = await self._changes.rollback(*target, *auth)
+            stored = await self._changes.rollback(ref, version, auth, auth_from)
             return _reply(stored, list(kept_standbys(callers_view(self._store.view), stored.service)))
         if request.restart:
-            return _reply(await self._changes.restart(*target))
+            return _reply(await self._changes.restart(ref, version))
         spec = decoded(request.spec, ServiceSpec)
         present = callers_view(self._store.view).services.find(request.ref)
         await self._mounted.require(spec, present)
@@ -142,7 +143,7 @@ class ServiceControl:
             may_resolve=bool(request.registry_auth_from),
         )
         warnings = [*warnings, *await self._record_existing(spec, present)]
-        stored = await self._changes.update(*target, spec, *auth)
+        stored = await self._changes.update(ref, version, spec, auth, auth_from)
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
 
     @handles(calls.REMOVE_SERVICE)

@@ -96,7 +96,7 @@ class StackCheck:
         None if all would be accepted.
         """
         await self._raft.read_barrier()
-        if refusal := _unaware_of_move(callers_view(self._store.view), services):
+        if refusal := _refusal_if_unaware_of_move(callers_view(self._store.view), services):
             return refusal
         failure = await first_failure(_spec_checks(callers_view(self._store.view), networks, services))
         tx = Transaction(self._store.view, timestamp(self._clock.now()))
@@ -117,16 +117,16 @@ class StackCheck:
                 for spec in services
             ),
         ]
-        newest = 1
+        required_format = 1
         for position, (kind, name, put) in enumerate(steps):
             if failure is not None and position == failure[0]:
                 return StackRefusal(kind, name, str(failure[1]))
             await slices.pause()
             try:
                 needed = format_of(put())
-                if needed > newest:
-                    newest = needed
-                    await self._store.require_readers(newest)
+                if needed > required_format:
+                    required_format = needed
+                    await self._store.require_readers(required_format)
             except ContainerNameConflict:
                 # The container may just have been removed. The service will wait for its name.
                 continue
@@ -139,7 +139,7 @@ class StackCheck:
         return StackRefusal("service", refused[0].name, str(refused[1])) if refused else None
 
 
-def _unaware_of_move(view: View, services: Sequence[ServiceSpec]) -> StackRefusal | None:
+def _refusal_if_unaware_of_move(view: View, services: Sequence[ServiceSpec]) -> StackRefusal | None:
     """Returns a refusal if a spec belongs to a project that has moved in from Docker Compose, but lacks the label
     that shows this; else None.
 
@@ -184,11 +184,11 @@ def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str], i
     stack = spec.labels.get(STACK_LABEL, "")
     for use in missing_files(visible, spec):
         if use.key not in made:
-            made[use.key] = _add_file(tx, use.kind, use.name, stack)
+            made[use.key] = _add_placeholder(tx, use.kind, use.name, stack)
     labels = read_spec(spec)
     for name in (labels.certificate, labels.options.auth):
         if name and tx.view.secrets.by_name(name) is None:
-            _add_file(tx, "secret", name, stack)
+            _add_placeholder(tx, "secret", name, stack)
     spec = _with_file_ids(spec, made)
     if present is None:
         service = add_service(tx, spec, NewService(new_id(), new_id(), tx.now, GivenAuth(), is_upgraded))
@@ -214,7 +214,7 @@ def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str], i
     return service
 
 
-def _add_file(tx: Transaction, kind: FileKind, name: str, stack: str) -> str:
+def _add_placeholder(tx: Transaction, kind: FileKind, name: str, stack: str) -> str:
     """Adds to the trial transaction a placeholder for a secret or config that the deployment will create before
     its services. The real payload is checked then.
 

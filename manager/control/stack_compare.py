@@ -68,15 +68,15 @@ class StackComparison:
         # All nodes are asked for an image, so services with the same build share the answer.
         distinct = {_build_of(service): service for service in services}
         settled = await asyncio.gather(
-            *(self._copies.settle(each.spec, each, typed_at, resolve=True) for each in distinct.values())
+            *(self._copies.settle(service.spec, service, typed_at, resolve=True) for service in distinct.values())
         )
         newest = {build: found.spec.pyswarm for build, found in zip(distinct, settled, strict=True)}
-        return [
-            service.spec.name
-            for service in services
-            if (extras := newest[_build_of(service)]).image_rebuilt
-            and extras.image_key != service.spec.pyswarm.image_key
-        ]
+        rebuilt = []
+        for service in services:
+            extras = newest[_build_of(service)]
+            if extras.image_rebuilt and extras.image_key != service.spec.pyswarm.image_key:
+                rebuilt.append(service.spec.name)
+        return rebuilt
 
 
 def _build_of(service: Service) -> tuple[str, str]:

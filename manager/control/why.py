@@ -75,7 +75,7 @@ class WhyControl:
             if waits(newest):
                 if len(found) < MAX_EXPLAINED:
                     snapshot = snapshot or await take_snapshot(self._store.view, view, slices)
-                    own = _waiting(why_task(newest, snapshot), own, last_failures(tasks))
+                    own = _diagnosis_of_waiting(why_task(newest, snapshot), own, last_failures(tasks))
                 else:
                     more += 1
                     continue
@@ -85,7 +85,7 @@ class WhyControl:
                 found.append(own)
             else:
                 more += 1
-        advice = [*service_notes(view, service.id), *await self._lost_hosts(view, service)]
+        advice = [*service_notes(view, service.id), *await self._advice_on_lost_hosts(view, service)]
         diagnosis = ServiceDiagnosis(
             service_id=service.id,
             service_name=service.spec.name,
@@ -97,7 +97,7 @@ class WhyControl:
         )
         return object_reply(diagnosis)
 
-    async def _lost_hosts(self, view: View, service: Service) -> list[str]:
+    async def _advice_on_lost_hosts(self, view: View, service: Service) -> list[str]:
         """Returns, for each host that is down, the advice that ``pyswarm status`` gives for this service. The
         advice is an empty string for a host that the service does not need.
         """
@@ -107,7 +107,7 @@ class WhyControl:
         return [service_advice(view, plan, service.id) for plan in plans]
 
 
-def _waiting(placing: TaskDiagnosis, own: TaskDiagnosis | None, failures: str) -> TaskDiagnosis:
+def _diagnosis_of_waiting(placing: TaskDiagnosis, own: TaskDiagnosis | None, failures: str) -> TaskDiagnosis:
     """Returns the diagnosis for a task that has no node yet: the scheduler's diagnosis ``placing``, with the
     slot's earlier ``failures`` appended.
 

@@ -231,7 +231,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "redirect-becomes-a-domain",
         "a limited user needs a grant to serve what was a redirect",
         "require_own_domains",
-        " or each.name in no_longer_redirects",
+        " or domain.name in no_longer_redirects",
         "",
         f"{_CLAIMS}::test_a_limited_operator_needs_a_grant_to_serve_a_redirect",
     ),

@@ -21,8 +21,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "proxy-displaces-a-program",
         "the first domain is refused while a host's program has the proxy's ports",
         "require_proxy_ports",
-        "in hosts if starts_proxy else ():",
-        "in ():",
+        "    if starts_proxy:\n",
+        "    if False:\n",
         f"{_CLAIMS}::test_only_hosts_that_would_run_the_proxy_need_its_ports",
     ),
     safeguard(

@@ -174,7 +174,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "hosts-resources",
         "options that take from the host's own processes need a permission",
         "_check_service",
-        "sorted(set(_at_the_hosts_cost(spec, view)) - kept)",
+        "sorted(set(_host_resource_options(spec, view)) - kept)",
         "()",
         _RULES,
     ),
@@ -229,9 +229,9 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "volumes-without-a-label",
         "a deployment adopts no volume that an operator could have filled",
-        "_suspected",
-        "for stack, name in heads if stack in others}",
-        "for stack, name in heads if False}",
+        "_suspected_owners",
+        "for stack, name in candidates if stack in others}",
+        "for stack, name in candidates if False}",
         _RULES,
     ),
     safeguard(
@@ -253,7 +253,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "engines-asked-for-admins",
         "an admin's deployment is compared with the engines' volumes",
-        "MountedVolumes.refused",
+        "MountedVolumes._require_rights",
         "require_no_adoption(self._store.view, spec, before, volumes)",
         "pass",
         _EXAMPLES,

@@ -30,7 +30,7 @@ _KINDS = {
 MAX_NAME_CHARS = 128
 
 
-class _Named(msgspec.Struct):
+class _SpecName(msgspec.Struct):
     """The only part of a spec that is read here."""
 
     name: str = msgspec.field(name="Name", default="")
@@ -44,7 +44,7 @@ class AuditedRequest:
     """
 
     def __init__(self, method: str, request: Any, origin: Origin, manager: str = "") -> None:
-        verb, kind = _parts(method)
+        verb, kind = _verb_and_kind(method)
         self._action, self._kind = verb, kind
         self._request = request
         self._origin = origin
@@ -60,7 +60,7 @@ class AuditedRequest:
     def note(self, tx: Transaction) -> bytes:
         """Returns the encoded audit event that is stored in the same log entry as the transaction."""
         changed = _main_object(tx, self._kind)
-        name, object_id = (name_of(changed), changed.id) if changed is not None else (self._named(), "")
+        name, object_id = (name_of(changed), changed.id) if changed is not None else (self._name_in_request(), "")
         time_ns = round(tx.now.timestamp() * 10**9)
         return msgspec.msgpack.encode(self._event(time_ns, name, object_id, "ok"))
 
@@ -68,7 +68,7 @@ class AuditedRequest:
         """Returns the audit event for a request that failed or stored nothing. ``result`` is ``ok`` or the code of
         an error.
         """
-        return self._event(time_ns, self._named(), "", result)
+        return self._event(time_ns, self._name_in_request(), "", result)
 
     def _event(self, time_ns: int, name: str, object_id: str, result: str) -> ClusterEvent:
         event = ClusterEvent(
@@ -80,13 +80,13 @@ class AuditedRequest:
         )
         return attributed(event, self._origin, self._manager, result)
 
-    def _named(self) -> str:
+    def _name_in_request(self) -> str:
         """Returns the name or ID by which the request refers to its object, or an empty string if it has none."""
         for field in ("ref", "name", "exec_id"):
             if given := getattr(self._request, field, ""):
                 return str(given)
         try:
-            return msgspec.msgpack.decode(spec_part(getattr(self._request, "spec", b"")), type=_Named).name
+            return msgspec.msgpack.decode(spec_part(getattr(self._request, "spec", b"")), type=_SpecName).name
         except msgspec.MsgspecError:
             return ""
 
@@ -99,7 +99,7 @@ def attributed(event: ClusterEvent, origin: Origin, manager: str, result: str) -
     return msgspec.structs.replace(event, attributes={key: value for key, value in found.items() if value})
 
 
-def _parts(method: str) -> tuple[str, str]:
+def _verb_and_kind(method: str) -> tuple[str, str]:
     """Splits a method's name into its verb and its kind of object, both in lower case."""
     found = _METHOD.fullmatch(method)
     return (found[1].lower(), found[2].lower()) if found else (method.lower(), "")
@@ -111,5 +111,7 @@ def _main_object(tx: Transaction, kind: str) -> Stored | None:
     That is the object which the request is about. The transaction may also change other kinds: a service may get a
     network, or release volumes.
     """
-    old, new = next(tx.changed(kind), (None, None)) if kind in KINDS else (None, None)
+    if kind not in KINDS:
+        return None
+    old, new = next(tx.changed(kind), (None, None))
     return new if new is not None else old

@@ -46,23 +46,23 @@ class AuditTrail:
         """Queues the note of a request that changed nothing in the store. Equal notes within a second become one
         note with a count.
         """
-        if is_refusal(event) and _alike(event) not in self._waiting:
+        if is_refusal(event) and _key_without_time(event) not in self._waiting:
             who = event.attributes.get("who", "")
             self._refusals[who] += 1
             if self._refusals[who] > MAX_WAITING:
                 event = _without_details(event)
-        alike = _alike(event)
-        first, count = self._waiting.get(alike, (event, 0))
+        note_key = _key_without_time(event)
+        first, count = self._waiting.get(note_key, (event, 0))
         if not self._waiting:
             self._owner.spawn(self._store_later(), "notes")
-        self._waiting[alike] = (first, count + 1)
+        self._waiting[note_key] = (first, count + 1)
 
     async def _store_later(self) -> None:
         await self._clock.sleep(COLLECT_S)
         await self._flush()
 
     async def _flush(self) -> None:
-        events, self._waiting = [_counted(*noted) for noted in self._waiting.values()], {}
+        events, self._waiting = [_with_count(*noted) for noted in self._waiting.values()], {}
         self._refusals.clear()
         notes = [msgspec.msgpack.encode(event) for event in events]
         try:
@@ -79,7 +79,7 @@ class AuditTrail:
         """
         await self._flush()
         wanted = dict(filters)
-        since_ns, until_ns = _moment(wanted.pop("since", ())), _moment(wanted.pop("until", ()))
+        since_ns, until_ns = _parse_time_ns(wanted.pop("since", ())), _parse_time_ns(wanted.pop("until", ()))
         found = []
         for note in self._store.notes:
             event = msgspec.msgpack.decode(note, type=ClusterEvent)
@@ -93,7 +93,7 @@ class AuditTrail:
         await self._owner.stop()
 
 
-def _alike(event: ClusterEvent) -> bytes:
+def _key_without_time(event: ClusterEvent) -> bytes:
     """Returns a key that is the same for events which differ only in their time."""
     return msgspec.msgpack.encode(replace(event, time_ns=0))
 
@@ -103,11 +103,11 @@ def _without_details(event: ClusterEvent) -> ClusterEvent:
     return ClusterEvent(type="system", action="other", id="", time_ns=event.time_ns, attributes=kept)
 
 
-def _counted(event: ClusterEvent, count: int) -> ClusterEvent:
+def _with_count(event: ClusterEvent, count: int) -> ClusterEvent:
     return event if count == 1 else replace(event, attributes={**event.attributes, "count": str(count)})
 
 
-def _moment(given: Sequence[str]) -> int:
+def _parse_time_ns(given: Sequence[str]) -> int:
     """Parses the value of a ``since`` or ``until`` filter as nanoseconds. Returns 0 if the filter is not given."""
     text = given[0] if given else "0"
     if not is_number(text) or len(text) > 20:

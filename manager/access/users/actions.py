@@ -61,7 +61,7 @@ class UserActions:
             if not access.ca_cert:
                 ca_cert, ca_key = create_authority(cluster.id, self._now())
                 access = replace(access, ca_cert=ca_cert, ca_key=ca_key)
-            new, certificate = self._certified(
+            new, certificate = self._certify_user(
                 cluster.id, access, replace(wanted, created_at=self._now()), csr_pem
             )
             made = UserCertificate(user=new, certificate=certificate, ca=access.ca_cert)
@@ -88,7 +88,7 @@ class UserActions:
             )
             certificate = b""
             if csr_pem:
-                changed, certificate = self._certified(cluster.id, access, changed, csr_pem)
+                changed, certificate = self._certify_user(cluster.id, access, changed, csr_pem)
             users = tuple(changed if user is former else user for user in access.users)
             made = UserCertificate(user=changed, certificate=certificate, ca=access.ca_cert)
             return replace(access, users=users), made
@@ -140,15 +140,15 @@ class UserActions:
         )
         return UserCertificate(certificate=certificate.public_bytes(Encoding.PEM), ca=cluster.access.ca_cert)
 
-    def _certified(self, cluster_id: str, access: Access, user: User, csr_pem: bytes) -> tuple[User, bytes]:
+    def _certify_user(self, cluster_id: str, access: Access, user: User, csr_pem: bytes) -> tuple[User, bytes]:
         """Issues a certificate for a user. Returns the user with that certificate's fingerprint and expiry, and
         the certificate in PEM.
         """
         ca = (access.ca_cert, access.ca_key)
         certificate = certify(ca, csr_pem, user.name, cluster_id, now=self._now(), life=USER_LIFE)
-        known_by = certificate.fingerprint(hashes.SHA256()).hex()
-        known = replace(user, certificate=known_by, expires_at=certificate.not_valid_after_utc)
-        return known, certificate.public_bytes(Encoding.PEM)
+        fingerprint = certificate.fingerprint(hashes.SHA256()).hex()
+        certified = replace(user, certificate=fingerprint, expires_at=certificate.not_valid_after_utc)
+        return certified, certificate.public_bytes(Encoding.PEM)
 
     async def _change(self, build: Callable[[Cluster], tuple[Access, T]], reason: str) -> T:
         """Stores the access settings that ``build`` returns, and returns its other result. A stack that loses its
@@ -158,10 +158,10 @@ class UserActions:
         def change(tx: Transaction) -> T:
             cluster = present_cluster(tx.view)
             access, result = build(cluster)
-            lost = cluster.access.isolated_stacks - access.isolated_stacks
+            no_longer_limited = cluster.access.isolated_stacks - access.isolated_stacks
             # Revoking a user must also work while a manager runs an earlier release.
-            if lost and self._store.can_store(features.FORMERLY_LIMITED_USERS):
-                access = replace(access, formerly_limited=(*access.formerly_limited, *sorted(lost)))
+            if no_longer_limited and self._store.can_store(features.FORMERLY_LIMITED_USERS):
+                access = replace(access, formerly_limited=(*access.formerly_limited, *sorted(no_longer_limited)))
             tx.update(replace(cluster, access=access))
             return result
 

@@ -43,8 +43,8 @@ def require_allowance(user: User | None, view: View, more_bytes: int = 0) -> Non
     if user is None or not user.stacks:
         return
     services = (s for s in view.services.values() if s.spec.labels.get(STACK_LABEL) in user.stacks)
-    volumes = (volume for volume in _as_converted(view) if _is_of(volume, user))
-    total = _reserved(volumes, _demands(services, view)) + more_bytes
+    volumes = (volume for volume in _as_converted(view) if _belongs_to(volume, user))
+    total = _reserved_bytes(volumes, _demands(services, view)) + more_bytes
     if total > user.volume_allowance_bytes:
         raise PermissionDenied(
             f"the volumes of {stacks_in_words(user)} would have {human_bytes(total)}, and user {user.name} has "
@@ -72,7 +72,7 @@ def _as_converted(view: View) -> Iterator[Volume]:
     return (replace(v, settings=planned.get((v.id,), v.settings)) for v in view.volumes.values())
 
 
-def _is_of(volume: Volume, user: User) -> bool:
+def _belongs_to(volume: Volume, user: User) -> bool:
     """Returns whether a volume belongs to one of the user's stacks, by its label or else by its name."""
     if stack := volume.spec.labels.get(STACK_LABEL):
         return stack in user.stacks
@@ -85,29 +85,34 @@ def _demands(services: Iterable[Service], view: View) -> dict[str, _Demand]:
     """
     found: dict[str, _Demand] = {}
     nodes = max(len(view.nodes), 1)
-    for service in (service for service in services if service.managed_volumes):
-        slots = _slots(service)
+    for service in services:
+        if not service.managed_volumes:
+            continue
+        slots = _slot_count(service)
         # Tasks that do not follow their data may leave a volume on each node.
         copies = nodes if service.spec.mode.is_global or not follows(service.spec.pyswarm) else 1
         for slot in range(1, min(slots, _MAX_SLOTS) + 1):
             for volume in volumes_of_slot(service, service.spec, slot):
                 known = found.get(volume.name, _Demand())
-                most = nodes + (slots - _MAX_SLOTS) * copies if slot == _MAX_SLOTS else nodes
-                more = (slots - _MAX_SLOTS + 1) * copies if slot == _MAX_SLOTS else copies
+                # The last slot that is worked out also stands for all further slots.
+                further_copies = (slots - _MAX_SLOTS) * copies if slot == _MAX_SLOTS else 0
+                total_copies = min(known.copies + copies + further_copies, nodes + further_copies)
                 settings = with_options(VolumeSettings(), own_options(volume.options))
                 size_bytes = max(known.size_bytes, settings.reserved_bytes)
-                found[volume.name] = _Demand(size_bytes, min(known.copies + more, most))
+                found[volume.name] = _Demand(size_bytes, total_copies)
     return {name: demand for name, demand in found.items() if demand.size_bytes}
 
 
-def _slots(service: Service) -> int:
+def _slot_count(service: Service) -> int:
     mode = service.spec.mode
     if mode.replicated_job is not None:
         return mode.replicated_job.total_completions or 1
-    return (mode.replicated.replicas or 0) if mode.replicated is not None else 1
+    if mode.replicated is not None:
+        return mode.replicated.replicas or 0
+    return 1
 
 
-def _reserved(volumes: Iterable[Volume], demands: dict[str, _Demand]) -> int:
+def _reserved_bytes(volumes: Iterable[Volume], demands: dict[str, _Demand]) -> int:
     """Returns the bytes that the volumes reserve, together with the demanded volumes that do not exist yet."""
     total, missing = 0, {name: demand.copies for name, demand in demands.items()}
     for volume in volumes:

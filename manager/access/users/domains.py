@@ -57,7 +57,9 @@ def require_own_domains(user: User | None, service: Service, view: View) -> None
     # A certificate is for the whole name, also for the paths of other stacks.
     held = before.domains if labels.certificate == (secret.spec.name if secret is not None else "") else ()
     no_longer_redirects = set(before.domain_options.redirects) - set(labels.options.redirects)
-    claimed = [each.name for each in labels.domains if each not in held or each.name in no_longer_redirects]
+    claimed = [
+        domain.name for domain in labels.domains if domain not in held or domain.name in no_longer_redirects
+    ]
     for name in claimed:
         if not _is_granted(name, user.domains):
             update = quoted_command("pyswarm user update", user.name, option("--domain", name))
@@ -66,12 +68,15 @@ def require_own_domains(user: User | None, service: Service, view: View) -> None
             )
     # Paths of one name share its cookies, and a longer path would take the other stack's requests.
     taken = [name for name, other in sharing_names(view, service.id, claimed) if not sees(user, other, view)]
-    foreign = [each for each in view.services.values() if not sees(user, each, view)] if claimed else []
-    _require_apart_from_wildcards(user, claimed, {each for other in foreign for each in other.endpoint.domains})
+    foreign = [rival for rival in view.services.values() if not sees(user, rival, view)] if claimed else []
+    _require_apart_from_wildcards(
+        user, claimed, {domain for rival in foreign for domain in rival.endpoint.domains}
+    )
     closed = set(closed_paths(view)).difference(closed_paths(view, user))
-    for name in (*taken, *sorted(each.domain.name for each in closed if each.domain.name in claimed)):
+    taken += sorted(path.domain.name for path in closed if path.domain.name in claimed)
+    if taken:
         raise PermissionDenied(
-            f"user {user.name} may not use the domain {name}: it is in use outside {stacks_in_words(user)}"
+            f"user {user.name} may not use the domain {taken[0]}: it is in use outside {stacks_in_words(user)}"
         )
 
 
@@ -90,7 +95,9 @@ def _require_apart_from_wildcards(user: User, claimed: Iterable[str], foreign: C
                 f"serves it; {quoted_command('pyswarm user update', user.name, option('--domain', name))} by an "
                 "admin allows it"
             )
-        if is_wildcard(name) and any(wildcard_of(each) == name and Domain(each) not in foreign for each in names):
+        if is_wildcard(name) and any(
+            wildcard_of(other) == name and Domain(other) not in foreign for other in names
+        ):
             raise PermissionDenied(
                 f"user {user.name} may not use the domain {name}: "
                 f"it would share a name with a path outside {stacks_in_words(user)}"

@@ -35,6 +35,8 @@ def find_dependency(view: View, spec: ServiceSpec, name: str) -> Service | None:
     if found is None or not is_named_for_stack(name, spec):
         return found
     own, other = spec.labels[STACK_LABEL], found.spec.labels.get(STACK_LABEL, "")
-    users = view.cluster.access.users if view.cluster is not None and own != other else ()
+    if view.cluster is None or own == other:
+        return found
+    users = view.cluster.access.users
     is_hidden = any(user.role == "operator" and own in user.stacks and other not in user.stacks for user in users)
     return None if is_hidden else found

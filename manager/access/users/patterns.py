@@ -66,10 +66,10 @@ def _patterns(texts: tuple[str, ...], values: TemplateValues) -> tuple[Pattern, 
 
 
 def _pattern(text: str, values: TemplateValues, budget: StepBudget) -> Pattern:
-    if (whole := _fixed(text, values, budget)) is not None:
+    if (whole := _fixed_expansion(text, values, budget)) is not None:
         return Pattern(whole)
     for start in reversed([action.start() for action in islice(_ACTION.finditer(text), _MAX_ACTIONS)]):
-        if (head := _fixed(text[:start], values, budget)) is not None:
+        if (head := _fixed_expansion(text[:start], values, budget)) is not None:
             # The next action may trim the white space before it.
             return Pattern(head.rstrip(), "id" if _ID_ACTION.match(text, start) else "any")
     return Pattern("", "any")
@@ -88,7 +88,7 @@ def reads_labels(texts: Iterable[str], spec: ServiceSpec) -> bool:
     return False
 
 
-def _fixed(text: str, values: TemplateValues, budget: StepBudget) -> str | None:
+def _fixed_expansion(text: str, values: TemplateValues, budget: StepBudget) -> str | None:
     """Returns what a template expands to if that is the same for all tasks. Returns None otherwise, or if it
     cannot be expanded.
     """

@@ -176,7 +176,7 @@ def check_exec(user: User, service: Service, running: ServiceSpec, view: View) -
     """Raises PermissionDenied if a container of ``service``, created from the spec ``running``, has anything that
     the user could not give to a service. A process in it would have that too."""
     _check_tasks(user, running, service.spec, view)
-    for name, what in sorted(_at_the_hosts_cost(running, view)):
+    for name, what in sorted(_host_resource_options(running, view)):
         _require_permission(user, name, what)
 
 
@@ -188,12 +188,19 @@ def _check_service(user: User, old: Service | None, spec: ServiceSpec, view: Vie
     # As with the swarm's policy, a service may still be scaled when its user could not create it.
     if before is None or _changes_tasks(before, spec, view) or _ports(spec) - _ports(before):
         _check_tasks(user, spec, before, view)
-    earlier = [one for one in (before, old.previous_spec if old is not None else None) if one is not None]
-    kept = {option for one in earlier for option in _at_the_hosts_cost(one, view)}
-    for name, what in sorted(set(_at_the_hosts_cost(spec, view)) - kept):
+    earlier = [former for former in (before, old.previous_spec if old is not None else None) if former is not None]
+    kept = {option for former in earlier for option in _host_resource_options(former, view)}
+    for name, what in sorted(set(_host_resource_options(spec, view)) - kept):
         _require_permission(user, name, what)
-    known = {dependency.service for one in earlier for dependency in one.pyswarm.depends_on}
-    for dependency in spec.pyswarm.depends_on if user.stacks else ():
+    if user.stacks:
+        _require_visible_dependencies(user, spec, earlier, view)
+
+
+def _require_visible_dependencies(user: User, spec: ServiceSpec, earlier: list[ServiceSpec], view: View) -> None:
+    """Raises NotFound if ``spec`` has a new dependency that is not named for its stack, and is no service that the
+    user sees. ``earlier`` are the service's current and previous spec."""
+    known = {dependency.service for former in earlier for dependency in former.pyswarm.depends_on}
+    for dependency in spec.pyswarm.depends_on:
         name = dependency.service
         if name in known or is_named_for_stack(name, spec):
             continue
@@ -265,7 +272,8 @@ def _changes_tasks(before: ServiceSpec, spec: ServiceSpec, view: View) -> bool:
         texts += (mount.source, mount.target)
         if (options := mount.volume_options) is not None:
             texts += options.labels.values()
-            texts += options.driver_config.options.values() if options.driver_config is not None else ()
+            if options.driver_config is not None:
+                texts += options.driver_config.options.values()
     return reads_labels(texts, spec) or any(file and file.spec.templating for file in files)
 
 
@@ -279,15 +287,17 @@ def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view
         for name in sorted(permissions_of(other.spec.task_template) - _HARMLESS):
             _require_permission(user, name, f"the network of {other.spec.name}, which has {WORDS[name]},")
         for joined in possible_specs(other, view):
-            for what in _networks_of_others(user, joined, view):
+            if what := next(_networks_of_other_stacks(user, joined, view), ""):
                 raise PermissionDenied(
                     f"user {user.name} may not use the network of {other.spec.name}: that has {what}, "
                     f"which does not belong to {stacks_in_words(user)}"
                 )
-    needed = {name: WORDS[name] for name in permissions_of(template) - _HARMLESS} | _done_by_the_host(template)
+    needed = {name: WORDS[name] for name in permissions_of(template) - _HARMLESS} | _permissions_for_remote_access(
+        template
+    )
     for name, what in sorted(needed.items()):
         _require_permission(user, name, what)
-    for what in _of_others(user, template, view):
+    if what := next(_objects_of_other_stacks(user, template, view), ""):
         raise PermissionDenied(
             f"user {user.name} may not use {what}: it does not belong to {stacks_in_words(user)}"
         )
@@ -313,7 +323,7 @@ def _require_permission(user: User, name: str, what: str) -> None:
         )
 
 
-def _at_the_hosts_cost(spec: ServiceSpec, view: View) -> Iterator[tuple[str, str]]:
+def _host_resource_options(spec: ServiceSpec, view: View) -> Iterator[tuple[str, str]]:
     """Yields the spec's options that take resources or ports from the host's own processes, each as its permission
     and its description.
 
@@ -332,7 +342,7 @@ def _at_the_hosts_cost(spec: ServiceSpec, view: View) -> Iterator[tuple[str, str
             yield "host-port", f"a host's own port ({port})"
 
 
-def _done_by_the_host(spec: TaskSpec) -> dict[str, str]:
+def _permissions_for_remote_access(spec: TaskSpec) -> dict[str, str]:
     """Returns the permission that a task needs if the host's engine would connect to another machine for it, as
     ``{permission: description}``; else an empty dict.
 
@@ -350,7 +360,7 @@ def _done_by_the_host(spec: TaskSpec) -> dict[str, str]:
     return {}
 
 
-def _of_others(user: User, spec: TaskSpec, view: View) -> Iterator[str]:
+def _objects_of_other_stacks(user: User, spec: TaskSpec, view: View) -> Iterator[str]:
     """Yields a description of each secret, config and network in the task spec that the user does not see.
 
     An admin may have given a service such objects of other stacks. Its tasks then read those stacks' secrets, or
@@ -360,10 +370,10 @@ def _of_others(user: User, spec: TaskSpec, view: View) -> Iterator[str]:
         file = file_object(view, use.kind, use.id)
         if file is not None and not sees(user, file, view):
             yield f"{use.kind} {use.name}"
-    yield from _networks_of_others(user, spec, view)
+    yield from _networks_of_other_stacks(user, spec, view)
 
 
-def _networks_of_others(user: User, spec: TaskSpec, view: View) -> Iterator[str]:
+def _networks_of_other_stacks(user: User, spec: TaskSpec, view: View) -> Iterator[str]:
     for attachment in spec.networks:
         network = view.networks.get(attachment.target)
         if network is not None and not sees(user, network, view):

@@ -23,7 +23,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.paths import paths_on
 
 
-class _Use(NamedTuple):
+class _StackVolumes(NamedTuple):
     """The fact that a stack has the volumes whose names match ``names``. ``stack`` is empty for a service without
     a stack.
     """
@@ -69,11 +69,11 @@ def require_own_volumes(
         if use.stack in user.stacks:
             ranks[use.names] = max(use.rank, ranks.get(use.names, 0))
     foreign = [use for use in uses if use.stack not in user.stacks]
-    suspected = _suspected(view, on_nodes, user.stacks)
+    suspected = _suspected_owners(view, on_nodes, user.stacks)
     for mount, names in mounts:
-        rivals = (*foreign, *suspected) if _label_of(mount) else foreign
+        rivals = (*foreign, *suspected) if _stack_label_of(mount) else foreign
         is_taken = any(use.rank >= ranks.get(names, 0) and use.names.overlaps(names) for use in rivals)
-        if is_taken or not names.prefix.startswith(prefixes) or _label_of(mount) not in ("", *user.stacks):
+        if is_taken or not names.prefix.startswith(prefixes) or _stack_label_of(mount) not in ("", *user.stacks):
             raise PermissionDenied(
                 f"user {user.name} may not use volume {excerpt(mount.source)}: it does not belong to "
                 f"{stacks_in_words(user)}"
@@ -146,9 +146,9 @@ def require_no_adoption(
         return
     stack, isolated = spec.labels[STACK_LABEL], isolated_stacks(view)
     uses = {use for use in _uses(view, spec, before, on_nodes) if use.rank}
-    suspected = _suspected(view, on_nodes, (stack,))
+    suspected = _suspected_owners(view, on_nodes, (stack,))
     for mount, names in contested:
-        is_external = _label_of(mount) != stack
+        is_external = _stack_label_of(mount) != stack
         owners = sorted(use for use in (uses if is_external else uses | suspected) if use.names.overlaps(names))
         own = [use for use in owners if use.stack == stack]
         for owner in owners:
@@ -168,7 +168,7 @@ def require_no_adoption(
 
 def _uses(
     view: View, spec: ServiceSpec, before: ServiceSpec | None, on_nodes: Sequence[VolumeInfo]
-) -> Iterator[_Use]:
+) -> Iterator[_StackVolumes]:
     """Yields which stack has which volumes, before a service gets ``spec``. The sources are the specs of services
     and of their tasks, and the labels of volumes.
 
@@ -178,11 +178,11 @@ def _uses(
     # An automatic rollback restores the previous spec without any check.
     previous = [service.previous_spec for service in view.services.values()]
     for other in filter(None, (before, *others, *previous, *_running_specs(view))):
-        yield from (_Use(other.labels.get(STACK_LABEL, ""), names) for _, names in mounted_volumes(other))
+        yield from (_StackVolumes(other.labels.get(STACK_LABEL, ""), names) for _, names in mounted_volumes(other))
     stored = ((volume.spec.name, volume.spec.labels) for volume in view.volumes.values())
     for name, labels in (*stored, *((volume.name, volume.labels) for volume in on_nodes)):
         if stack := labels.get(STACK_LABEL):
-            yield _Use(stack, Pattern(name))
+            yield _StackVolumes(stack, Pattern(name))
 
 
 def _running_specs(view: View) -> Iterator[ServiceSpec]:
@@ -199,7 +199,7 @@ def _running_specs(view: View) -> Iterator[ServiceSpec]:
             yield ServiceSpec(name=task.service_name, labels=task.service_labels, task_template=task.spec)
 
 
-def _suspected(view: View, on_nodes: Sequence[VolumeInfo], own_stacks: Sequence[str]) -> set[_Use]:
+def _suspected_owners(view: View, on_nodes: Sequence[VolumeInfo], own_stacks: Sequence[str]) -> set[_StackVolumes]:
     """Returns the claims that other isolated stacks may have to volumes without a stack's label, because of the
     volumes' names. An operator of such a stack could have filled the volume.
 
@@ -208,10 +208,11 @@ def _suspected(view: View, on_nodes: Sequence[VolumeInfo], own_stacks: Sequence[
     """
     others = isolated_stacks(view).difference(own_stacks)
     unlabelled = {volume.name for volume in on_nodes if not volume.labels.get(STACK_LABEL)}
-    heads = ((name[:at], name) for name in unlabelled for at, char in enumerate(name) if char == "_")
-    return {_Use(stack, Pattern(name)) for stack, name in heads if stack in others}
+    # Each part of a name before an underscore may be the name of a stack.
+    candidates = ((name[:at], name) for name in unlabelled for at, char in enumerate(name) if char == "_")
+    return {_StackVolumes(stack, Pattern(name)) for stack, name in candidates if stack in others}
 
 
-def _label_of(mount: Mount) -> str:
+def _stack_label_of(mount: Mount) -> str:
     """Returns the stack that the mount's volume labels name, or an empty string."""
     return mount.volume_options.labels.get(STACK_LABEL, "") if mount.volume_options is not None else ""

@@ -81,11 +81,14 @@ class ProjectHistory:
         if len(request.backups) > _MAX_BACKUPS:
             raise InvalidArgument(f"a deployment can have at most {_MAX_BACKUPS} backups")
         if self._store.can_store(features.DEPLOYMENTS):
-            note, backups = _bounded(decoded(request.note, DeploymentNote)), _lines(request.backups, _MAX_BACKUPS)
+            note, backups = (
+                _truncated(decoded(request.note, DeploymentNote)),
+                _lines(request.backups, _MAX_BACKUPS),
+            )
             new = Deployment(id="", user=callers_name(self._store.view), token=request.token, note=note)
-            now = await self._snapshot(request.name)
+            snapshot = await self._snapshot(request.name)
             try:
-                await self._store.update(lambda tx: records.begin(tx, now, new, backups), reason="deployment")
+                await self._store.update(lambda tx: records.begin(tx, snapshot, new, backups), reason="deployment")
             except ChangeTooLarge as exc:
                 log.warning("a project is too large for its history", project=request.name, reason=str(exc))
         return pb.Empty()
@@ -101,15 +104,21 @@ class ProjectHistory:
         state = DeploymentState(request.state)
 
         def is_applying(view: View) -> bool:
-            present = history_of(view, request.name)[-1:]
-            return any(each.state is DeploymentState.APPLYING and each.token == request.token for each in present)
+            history = history_of(view, request.name)
+            if not history:
+                return False
+            return history[-1].state is DeploymentState.APPLYING and history[-1].token == request.token
 
         view = self._store.view
-        now = await self._snapshot(request.name, _returned_to(view, request.name)) if is_applying(view) else None
+        snapshot = None
+        if is_applying(view):
+            snapshot = await self._snapshot(request.name, _services_kept_by_rollback(view, request.name))
 
         def build(tx: Transaction) -> None:
-            if now is not None and is_applying(tx.view):
-                records.record(tx, now, state if state is DeploymentState.INCOMPLETE else DeploymentState.STARTING)
+            if snapshot is not None and is_applying(tx.view):
+                records.record(
+                    tx, snapshot, state if state is DeploymentState.INCOMPLETE else DeploymentState.STARTING
+                )
             if state in (DeploymentState.HEALTHY, DeploymentState.FAILED):
                 records.judge(tx, request.name, is_up=state is DeploymentState.HEALTHY)
             _delete_unused_files(tx, request.name)
@@ -123,8 +132,8 @@ class ProjectHistory:
         require_project(self._store.view, request.name)
 
         def build(tx: Transaction) -> None:
-            for each in history_of(tx.view, request.name):
-                tx.delete(each)
+            for deployment in history_of(tx.view, request.name):
+                tx.delete(deployment)
             _delete_unused_files(tx, request.name)
 
         await self._store.update(build, reason="history remove")
@@ -144,18 +153,20 @@ class ProjectHistory:
             return True
 
         await self._raft.read_barrier()
-        now = take_snapshot(self._store.view, project, only)
-        await self._store.update_each(now.files, add, reason="files of a deployment")
-        return now
+        snapshot = take_snapshot(self._store.view, project, only)
+        await self._store.update_each(snapshot.files, add, reason="files of a deployment")
+        return snapshot
 
 
-def _returned_to(view: View, project: str) -> set[str] | None:
+def _services_kept_by_rollback(view: View, project: str) -> set[str] | None:
     """Returns the names of the services that the latest deployment keeps if it is a rollback, and else None. A
     rollback removes the other services last.
     """
     history = history_of(view, project)
-    targets = (each for each in history if each.number == history[-1].note.rollback_to)
-    return next(({spec.name for spec in each.spec.services} for each in targets), None)
+    for deployment in history:
+        if deployment.number == history[-1].note.rollback_to:
+            return {spec.name for spec in deployment.spec.services}
+    return None
 
 
 def _delete_unused_files(tx: Transaction, project: str) -> None:
@@ -185,7 +196,7 @@ def _info(view: View, history: Sequence[Deployment], deployment: Deployment, tok
     )
 
 
-def _bounded(note: DeploymentNote) -> DeploymentNote:
+def _truncated(note: DeploymentNote) -> DeploymentNote:
     return replace(
         note,
         client=one_line(note.client, MAX_TEXT_CHARS),

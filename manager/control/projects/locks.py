@@ -71,7 +71,8 @@ class ProjectLocks:
             return pb.LockProjectReply(holder=held.holder)
         who = " on ".join(filter(None, (callers_name(view), request.client)))
         await self._grant(request.name, request.token, f"'{request.command}' of {who}", store=request.store)
-        return pb.LockProjectReply(is_half_done=any(map(is_half_done, history_of(view, request.name)[-1:])))
+        history = history_of(view, request.name)
+        return pb.LockProjectReply(is_half_done=bool(history) and is_half_done(history[-1]))
 
     @handles(calls.UNLOCK_PROJECT)
     async def unlock(self, request: pb.LockProjectRequest, _context: HandlerContext) -> pb.Empty:
@@ -112,12 +113,12 @@ class ProjectLocks:
         lock = ProjectLock(
             id=project, token=token, holder=one_line(holder, MAX_TEXT_CHARS), expires_at=now + _TIMEOUT
         )
-        self._granted = {name: each for name, each in self._granted.items() if _is_valid(each, now)}
+        self._granted = {name: granted for name, granted in self._granted.items() if _is_valid(granted, now)}
         self._granted[project] = lock
 
         def build(tx: Transaction) -> None:
-            for other in [each for each in tx.view.project_locks.values() if each.id != project]:
-                if not _is_valid(other, now):
+            for other in list(tx.view.project_locks.values()):
+                if other.id != project and not _is_valid(other, now):
                     tx.delete(other)
             if (stored := tx.view.project_locks.get(project)) is None:
                 tx.create(lock)

@@ -70,7 +70,7 @@ class ProjectRollback:
         """Returns what a rollback of the project would change. Raises the error that would stop the rollback."""
         require_project(self._store.view, request.name)
         await self._store.require_readers(features.DEPLOYMENTS)
-        plan = await self._checked(request)
+        plan = await self._checked_plan(request)
         view = self._store.view
         target = find_target(history_of(view, request.name), request.name, plan.number)
         for build in sorted(needed_builds(view, target)):
@@ -90,7 +90,7 @@ class ProjectRollback:
         replaced. A second request with ``prune`` removes only those services.
         """
         await self._locks.require(request.name, request.token)
-        plan, warnings = await self._checked(request), list[str]()
+        plan, warnings = await self._checked_plan(request), list[str]()
         if request.prune:
             plan = RollbackPlan(removed_first=plan.removed_last)
 
@@ -103,7 +103,7 @@ class ProjectRollback:
         for file in plan.files:
             method = f"{'Create' if file.is_new else 'Update'}{file.kind.capitalize()}"
             await step(method, file.name, partial(self._put_file, request.name, file))
-        for name in _in_the_way(plan):
+        for name in _removed_first(plan):
             warnings += await step(calls.REMOVE_SERVICE.name, name, partial(self._services.remove, name))
         for change in plan.services:
             view, name = self._store.view, change.wanted.name
@@ -117,7 +117,7 @@ class ProjectRollback:
             warnings += (await step(call, name, put)).warnings
         return pb.WarningsReply(warnings=warnings)
 
-    async def _checked(self, request: pb.RollbackRequest) -> RollbackPlan:
+    async def _checked_plan(self, request: pb.RollbackRequest) -> RollbackPlan:
         """Returns the plan for a rollback. Raises FailedPrecondition if it lacks an external secret or config, or
         if one of its networks or services would be refused.
         """
@@ -126,7 +126,7 @@ class ProjectRollback:
         plan = plan_rollback(view, request.name, request.number, with_data=request.with_data)
         specs = [to_store(view, step) for step in plan.services]
         _require_files(view, plan)
-        if refusal := await self._check.check(_in_the_way(plan), plan.networks, specs):
+        if refusal := await self._check.check(_removed_first(plan), plan.networks, specs):
             raise FailedPrecondition(f"cannot roll back {refusal.kind} {refusal.name}: {refusal.error}")
         return plan
 
@@ -155,11 +155,11 @@ def _restored_already(view: View, project: str, plan: RollbackPlan) -> str:
 
     A retried rollback must not restore the data again, as that would undo what was written since.
     """
-    tried = [each for each in attempts(history_of(view, project)) if each.note.rollback_to == plan.number]
+    tried = [attempt for attempt in attempts(history_of(view, project)) if attempt.note.rollback_to == plan.number]
     return restore.done_since(view, project, tried[0].created_at, plan.backups) if tried else ""
 
 
-def _in_the_way(plan: RollbackPlan) -> Iterable[str]:
+def _removed_first(plan: RollbackPlan) -> Iterable[str]:
     """Returns the names of the services that a rollback removes first. They include each service that has to be
     recreated, as a service's mode cannot be updated.
     """

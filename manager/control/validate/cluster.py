@@ -35,8 +35,8 @@ def check_dependencies(spec: ServiceSpec, spec_of: SpecOf) -> None:
     """
     check_sidecar(spec, spec_of)
     for dependency in spec.pyswarm.depends_on:
-        there = spec_of(dependency.service)
-        if dependency.condition == "completed" and there is not None and not there.mode.is_job:
+        needed = spec_of(dependency.service)
+        if dependency.condition == "completed" and needed is not None and not needed.mode.is_job:
             raise InvalidArgument(
                 f"depends-on: service {dependency.service} is no job and is never completed; "
                 "started and healthy are possible"
@@ -57,18 +57,18 @@ def _cycle(spec: ServiceSpec, spec_of: SpecOf) -> list[str]:
         found = spec if name == spec.name else spec_of(name)
         return iter([d.service for d in found.pyswarm.depends_on] if found is not None else [])
 
-    way, open_ends = [spec.name], [names(spec.name)]
+    visiting, unvisited = [spec.name], [names(spec.name)]
     done: set[str] = set()
-    while way:
-        name = next(open_ends[-1], None)
+    while visiting:
+        name = next(unvisited[-1], None)
         if name is None:
-            done.add(way.pop())
-            open_ends.pop()
+            done.add(visiting.pop())
+            unvisited.pop()
         elif name == spec.name:
-            return [*way, name]
-        elif name not in done and name not in way:
-            way.append(name)
-            open_ends.append(names(name))
+            return [*visiting, name]
+        elif name not in done and name not in visiting:
+            visiting.append(name)
+            unvisited.append(names(name))
     return []
 
 

@@ -62,8 +62,9 @@ def require_proxy_ports(view: View, service: Service, visible: View) -> None:
         if any(constraints.fits(required, node) for node in hosts):
             advice = f", or constrain its tasks to nodes with the label {PROXY_LABEL}=false"
             raise port_refusal(port, publisher, routed, service, visible, advice)
-    for node in hosts if starts_proxy else ():
-        _require_not_listening(view, node)
+    if starts_proxy:
+        for node in hosts:
+            _require_not_listening(view, node)
 
 
 def _require_not_listening(view: View, node: Node) -> None:

@@ -27,7 +27,7 @@ def check_mode(spec: ServiceSpec) -> None:
     """
     mode = spec.mode
     chosen = (mode.replicated, mode.everywhere, mode.replicated_job, mode.global_job)
-    if sum(one is not None for one in chosen) > 1:
+    if sum(setting is not None for setting in chosen) > 1:
         raise InvalidArgument("must specify only one service mode")
     if read_schedule(spec.labels) is not None and not mode.is_job:
         raise InvalidArgument("only a job can have a schedule: create it with --mode replicated-job or global-job")

@@ -59,27 +59,29 @@ def _violations(spec: ServiceSpec) -> Iterator[_Violation]:
     template = spec.task_template
     if message := too_many_values(template.placement.constraints):
         yield _Violation(message, frozenset(template.placement.constraints))
-    yield from _of_name_templates(spec)
+    yield from _name_template_violations(spec)
     expand = expander(sample_values(spec.name, spec.labels))
     # The other checks report a template that cannot be filled in.
     with suppress(InvalidArgument):
         for where, text, is_name, may_have_template in _texts(template):
             result = expand(text, where) if may_have_template else text
             if is_name and escaped(result) != result:
-                yield _Violation(f'invalid {where} "{_start(result)}": it must not have control characters', text)
+                yield _Violation(
+                    f'invalid {where} "{_escaped_excerpt(result)}": it must not have control characters', text
+                )
             elif "\0" in result:
                 # The text is not quoted, as it may be a password.
                 yield _Violation(f"invalid {where}: it must not have a NUL character", text)
 
 
-def _start(name: str) -> str:
+def _escaped_excerpt(name: str) -> str:
     """Returns the beginning of a name for an error message. Unlike ``excerpt``, it shows line ends and tabs as
     escapes, as they are what is wrong.
     """
     return excerpt(escaped(name))
 
 
-def _of_name_templates(spec: ServiceSpec) -> Iterator[_Violation]:
+def _name_template_violations(spec: ServiceSpec) -> Iterator[_Violation]:
     container = spec.task_template.container_spec
     names = (container.hostname, *(mount.source for mount in container.mounts if mount.type == "volume"))
     texts = tuple(sorted(filter(has_template, names)))

@@ -42,8 +42,8 @@ def check_process(spec: ContainerSpec) -> None:
         raise InvalidArgument(
             f"the working directory '{excerpt(spec.dir)}' is invalid, it needs to be an absolute path"
         )
-    added = {_checked(name) for name in spec.capability_add}
-    dropped = {_checked(name) for name in spec.capability_drop}
+    added = {_full_capability_name(name) for name in spec.capability_add}
+    dropped = {_full_capability_name(name) for name in spec.capability_drop}
     if both := sorted(added & dropped - {ALL_CAPABILITIES}):
         raise InvalidArgument(f"capability {both[0]} cannot be added and dropped at once")
 
@@ -55,7 +55,7 @@ def _is_signal(text: str) -> bool:
     return text.upper().removeprefix("SIG") in _SIGNALS
 
 
-def _checked(capability: str) -> str:
+def _full_capability_name(capability: str) -> str:
     """Returns a capability's full name, such as ``CAP_NET_ADMIN``. Raises InvalidArgument for an unknown
     capability.
     """

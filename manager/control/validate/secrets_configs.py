@@ -59,12 +59,15 @@ def check_references(spec: ContainerSpec) -> None:
     uses = file_uses(spec)
     for use in uses:
         _check_reference(use)
-    for one, other, path in _conflicts(uses):
-        if one.kind == other.kind:
-            names = f"{one.kind} references '{one.name}' and '{other.name}'"
-        else:
-            names = f"references to {one.kind} '{one.name}' and {other.kind} '{other.name}'"
-        raise InvalidArgument(f"{names} have a conflicting target: '{path}'")
+    conflict = next(_conflicts(uses), None)
+    if conflict is None:
+        return
+    first, second, path = conflict
+    if first.kind == second.kind:
+        names = f"{first.kind} references '{first.name}' and '{second.name}'"
+    else:
+        names = f"references to {first.kind} '{first.name}' and {second.kind} '{second.name}'"
+    raise InvalidArgument(f"{names} have a conflicting target: '{path}'")
 
 
 def _check_reference(use: FileUse) -> None:
@@ -95,6 +98,6 @@ def _conflicts(uses: tuple[FileUse, ...]) -> Iterator[tuple[FileUse, FileUse, st
     """
     # Sorted by the parts of their paths, a folder comes right before what is in it.
     placed = sorted(((tuple(use.path.split("/")), use) for use in uses), key=lambda pair: pair[0])
-    for (path, one), (other_path, other) in pairwise(placed):
+    for (path, use), (other_path, other) in pairwise(placed):
         if other_path[: len(path)] == path:
-            yield one, other, "/".join(path)
+            yield use, other, "/".join(path)

@@ -23,7 +23,9 @@ def check_sidecar(spec: ServiceSpec, spec_of: Callable[[str], ServiceSpec | None
     if not is_named_for_stack(name, spec) or (owner and owner.labels.get(STACK_LABEL) != spec.labels[STACK_LABEL]):
         why = "only services of one stack can share a network"
     else:
-        why = _conflict(spec) or (why_no_owner(owner, spec) if owner is not None else "")
+        why = _conflict(spec)
+        if not why and owner is not None:
+            why = why_no_owner(owner, spec)
     if why:
         raise InvalidArgument(f"{spec.name} cannot use the network of {excerpt(name)}: {why}")
 

@@ -225,7 +225,8 @@ def _check_policy(given: Policy) -> None:
 def check_policy(spec: ServiceSpec, given: Policy) -> None:
     """Raises PermissionDenied for the first permission that the spec needs and the swarm's policy does not
     allow."""
-    for name in sorted(policy.permissions_of(spec.task_template) - set(given.allowed)):
+    if missing := policy.permissions_of(spec.task_template) - set(given.allowed):
+        name = min(missing)
         raise PermissionDenied(
             f"{policy.WORDS[name]} is not allowed by this swarm's policy; "
             f"{quoted_command('pyswarm swarm update', option('--allow', name))} allows it"

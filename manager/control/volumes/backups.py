@@ -84,7 +84,7 @@ class VolumeBackups:
 
         def build(tx: Transaction) -> Operation:
             volume = unsent or tx.view.volumes.find(found.id)
-            _require_working(tx.view.nodes.get(volume.node_id), hostname_of(tx.view, volume))
+            _require_up_and_upgraded(tx.view.nodes.get(volume.node_id), hostname_of(tx.view, volume))
             if is_path(volume.spec.name) and volume.is_missing:
                 raise FailedPrecondition(f"{request.ref} is missing: {remedies(tx.view, volume)}")
             return create.begin(tx, volume, max_pause_s=max_pause_s, store_name=store_name)
@@ -113,7 +113,11 @@ class VolumeBackups:
         def build(tx: Transaction) -> tuple[Operation, str]:
             backup = records.find_backup(callers_view(tx.view), request.ref)
             # No further worker learns the repository's password, unless the user names one.
-            node = _named_node(tx.view, request.node) or _home(tx.view, backup) or tx.view.nodes.find(gateway_id)
+            node = (
+                _named_node(tx.view, request.node)
+                or _node_of_original(tx.view, backup)
+                or tx.view.nodes.find(gateway_id)
+            )
             if not is_download:
                 return verify.begin(tx, backup, node.id), node.id
             return read.begin(tx, backup, node.id, gateway_end(tx.view, gateway_id), request.path), node.id
@@ -141,27 +145,15 @@ class VolumeBackups:
         The restore creates a new volume, unless the request says ``replace``.
         """
         name = request.name
-        if is_path(name):
-            _check_path(request, require_caller(self._store.view, ORIGIN.get()))
-        elif len(name) < 2 or not VOLUME_NAME.fullmatch(name):
-            raise InvalidArgument(
-                f'invalid volume name "{excerpt(name)}": it must have 2 to 255 of [a-zA-Z0-9][a-zA-Z0-9_.-]'
-            )
-        check_labels(request.labels, "a volume")
+        _check_restore_request(request, self._store.view)
         # An empty label must not take the volume out of its stack.
         labels = {key: value for key, value in request.labels.items() if value or key != STACK_LABEL}
         existing = await self._volumes.named(name)
-        if is_path(name) and not request.replace:
-            # The same path on another host is other data.
-            existing = [volume for volume in existing if request.node in (volume.hostname, volume.node_id)]
         caller = require_caller(self._store.view, ORIGIN.get())
-        if caller is not None and is_path(name):
-            existing = [volume for volume in existing if sees_listed(caller, volume, self._store.view)]
+        if is_path(name):
+            existing = _paths_in_question(self._store.view, caller, request, existing)
         elif caller is not None:
-            mount = Mount(type="volume", source=name, volume_options=VolumeOptions(labels=labels))
-            container = ContainerSpec(mounts=(mount,))
-            mounting = ServiceSpec(task_template=TaskSpec(container_spec=container))
-            require_own_volumes(caller, mounting, None, self._store.view, existing)
+            _require_may_mount(self._store.view, caller, name, labels, existing)
         real = [volume for volume in existing if not _is_only_a_failed_restore(volume)]
         if request.replace and not existing:
             raise NotFound(f"there is no volume {name} to replace: check its name, or leave out --replace")
@@ -172,19 +164,12 @@ class VolumeBackups:
         def build(tx: Transaction) -> tuple[Operation, str]:
             view = tx.view
             backup = _readable_backup(view, request.backup) if request.backup else None
-            if here := next((volume for volume in real if _works(view.nodes.get(volume.node_id))), None):
+            if here := next((volume for volume in real if _is_up(view.nodes.get(volume.node_id))), None):
                 raise AlreadyExists(
                     f"volume {name} exists on {here.hostname}: choose another name, or add --replace"
                 )
-            was = backup.spec.settings if backup is not None and not is_path(name) else VolumeSettings()
-            settings = with_options(
-                VolumeSettings(size_bytes=was.size_bytes, file_system=was.file_system), request.settings
-            )
-            check_settings(view, name, settings, VolumeSettings())
-            check_new(view, name, settings)
-            if settings.size_bytes:
-                require_allowance(caller, view, settings.reserved_bytes)
-            node = _named_node(view, request.node) or _node_for(view, backup)
+            settings = _checked_settings(view, caller, request, backup)
+            node = _named_node(view, request.node) or _choose_node(view, backup)
             if is_path(name):
                 require_own_path(caller, node.id, name, view)
                 size_bytes = room_for(backup)
@@ -276,6 +261,57 @@ def _readable_backup(view: View, ref: str) -> Backup:
     return backup
 
 
+def _check_restore_request(request: pb.RestoreVolumeRequest, view: View) -> None:
+    """Raises an error if a restore's request has an invalid name or labels, or a path that the caller may not
+    restore to."""
+    name = request.name
+    if is_path(name):
+        _check_path(request, require_caller(view, ORIGIN.get()))
+    elif len(name) < 2 or not VOLUME_NAME.fullmatch(name):
+        raise InvalidArgument(
+            f'invalid volume name "{excerpt(name)}": it must have 2 to 255 of [a-zA-Z0-9][a-zA-Z0-9_.-]'
+        )
+    check_labels(request.labels, "a volume")
+
+
+def _paths_in_question(
+    view: View, caller: User | None, request: pb.RestoreVolumeRequest, existing: list[VolumeInfo]
+) -> list[VolumeInfo]:
+    """Returns those of the ``existing`` records of a path that the caller sees, and that the restore would replace
+    or collide with."""
+    if not request.replace:
+        # The same path on another host is other data.
+        existing = [volume for volume in existing if request.node in (volume.hostname, volume.node_id)]
+    if caller is not None:
+        existing = [volume for volume in existing if sees_listed(caller, volume, view)]
+    return existing
+
+
+def _require_may_mount(
+    view: View, caller: User, name: str, labels: dict[str, str], existing: Sequence[VolumeInfo]
+) -> None:
+    """Raises PermissionDenied unless a service of the caller could mount a volume with this name and labels."""
+    mount = Mount(type="volume", source=name, volume_options=VolumeOptions(labels=labels))
+    mounting = ServiceSpec(task_template=TaskSpec(container_spec=ContainerSpec(mounts=(mount,))))
+    require_own_volumes(caller, mounting, None, view, existing)
+
+
+def _checked_settings(
+    view: View, caller: User | None, request: pb.RestoreVolumeRequest, backup: Backup | None
+) -> VolumeSettings:
+    """Returns the settings of a volume that a restore creates: the size and file system of the backup's volume,
+    overridden by the request. Raises an error if they are invalid, or exceed the caller's allowance."""
+    name = request.name
+    original = backup.spec.settings if backup is not None and not is_path(name) else VolumeSettings()
+    inherited = VolumeSettings(size_bytes=original.size_bytes, file_system=original.file_system)
+    settings = with_options(inherited, request.settings)
+    check_settings(view, name, settings, VolumeSettings())
+    check_new(view, name, settings)
+    if settings.size_bytes:
+        require_allowance(caller, view, settings.reserved_bytes)
+    return settings
+
+
 def _check_path(request: pb.RestoreVolumeRequest, caller: User | None) -> None:
     """Raises an error unless the caller may restore to a host's path, and the request is valid for a path."""
     path = request.name
@@ -310,12 +346,12 @@ def _is_only_a_failed_restore(volume: VolumeInfo) -> bool:
     return volume.stored is not None and volume.stored.restore is RestoreState.FAILED and not volume.mountpoint
 
 
-def _works(node: Node | None) -> bool:
+def _is_up(node: Node | None) -> bool:
     return node is not None and not node.status.is_away
 
 
-def _require_working(node: Node | None, hostname: str) -> None:
-    if node is None or not _works(node):
+def _require_up_and_upgraded(node: Node | None, hostname: str) -> None:
+    if node is None or not _is_up(node):
         raise FailedPrecondition(f"{hostname} is down or has left the swarm: check it with 'pyswarm node ls'")
     require_upgraded(node)
 
@@ -327,24 +363,24 @@ def _named_node(view: View, ref: str) -> Node | None:
     if not ref:
         return None
     node = view.nodes.find(ref)
-    _require_working(node, ref)
+    _require_up_and_upgraded(node, ref)
     return node
 
 
-def _home(view: View, backup: Backup) -> Node | None:
+def _node_of_original(view: View, backup: Backup) -> Node | None:
     """Returns the node that has the backup's volume, or None if no node that is up has it."""
     nodes = (view.nodes.get(v.node_id) for v in view.volumes.values() if v.uid == backup.repository.volume_id)
-    return next(filter(_works, nodes), None)
+    return next(filter(_is_up, nodes), None)
 
 
-def _node_for(view: View, backup: Backup | None) -> Node:
+def _choose_node(view: View, backup: Backup | None) -> Node:
     """Chooses the node for a restored volume: the node of the backup's volume, or else the node with the fewest
     volumes. Raises NotFound if no node is active, up and upgraded.
     """
-    home = _home(view, backup) if backup is not None else None
+    home = _node_of_original(view, backup) if backup is not None else None
     counts = Counter(volume.node_id for volume in view.volumes.values())
     active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
-    nodes = [node for node in active if _works(node) and read_by(node.description) >= features.VOLUME_JOBS]
+    nodes = [node for node in active if _is_up(node) and read_by(node.description) >= features.VOLUME_JOBS]
     if not nodes:
         raise NotFound("no node is active, ready and upgraded: name one with --node")
     return min(nodes, key=lambda node: (node != home, counts[node.id], node.description.hostname))
@@ -354,7 +390,11 @@ def _stack_label(view: View, name: str, caller: User | None, backup: Backup | No
     """Returns the stack label for a restored volume, or an empty dict. The volume belongs to the stack with the
     longest name that begins the volume's name, as if that stack had deployed it.
     """
-    labels = [*(service.spec.labels for service in view.services.values()), backup.spec.labels if backup else {}]
-    known = caller.stacks if caller and caller.stacks else [each.get(STACK_LABEL, "") for each in labels]
+    if caller is not None and caller.stacks:
+        known = list(caller.stacks)
+    else:
+        known = [service.spec.labels.get(STACK_LABEL, "") for service in view.services.values()]
+        if backup is not None:
+            known.append(backup.spec.labels.get(STACK_LABEL, ""))
     stack = max((stack for stack in known if stack and name.startswith(f"{stack}_")), key=len, default="")
     return {STACK_LABEL: stack} if stack else {}

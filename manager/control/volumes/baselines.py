@@ -33,7 +33,7 @@ from pyswarm.proto.queries import COMPARE_FILES
 from pyswarm.proto.v1 import control_pb2 as pb
 
 #: The time that a node gets to compare files. It suffices to read the largest directory from a slow disk.
-_COMPARE_S = 150.0
+_COMPARE_TIMEOUT_S = 150.0
 #: The most baselines of removed volumes that are deleted each time a baseline is stored.
 _MAX_DELETED = 20
 
@@ -79,7 +79,9 @@ class Baselines:
         await self._raft.read_barrier()
         volume = _volume(self._store.view, request.name)
         query = FilesQuery(volume=volume.spec.name, expected=_content(request))
-        return pb.ObjectReply(object=await self._queries.ask(volume.node_id, COMPARE_FILES, query, _COMPARE_S))
+        return pb.ObjectReply(
+            object=await self._queries.ask(volume.node_id, COMPARE_FILES, query, _COMPARE_TIMEOUT_S)
+        )
 
     @handles(calls.RECORD_VOLUME)
     async def record(self, request: pb.BaselineRequest, _context: HandlerContext) -> pb.Empty:
@@ -110,13 +112,17 @@ def _volume(view: View, ref: str) -> Volume:
     there is exactly one, and the caller may write to it.
     """
     hostname, name = split_ref(ref)
-    named = [one for one in callers_view(view).volumes.named(name) if hostname in ("", hostname_of(view, one))]
-    found = [one for one in named if one.spec.name == name and one.uid and not one.restore.is_incomplete]
-    found = [one for one in found if one.claims] or found
+    named = [
+        record for record in callers_view(view).volumes.named(name) if hostname in ("", hostname_of(view, record))
+    ]
+    found = [
+        record for record in named if record.spec.name == name and record.uid and not record.restore.is_incomplete
+    ]
+    found = [record for record in found if record.claims] or found
     if not found:
         raise NotFound(f"get {excerpt(ref)}: no such volume")
     if len(found) > 1:
-        hosts = ", ".join(sorted(hostname_of(view, one) for one in found))
+        hosts = ", ".join(sorted(hostname_of(view, record) for record in found))
         raise FailedPrecondition(f"volume {name} exists on several hosts: {hosts}")
     require_writable(require_caller(view, ORIGIN.get()), found[0])
     return found[0]
@@ -139,7 +145,8 @@ def _record(tx: Transaction, request: pb.BaselineRequest) -> Volume:
         tx.create(Baseline(id=volume.uid, content=content))
     else:
         tx.update(replace(present, content=content))
-    uids = {one.uid for one in tx.view.volumes.values()}
-    for unused in [one for one in tx.view.baselines.values() if one.id not in uids][:_MAX_DELETED]:
-        tx.delete(unused)
+    uids = {record.uid for record in tx.view.volumes.values()}
+    unused = [baseline for baseline in tx.view.baselines.values() if baseline.id not in uids]
+    for baseline in unused[:_MAX_DELETED]:
+        tx.delete(baseline)
     return volume

@@ -76,8 +76,11 @@ class VolumeCopies:
         names, _ = await self._names_on(asked_nodes(self._store.view, ""), LIST_TIMEOUT_S)
         view = self._store.view
         claimed = [(claim, volume) for claim, volume in _claimed(view, service) if slot in (None, claim.slot)]
-        shown = (_with_copies(view, _slot_name(service, claim), volume, names) for claim, volume in claimed)
-        return [copy for copies in [each for each in shown if each][:MAX_VOLUMES] for copy in copies]
+        by_volume = []
+        for claim, volume in claimed:
+            if entries := _with_copies(view, _slot_name(service, claim), volume, names):
+                by_volume.append(entries)
+        return [entry for entries in by_volume[:MAX_VOLUMES] for entry in entries]
 
     @handles(calls.ADOPT_VOLUME)
     async def adopt(self, request: pb.AdoptVolumeRequest, _context: HandlerContext) -> pb.WarningsReply:
@@ -113,7 +116,7 @@ class VolumeCopies:
             return pb.WarningsReply(warnings=found)
         if not request.slot:
             listed = await self._queries.ask(target, LIST_VOLUMES, VolumeQuery(name=name))
-            labels = next((each.labels for each in listed), {})
+            labels = next((info.labels for info in listed), {})
             await self._store.update(lambda tx: adopt_found(tx, target, name, labels), reason="volume adopt")
             return pb.WarningsReply()
         notes = await self._store.update(
@@ -153,11 +156,15 @@ class VolumeCopies:
         with it.
         """
         view = self._store.view
-        used = (each.spec.name for volume in volumes_named(view, name) for each in group_of(view, volume).volumes)
+        used = (
+            member.spec.name for volume in volumes_named(view, name) for member in group_of(view, volume).volumes
+        )
         infos = await inspect_paths(self._queries, node_id, sorted(filter(is_path, {name, *used})))
         found = {path for path, info in infos.items() if info.state is not PathState.MISSING and not info.left_out}
         # A user who has removed an outdated copy may start there without data, if no other host has any.
-        return found | ({name} if outdated_on(view, node_id, name) and not volumes_named(view, name) else set())
+        if outdated_on(view, node_id, name) and not volumes_named(view, name):
+            found.add(name)
+        return found
 
     async def _names_on(
         self, nodes: Mapping[str, Node], timeout_s: float = float("inf")
@@ -172,7 +179,11 @@ class VolumeCopies:
 
 def _claimed(view: View, service: Service) -> list[tuple[VolumeClaim, Volume]]:
     """Returns the claims of the service's slots, each with its volume, sorted by slot and volume name."""
-    found = [(c, v) for v in view.volumes.values() for c in v.claims if c.service_id == service.id and c.slot]
+    found = []
+    for volume in view.volumes.values():
+        for claim in volume.claims:
+            if claim.service_id == service.id and claim.slot:
+                found.append((claim, volume))
     return sorted(found, key=lambda pair: (pair[0].slot, pair[1].spec.name))
 
 
@@ -181,11 +192,16 @@ def _slot_name(service: Service, claim: VolumeClaim) -> str:
     return f"{service.spec.name}.{claim.slot - service.spec.mode.is_job}"
 
 
-def _users(view: View, node_id: str, name: str) -> list[str]:
+def _slots_using(view: View, node_id: str, name: str) -> list[str]:
     """Returns the names of the slots, such as ``db.1``, that keep data in the node's volume ``name``."""
     volume = view.volumes.get(volume_id(node_id, name))
-    claims = (claim for claim in (volume.claims if volume is not None else ()) if claim.slot)
-    return [_slot_name(service, c) for c in claims if (service := view.services.get(c.service_id)) is not None]
+    if volume is None:
+        return []
+    slots = []
+    for claim in volume.claims:
+        if claim.slot and (service := view.services.get(claim.service_id)) is not None:
+            slots.append(_slot_name(service, claim))
+    return slots
 
 
 def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Collection[str]]) -> list[VolumeCopy]:
@@ -196,13 +212,8 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
     """
     name, node = volume.spec.name, view.nodes.get(volume.node_id)
     holders = (view.nodes.get(node_id) for node_id, found in names.items() if name in found)
-    others = [other for other in holders if other is not None and not _users(view, other.id, name)]
-    if node is None:
-        state = "its node was removed"
-    elif node.status.is_away:
-        state = f"its node {LEFT_MESSAGE if node.status.message == LEFT_MESSAGE else 'is down'}"
-    else:
-        state = ""
+    others = [other for other in holders if other is not None and not _slots_using(view, other.id, name)]
+    state = _node_problem(node)
     has_left = node is None or node.status.message == LEFT_MESSAGE
     # The command has the node's ID. By the time it is typed, the host name may mean a new node that has the data.
     hint = (
@@ -210,11 +221,11 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
     )
     new = rejoined_as(view, hostname_of(view, volume), last_seen_at(view, volume)) if state else None
     if new is not None and new.id in names and name not in names[new.id]:
-        state, hint = "its host has joined again without it", _replacement(view, volume) or hint
+        state, hint = "its host has joined again without it", _recovery_hint(view, volume) or hint
     elif not others and not has_left:
         return []
     elif not others and new is None:
-        hint = f"join its host again, or {_replacement(view, volume) or hint}"
+        hint = f"join its host again, or {_recovery_hint(view, volume) or hint}"
     current = VolumeCopy(
         slot=slot,
         name=name,
@@ -223,23 +234,35 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
         text=f"current, but {state}" if state else "current",
         hint=hint if state else "",
     )
-    copies = (
-        VolumeCopy(
-            slot=slot,
-            name=name,
-            node_id=other.id,
-            hostname=other.description.hostname,
-            text="not in use",
-            hint="to use this data: "
-            f"{command_line('pyswarm volume adopt', on_host(view.nodes.ref_of(other.id), name), slot)}",
-        )
-        # A host that has joined again is among the newest nodes.
-        for other in sorted(others, key=lambda other: other.created_at, reverse=True)[:MAX_COPIES]
+    # A host that has joined again is among the newest nodes.
+    newest = sorted(others, key=lambda other: other.created_at, reverse=True)[:MAX_COPIES]
+    return [current, *(_unused_copy(view, slot, name, other) for other in newest)]
+
+
+def _node_problem(node: Node | None) -> str:
+    """Returns words for why a volume's node cannot be used, or an empty string if it is up. ``node`` is None if it
+    was removed."""
+    if node is None:
+        return "its node was removed"
+    if not node.status.is_away:
+        return ""
+    return f"its node {LEFT_MESSAGE if node.status.message == LEFT_MESSAGE else 'is down'}"
+
+
+def _unused_copy(view: View, slot: str, name: str, node: Node) -> VolumeCopy:
+    """Returns the entry for the node's unused volume ``name``, with the command that gives it to the slot."""
+    adopt = command_line("pyswarm volume adopt", on_host(view.nodes.ref_of(node.id), name), slot)
+    return VolumeCopy(
+        slot=slot,
+        name=name,
+        node_id=node.id,
+        hostname=node.description.hostname,
+        text="not in use",
+        hint=f"to use this data: {adopt}",
     )
-    return [current, *copies]
 
 
-def _replacement(view: View, volume: Volume) -> str:
+def _recovery_hint(view: View, volume: Volume) -> str:
     """Returns a hint with the command that recovers a lost volume from its standby or backup, or an empty string
     if it has neither.
     """
@@ -267,7 +290,7 @@ def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collec
     if stored is not None and mount is not None and not _is_slot(view, slot_ref):
         adopt_renamed(tx, stored, mount, slot_ref)
         return []
-    return _move_group(tx, _volume_of_slot(view, slot_ref, name), target, names)
+    return _adopt_group(tx, _volume_of_slot(view, slot_ref, name), target, names)
 
 
 def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str]) -> list[str]:
@@ -283,16 +306,17 @@ def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str])
             tx.update(replace(with_other_data(tx, here), is_missing=False, found_on=(), mount_point=""))
         return []
     others, copies = volumes_named(view, path), outdated_on(view, target, path)
-    if len(others := [volume for volume, _ in copies if volume.id] or others) > 1:
+    others = [volume for volume, _ in copies if volume.id] or others
+    if len(others) > 1:
         raise InvalidArgument(f"{len(others)} hosts have data in {path}: name the service that is to use this one")
     if not (others or copies):
         raise NotFound(f"the swarm keeps no {excerpt(path)}: 'pyswarm compose up' records the paths of a project")
     for volume, copy in copies:
         forget_copy(tx, volume.uid, copy)
-    return _move_group(tx, view.volumes.find(others[0].id), target, names) if others else []
+    return _adopt_group(tx, view.volumes.find(others[0].id), target, names) if others else []
 
 
-def _move_group(tx: Transaction, first: Volume, target: str, names: Collection[str]) -> list[str]:
+def _adopt_group(tx: Transaction, first: Volume, target: str, names: Collection[str]) -> list[str]:
     """Makes the slots that use the volume ``first`` use the volumes of the same names on the node ``target``, for
     its whole group. No data is copied. Returns notes for the user.
     """
@@ -306,7 +330,7 @@ def _move_group(tx: Transaction, first: Volume, target: str, names: Collection[s
                 f"{hostname} has no volume {own}, which is used together with {name}: copy it there, or give it "
                 f"up with {quoted_command('pyswarm volume rm --force', on_host(volume.node_id, own))}"
             )
-        if users := _users(view, target, own):
+        if users := _slots_using(view, target, own):
             raise FailedPrecondition(
                 f"{on_host(hostname, own)} holds the data of {', '.join(users)}: choose another copy"
             )

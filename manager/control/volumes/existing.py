@@ -4,7 +4,7 @@ Swarm leave behind.
 The scheduler knows only recorded volumes, so these volumes are recorded before the service is stored.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -53,41 +53,77 @@ async def record_existing(
     A Compose project's tasks then go to that node, and the tasks of other stacks prefer it. ``present`` is None
     for a new service.
     """
-    if not _may_have_data(store.view, spec, present):
+    if not _may_have_existing_volumes(store.view, spec, present):
         return []
     # The templates in the volumes' names are filled in on the event loop below, so their limits are checked first.
     await run_check(specs.check_service, spec, present.spec if present is not None else None)
-    wanted = [(slot, volume) for slot, volume in _mounted(spec) if _is_open(store.view, spec, volume.name)]
+    wanted = [
+        (slot, volume)
+        for slot, volume in _volumes_by_first_slot(spec)
+        if _is_undecided(store.view, spec, volume.name)
+    ]
     if not wanted:
         return []
     hostnames = {node.id: node.display_name for node in store.view.nodes.values()}
     answers = await queries.ask_all(LIST_VOLUMES, dict.fromkeys(hostnames, VolumeQuery()))
-    listed: dict[str, dict[str, VolumeInfo]] = {volume.name: {} for _, volume in wanted}
-    for node_id, infos in answers.replies.items():
-        for info in infos:
-            if info.name in listed and "device" not in info.options:
-                _require_unused(store.view, spec, info, hostnames[node_id])
-                listed[info.name][node_id] = info
+    listed = _by_name_and_node(store.view, spec, [volume.name for _, volume in wanted], answers.replies, hostnames)
 
     def claim(tx: Transaction) -> None:
         for slot, volume in wanted:
-            if _is_open(tx.view, spec, volume.name) and len(found := _holders(tx.view, spec, volume, listed)) == 1:
-                _claim(tx, found[0], volume, VolumeClaim(service_name=spec.name, slot=slot))
+            if not _is_undecided(tx.view, spec, volume.name):
+                continue
+            node_ids = _holders(tx.view, spec, volume, listed)
+            if len(node_ids) == 1:
+                _claim(tx, node_ids[0], volume, VolumeClaim(service_name=spec.name, slot=slot))
 
     holders = {volume.name: _holders(store.view, spec, volume, listed) for _, volume in wanted}
     if any(len(found) == 1 for found in holders.values()):
         await store.update(claim, reason="existing volumes")
     if PROJECT_LABEL in spec.labels:
         return []  # ``compose up`` has asked the hosts itself.
-    unknown = [name for name in holders if not holders[name] and not volumes_named(store.view, name)]
-    silent = sorted(hostnames[node_id] for node_id in answers.failed)
-    warnings = [
-        f"there is a volume {name} on each of {abridged(sorted(hostnames[n] for n in found), _MAX_SHOWN)}, and "
-        f"{spec.name} may start with any or none: choose with "
-        f"{quoted_command('pyswarm volume adopt', on_host('HOST', name), spec.name)}"
-        for name, found in holders.items()
-        if len(found) > 1 and spec.replicas <= 1
-    ]
+    return _warnings(store.view, spec, holders, hostnames, answers.failed)
+
+
+def _by_name_and_node(
+    view: View,
+    spec: ServiceSpec,
+    names: Iterable[str],
+    replies: Mapping[str, list[VolumeInfo]],
+    hostnames: Mapping[str, str],
+) -> _Listed:
+    """Returns the volumes with these names in the nodes' replies, except for volumes with the option ``device``.
+    Raises FailedPrecondition if Docker Compose still uses one of them."""
+    listed: dict[str, dict[str, VolumeInfo]] = {name: {} for name in names}
+    for node_id, infos in replies.items():
+        for info in infos:
+            if info.name in listed and "device" not in info.options:
+                _require_unused(view, spec, info, hostnames[node_id])
+                listed[info.name][node_id] = info
+    return listed
+
+
+def _warnings(
+    view: View,
+    spec: ServiceSpec,
+    holders: Mapping[str, list[str]],
+    hostnames: Mapping[str, str],
+    silent_ids: Iterable[str],
+) -> list[str]:
+    """Returns warnings about volumes that are on several nodes, or may be on a node that did not answer.
+
+    ``holders`` has the IDs of the nodes with each volume, by the volume's name.
+    """
+    unknown = [name for name in holders if not holders[name] and not volumes_named(view, name)]
+    silent = sorted(hostnames[node_id] for node_id in silent_ids)
+    warnings = []
+    for name, node_ids in holders.items():
+        if len(node_ids) > 1 and spec.replicas <= 1:
+            hosts = abridged(sorted(hostnames[node_id] for node_id in node_ids), _MAX_SHOWN)
+            adopt = quoted_command("pyswarm volume adopt", on_host("HOST", name), spec.name)
+            warnings.append(
+                f"there is a volume {name} on each of {hosts}, and {spec.name} may start with any or none: "
+                f"choose with {adopt}"
+            )
     if unknown and silent:
         warnings.append(
             f"{abridged(silent, _MAX_SHOWN)} did not answer, and may have a volume "
@@ -104,8 +140,8 @@ def _require_unused(view: View, spec: ServiceSpec, info: VolumeInfo, hostname: s
     checked, as ``compose up`` has asked the hosts itself.
     """
     stack = spec.labels[STACK_LABEL]
-    is_composes = info.has_running_user and info.labels.get(COMPOSE_PROJECT_LABEL) == stack
-    if is_composes and PROJECT_LABEL not in spec.labels and not volumes_named(view, info.name):
+    is_used_by_compose = info.has_running_user and info.labels.get(COMPOSE_PROJECT_LABEL) == stack
+    if is_used_by_compose and PROJECT_LABEL not in spec.labels and not volumes_named(view, info.name):
         raise FailedPrecondition(
             f"containers on {hostname} use Docker Compose's volume {info.name}: use "
             f"{quoted_command('pyswarm compose', option('-p', stack), 'up', option('--move-in'))}, or run "
@@ -113,7 +149,7 @@ def _require_unused(view: View, spec: ServiceSpec, info: VolumeInfo, hostname: s
         )
 
 
-def _may_have_data(view: View, spec: ServiceSpec, present: Service | None) -> bool:
+def _may_have_existing_volumes(view: View, spec: ServiceSpec, present: Service | None) -> bool:
     """Returns whether existing volumes have to be looked for: the service belongs to a stack that the caller may
     use, mounts a new volume, and its tasks follow their data.
     """
@@ -126,7 +162,7 @@ def _may_have_data(view: View, spec: ServiceSpec, present: Service | None) -> bo
     return is_new and not spec.mode.is_global and follows(spec.pyswarm)
 
 
-def _mounted(spec: ServiceSpec) -> Iterator[tuple[int, VolumeSpec]]:
+def _volumes_by_first_slot(spec: ServiceSpec) -> Iterator[tuple[int, VolumeSpec]]:
     """Yields each named volume of the spec once, after the number of the first slot that mounts it."""
     seen: set[str] = set()
     for slot in range(1, min(max(spec.replicas, 1), _MAX_SLOTS) + 1):
@@ -138,7 +174,7 @@ def _mounted(spec: ServiceSpec) -> Iterator[tuple[int, VolumeSpec]]:
         yield from ((slot, volume) for volume in new)
 
 
-def _is_open(view: View, spec: ServiceSpec, name: str) -> bool:
+def _is_undecided(view: View, spec: ServiceSpec, name: str) -> bool:
     """Returns whether it is still undecided where the service has its data in a volume called ``name``, because no
     record in the store settles that.
     """
@@ -156,17 +192,29 @@ def _holders(view: View, spec: ServiceSpec, volume: VolumeSpec, listed: _Listed)
     If the store has records of that name, as from ``volume adopt``, only their nodes count. Among several nodes,
     the service's constraints decide. Data that the swarm has given up never counts.
     """
-    removed = [each for each in (view.cluster.removed_volumes if view.cluster else ()) if each.name == volume.name]
-    outdated = {each.given_up_on for each in removed} | {c.node_id for each in removed for c in each.outdated}
+    outdated = _nodes_with_given_up_data(view, volume.name)
     infos = listed[volume.name]
     if known := volumes_named(view, volume.name):
-        found = [v.node_id for v in known if v.node_id in infos and VOLUME_LABEL not in infos[v.node_id].labels]
+        listed_ids = [record.node_id for record in known if record.node_id in infos]
+        found = [node_id for node_id in listed_ids if VOLUME_LABEL not in infos[node_id].labels]
     else:
         found = [node_id for node_id in infos if node_id not in outdated and node_id in view.nodes]
     if len(found) < 2:
         return found
     constraints = readable(spec.task_template.placement.constraints)
     return [node_id for node_id in found if (node := view.nodes.get(node_id)) and fits(constraints, node)]
+
+
+def _nodes_with_given_up_data(view: View, name: str) -> set[str]:
+    """Returns the IDs of the nodes that may still have given-up or outdated data of a removed volume."""
+    node_ids: set[str] = set()
+    if view.cluster is None:
+        return node_ids
+    for removed in view.cluster.removed_volumes:
+        if removed.name == name:
+            node_ids.add(removed.given_up_on)
+            node_ids.update(copy.node_id for copy in removed.outdated)
+    return node_ids
 
 
 def _claim(tx: Transaction, node_id: str, mounted: VolumeSpec, claim: VolumeClaim) -> None:

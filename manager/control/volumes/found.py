@@ -121,4 +121,7 @@ def _give_to_slot(tx: Transaction, volume: Volume, mount: ImageMount) -> None:
         uid=volume.uid or new_id(),
         has_data=True,
     )
-    (tx.update if volume.id in view.volumes else tx.create)(adopted)
+    if volume.id in view.volumes:
+        tx.update(adopted)
+    else:
+        tx.create(adopted)

@@ -55,17 +55,12 @@ class HostSearch:
         A query for paths needs the permission to mount them.
         """
         query = decoded(request.query, HostsQuery)
-        if max(len(query.placements), len(query.paths), len(query.groups)) > MAX_ITEMS:
-            raise InvalidArgument(f"at most {MAX_ITEMS} placements, paths and groups each can be asked for")
-        if sum(max(spec.replicas, spec.max_concurrent, 1) for specs in query.groups for spec in specs) > MAX_ITEMS:
-            raise InvalidArgument(f"services that share data can have at most {MAX_ITEMS} tasks")
-        if not all(path.startswith("/") and "\0" not in path for path in query.paths):
-            raise InvalidArgument("invalid bind mount source, must be an absolute path")
+        _check_query(query)
         await self._raft.read_barrier()
         view = self._store.view
         nodes = sorted(view.nodes.values(), key=lambda node: (node.created_at, node.id))
         answers, infos = None, {}
-        keeping = {
+        can_record_paths = {
             n.id
             for n in nodes
             if read_by(n.description) >= features.HOST_PATHS and self._store.can_store(features.HOST_PATHS)
@@ -74,28 +69,47 @@ class HostSearch:
             require_bind(require_caller(view, ORIGIN.get()))
             requests = {node.id: list(query.paths) for node in nodes}
             answers = await self._queries.ask_all(INSPECT_BINDS, requests)
-            requests = {node_id: requests[node_id] for node_id in keeping & answers.replies.keys()}
+            requests = {node_id: requests[node_id] for node_id in can_record_paths & answers.replies.keys()}
             infos = (await self._queries.ask_all(INSPECT_PATHS, requests)).replies
         slices = Slices(self._clock)
-        fits: dict[str, list[bool]] = {node.id: [] for node in nodes}
-        for placement in query.placements:
-            await slices.pause()
-            wanted = constraints.parse(placement.constraints)
-            for node in nodes:
-                runs = [is_platform(node.description.platform, each) for each in placement.platforms]
-                fits[node.id].append(constraints.fits(wanted, node) and (any(runs) or not runs))
+        fits = await _fits_by_node(nodes, query, slices)
         groups = [_group(await self._copies.with_builds(specs, context.entry_node_id)) for specs in query.groups]
         hosts = []
         for node in nodes:
             await slices.pause()
-            host = _host(node, fits[node.id], answers, len(query.paths))
+            host = _host_answer(node, fits[node.id], answers, len(query.paths))
             details = details_of(view, node.id, query.paths, infos.get(node.id, ()))
             states = without_outdated(view, node.id, query.paths, host.paths)
-            host = replace(host, paths=states, keeps_paths=node.id in keeping, path_details=tuple(details))
+            host = replace(
+                host, paths=states, keeps_paths=node.id in can_record_paths, path_details=tuple(details)
+            )
             has_room = tuple(not TargetCapacity(view, [node]).obstacle(group, node.id) for group in groups)
             host = replace(host, keeps_any_spelling=self._store.can_store(features.PATH_SPELLINGS))
             hosts.append(replace(host, has_room=has_room, keeps_groups=self._store.can_store(features.GROUPS)))
         return list_reply(hosts)
+
+
+def _check_query(query: HostsQuery) -> None:
+    """Raises InvalidArgument for a query that is too large, or has an invalid path."""
+    if max(len(query.placements), len(query.paths), len(query.groups)) > MAX_ITEMS:
+        raise InvalidArgument(f"at most {MAX_ITEMS} placements, paths and groups each can be asked for")
+    if sum(max(spec.replicas, spec.max_concurrent, 1) for specs in query.groups for spec in specs) > MAX_ITEMS:
+        raise InvalidArgument(f"services that share data can have at most {MAX_ITEMS} tasks")
+    if not all(path.startswith("/") and "\0" not in path for path in query.paths):
+        raise InvalidArgument("invalid bind mount source, must be an absolute path")
+
+
+async def _fits_by_node(nodes: Sequence[Node], query: HostsQuery, slices: Slices) -> dict[str, list[bool]]:
+    """Returns, by node ID, whether the node meets the constraints and has a platform of each of the query's
+    placements."""
+    fits: dict[str, list[bool]] = {node.id: [] for node in nodes}
+    for placement in query.placements:
+        await slices.pause()
+        wanted = constraints.parse(placement.constraints)
+        for node in nodes:
+            matches = [is_platform(node.description.platform, platform) for platform in placement.platforms]
+            fits[node.id].append(constraints.fits(wanted, node) and (any(matches) or not matches))
+    return fits
 
 
 def _group(specs: Sequence[ServiceSpec]) -> Group:
@@ -106,11 +120,13 @@ def _group(specs: Sequence[ServiceSpec]) -> Group:
     for number, spec in enumerate(specs):
         endpoint = Endpoint(ports=spec.endpoint_spec.ports if spec.endpoint_spec is not None else ())
         services[str(number)] = Service(id=str(number), spec=spec, endpoint=endpoint)
-    slots = (Slot(each.id, n) for each in services.values() for n in range(1, slot_count(each) + 1))
+    slots = (Slot(service.id, slot) for service in services.values() for slot in range(1, slot_count(service) + 1))
     return Group(tuple(sorted(slots)), services, ())
 
 
-def _host(node: Node, fits: list[bool], answers: Answers[list[PathState]] | None, asked: int) -> HostAnswer:
+def _host_answer(
+    node: Node, fits: list[bool], answers: Answers[list[PathState]] | None, path_count: int
+) -> HostAnswer:
     host = HostAnswer(
         id=node.id,
         hostname=node.description.hostname,
@@ -123,4 +139,6 @@ def _host(node: Node, fits: list[bool], answers: Answers[list[PathState]] | None
     if node.id in answers.failed:
         return replace(host, error=str(answers.failed[node.id]))
     paths = tuple(answers.replies[node.id])
-    return replace(host, paths=paths) if len(paths) == asked else replace(host, error="its response is invalid")
+    return (
+        replace(host, paths=paths) if len(paths) == path_count else replace(host, error="its response is invalid")
+    )

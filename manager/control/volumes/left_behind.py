@@ -28,23 +28,26 @@ async def left_behind_warnings(
 
     ``view`` is the whole store. The warnings name only volumes in the caller's view ``visible``.
     """
-    if not (earlier := _earlier(visible, service)):
+    if not (earlier := _earlier_volumes(visible, service)):
         return []
-    closed = await _out_of_reach(view, service, earlier, slices)
-    reached = [(task, v) for task, volumes in earlier for v in volumes if v.has_data and v not in closed]
-    optional = {volume.id: volume for task, volume in reached if may_be_made(view, task, volume)}
+    unreachable = await _out_of_reach(view, service, earlier, slices)
+    # The volumes that the new tasks reach, and would create again if they were deleted.
+    optional: dict[str, Volume] = {}
+    for task, volumes in earlier:
+        for volume in volumes:
+            if volume.has_data and volume not in unreachable and may_be_made(view, task, volume):
+                optional[volume.id] = volume
     requests = {volume.node_id: VolumeQuery() for volume in optional.values()}
     listed = (await queries.ask_all(LIST_VOLUMES, requests, at_most_s=_ANSWER_TIMEOUT_S)).replies
-    deleted = [
-        volume
-        for volume in optional.values()
-        if volume.node_id in listed and all(each.name != volume.spec.name for each in listed[volume.node_id])
-    ]
+    deleted = []
+    for volume in optional.values():
+        if volume.node_id in listed and all(info.name != volume.spec.name for info in listed[volume.node_id]):
+            deleted.append(volume)
     start = f"an earlier service {service.spec.name} kept data in"
     found = []
-    if closed:
+    if unreachable:
         found.append(
-            f"{start} {_refs(view, closed)}, where its tasks cannot run now: they start without that data. "
+            f"{start} {_refs(view, unreachable)}, where its tasks cannot run now: they start without that data. "
             "'pyswarm volume adopt' returns to it later"
         )
     if deleted:
@@ -52,7 +55,7 @@ async def left_behind_warnings(
     return found
 
 
-def _earlier(view: View, service: Service) -> list[tuple[Task, list[Volume]]]:
+def _earlier_volumes(view: View, service: Service) -> list[tuple[Task, list[Volume]]]:
     """Returns, for each slot in which an earlier service of the same name kept data, a made-up task of the new
     service and the earlier volumes that this task mounts.
     """
@@ -75,7 +78,7 @@ def _earlier(view: View, service: Service) -> list[tuple[Task, list[Volume]]]:
             spec=spec.task_template,
             ports=service.endpoint.ports,
         )
-        names = {each.name for each in named_volumes(task)}
+        names = {volume.name for volume in named_volumes(task)}
         if mounted := [volume for volume in volumes if volume.spec.name in names]:
             found.append((task, mounted))
     return found
@@ -90,15 +93,15 @@ async def _out_of_reach(
     snapshot = await take_snapshot(view, view, slices)
     for own in view.tasks.by_service(service.id):
         snapshot.cluster.observe_task(own, None)
-    closed: list[Volume] = []
+    unreachable: list[Volume] = []
     for task, volumes in earlier:
         await slices.pause()
         filters, loads = NodeFilters(snapshot.requirements_of(task), snapshot.policy), snapshot.cluster.loads
         fitting = (v.node_id for v in volumes if v.node_id in loads and filters.failed(loads[v.node_id]) is None)
         if node_id := next(fitting, ""):
             snapshot.place(task, node_id)
-        closed += [volume for volume in volumes if volume.node_id != node_id]
-    return closed
+        unreachable += [volume for volume in volumes if volume.node_id != node_id]
+    return unreachable
 
 
 def _refs(view: View, volumes: list[Volume]) -> str:

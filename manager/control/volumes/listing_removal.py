@@ -127,7 +127,7 @@ class VolumeControl:
             hostname = node.display_name
             if node_id in answers.failed:
                 known = (v for v in view.volumes.values() if v.node_id == node_id)
-                here: Iterable[VolumeInfo] = (_remembered(v) for v in known)
+                here: Iterable[VolumeInfo] = (_info_from_record(v) for v in known)
             else:
                 here = _with_lost([v for v in answers.replies[node_id] if not is_path(v.name)], view, node_id)
             for volume in (v for v in here if name in ("", v.name)):
@@ -157,10 +157,10 @@ class VolumeControl:
         if not found:
             raise _not_found(ref, _left_out(self._store.view, nodes, answers))
         # Each host that has had a bound path keeps the engine's volume for it.
-        bound = [ref for each in found if (ref := _bound_record(self._store.view, each))]
+        bound = [ref for volume in found if (ref := _bound_record(self._store.view, volume))]
         if len(bound) == 1:
             return await self.resolve(bound[0])
-        if len(found := _meant(found)) > 1:
+        if len(found := _without_abandoned(found)) > 1:
             raise InvalidArgument(_ambiguous(found))
         (info,) = found
         if info.driver != "local" or "device" in info.options:
@@ -173,10 +173,14 @@ class VolumeControl:
 
         def build(tx: Transaction) -> Volume:
             stored = tx.view.volumes.get(volume_id(info.node_id, name))
-            volume = _as_found(stored, info) if info.node_id in answers.replies or stored is None else stored
+            volume = (
+                _record_from_info(stored, info) if info.node_id in answers.replies or stored is None else stored
+            )
             volume = replace(volume, uid=volume.uid or uid)
-            if volume != stored:
-                (tx.create if stored is None else tx.update)(volume)
+            if stored is None:
+                tx.create(volume)
+            elif volume != stored:
+                tx.update(volume)
             return volume
 
         return await self._store.update(build, reason="volume identity")
@@ -198,7 +202,7 @@ class VolumeControl:
             if request.force and not warnings:
                 return pb.WarningsReply()
             raise _not_found(name, warnings)
-        if not request.all_nodes and len(found := _meant(found)) > 1:
+        if not request.all_nodes and len(found := _without_abandoned(found)) > 1:
             raise InvalidArgument(f"{_ambiguous(found)}, or say --all-nodes")
         notes: list[str] = []
         failures = []
@@ -276,11 +280,11 @@ class VolumeControl:
         notes = [note for volume in stored for note in removal_notes(view, volume, keeps_standby=False)]
         if known:
 
-            def carry_out(tx: Transaction, volume: VolumeInfo) -> bool:
+            def release(tx: Transaction, volume: VolumeInfo) -> bool:
                 release_volume(tx, volume.node_id, volume.name)
                 return True
 
-            await self._store.update_each(known, carry_out, reason="volume prune")
+            await self._store.update_each(known, release, reason="volume prune")
         return list_reply(gone, [*left_out(nodes, answers), *notes])
 
     async def _damaged(self, nodes: Mapping[str, Node]) -> dict[str, list[str]]:
@@ -304,7 +308,7 @@ class VolumeControl:
         lost = (*stranded_volumes(view), *(v for v in view.volumes.values() if v.is_missing))
         awaited = (v for v in lost if v.claims)
         # Volumes of operations are matched by name, as the copy on the target of a move has no record yet.
-        locked = {each for op in unfinished(view) for each in op.spec.volumes}
+        locked = {locked_id for op in unfinished(view) for locked_id in op.spec.volumes}
         locked |= {v.id for v in view.volumes.values() if v.restore.is_incomplete}
         busy = (v for v in view.volumes.values() if volume_id(node_id, v.spec.name) in locked)
         names = (v.spec.name for v in (*kept, *awaited, *busy))
@@ -316,7 +320,7 @@ def _bound_record(view: View, volume: VolumeInfo) -> str:
     bind``. Returns an empty string if there is no such record.
     """
     path = innermost(paths_on(view, volume.node_id), bound_path(volume.options))
-    return path and on_host(volume.node_id, path)
+    return on_host(volume.node_id, path) if path else ""
 
 
 def _with_set_members(view: View, listed: VolumeInfo) -> VolumeInfo:
@@ -331,7 +335,7 @@ def _with_set_members(view: View, listed: VolumeInfo) -> VolumeInfo:
     return replace(listed, set_members=tuple(refs))
 
 
-def _meant(found: list[VolumeInfo]) -> list[VolumeInfo]:
+def _without_abandoned(found: list[VolumeInfo]) -> list[VolumeInfo]:
     """Returns the volumes of one name that a user may mean. An unclaimed volume of a removed node is left out,
     unless there are only such volumes.
     """
@@ -370,7 +374,7 @@ def _ambiguous(found: Sequence[VolumeInfo]) -> str:
     )
 
 
-def _as_found(stored: Volume | None, info: VolumeInfo) -> Volume:
+def _record_from_info(stored: Volume | None, info: VolumeInfo) -> Volume:
     """Returns a listed volume's record, or a new record if ``stored`` is None, with the size and the file system
     that its node reports.
     """
@@ -388,11 +392,13 @@ def _with_removed_nodes(view: View, ref: str) -> dict[str, Node]:
     """Returns, by ID, the nodes that ``ref`` names, or all nodes if it is empty. This includes stand-ins for
     removed nodes that still have recorded volumes.
     """
-    removed = {
-        volume.node_id: Node(id=volume.node_id, description=NodeDescription(hostname=former.hostname))
-        for volume in view.volumes.values()
-        if (former := volume.removed_node) is not None and ref in ("", volume.node_id, former.hostname)
-    }
+    removed = {}
+    for volume in view.volumes.values():
+        former = volume.removed_node
+        if former is not None and ref in ("", volume.node_id, former.hostname):
+            removed[volume.node_id] = Node(
+                id=volume.node_id, description=NodeDescription(hostname=former.hostname)
+            )
     try:
         return asked_nodes(view, ref) | removed
     except NotFound:
@@ -406,8 +412,10 @@ def _claims(view: View, node_id: str, name: str) -> tuple[VolumeClaim, ...]:
     them.
     """
     volume = view.volumes.get(volume_id(node_id, name))
+    if volume is None:
+        return ()
     found = []
-    for claim in volume.claims if volume is not None else ():
+    for claim in volume.claims:
         service = view.services.get(claim.service_id)
         if service is not None:
             # Users see the slots of jobs numbered from 0.
@@ -420,20 +428,24 @@ def _with_lost(found: list[VolumeInfo], view: View, node_id: str) -> list[Volume
     that it has lost. Lost volumes are listed so that users can give them up.
     """
     shown = {volume.name: volume for volume in found}
-    for volume in (volume for volume in view.volumes.values() if volume.node_id == node_id):
+    for volume in view.volumes.values():
+        if volume.node_id != node_id:
+            continue
         name, listed = volume.spec.name, shown.get(volume.spec.name)
         is_expected = volume.has_data or volume.restore is RestoreState.FAILED
         if is_path(name) and not volume.is_missing:
-            shown[name] = replace(_remembered(volume), mountpoint="" if volume.restore.is_incomplete else name)
+            shown[name] = replace(
+                _info_from_record(volume), mountpoint="" if volume.restore.is_incomplete else name
+            )
         elif is_expected and (listed is None or is_substitute(volume, listed)):
             advice = remedies(view, replace(volume, is_missing=True))
             problem = f"volume {name} is missing on {hostname_of(view, volume)}: {advice}"
             usage = VolumeUsage(problem=problem, is_damaged=True)
-            shown[name] = replace(_remembered(volume), usage=usage, used_by=listed.used_by if listed else ())
+            shown[name] = replace(_info_from_record(volume), usage=usage, used_by=listed.used_by if listed else ())
     return list(shown.values())
 
 
-def _remembered(volume: Volume) -> VolumeInfo:
+def _info_from_record(volume: Volume) -> VolumeInfo:
     """Returns a list entry for a volume that is made from its record in the store alone."""
     spec = volume.spec
     settings = volume.settings

@@ -10,13 +10,14 @@
 
 import re
 from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.errors import AlreadyExists, InvalidArgument, PermissionDenied, PyswarmError
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Service, ServiceSpec, VolumeInfo, VolumeQuery
+from pyswarm.common.types import Node, Service, ServiceSpec, User, VolumeInfo, VolumeQuery
 from pyswarm.common.types.container import Mount
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import engine_options
@@ -34,11 +35,23 @@ from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.validate.new_values import check_new_values
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.tasks.scheduler.constraints import fits, readable
+from pyswarm.manager.tasks.scheduler.constraints import Constraint, fits, readable
 from pyswarm.proto.queries import LIST_VOLUMES
 
 #: The password in the options of a file server's mount.
 _PASSWORD = re.compile(r"(pass(?:word)?=)[^,]*")
+
+
+class _MountChange(NamedTuple):
+    """A service's new spec whose mounts have to be compared with the volumes on the nodes."""
+
+    spec: ServiceSpec
+    #: The service before the change; None if it is new.
+    present: Service | None
+    #: The spec's placement constraints; None if this release cannot read them.
+    constraints: tuple[Constraint, ...] | None
+    #: The driver options of the new mounts, by the volume's name.
+    options: Mapping[str, Mapping[str, str]]
 
 
 class MountedVolumes:
@@ -74,49 +87,66 @@ class MountedVolumes:
         that does not answer takes long.
         """
         caller = require_caller(self._store.view, ORIGIN.get())
-        limited = caller if caller is not None and caller.stacks else None
-
-        def needs_owners(spec: ServiceSpec, present: Service | None) -> bool:
-            if limited or not may_bind(caller):
-                return _has_new_volumes(spec, present)
-            return bool(contested_volumes(self._store.view, spec, present.spec if present is not None else None))
-
-        wanted = [
-            (spec, present, readable(spec.task_template.placement.constraints), options)
-            for spec, present in changes
-            if (options := _new_options(spec, present)) or needs_owners(spec, present)
-        ]
-        if not wanted:
+        to_check = []
+        for spec, present in changes:
+            options = _new_options(spec, present)
+            if options or self._needs_owners(caller, spec, present):
+                to_check.append(
+                    _MountChange(spec, present, readable(spec.task_template.placement.constraints), options)
+                )
+        if not to_check:
             return None
         # Constraints can change later, so all nodes count for a volume's owner.
-        asks_all = any(needs_owners(spec, present) for spec, present, _, _ in wanted)
+        asks_all = any(self._needs_owners(caller, change.spec, change.present) for change in to_check)
         nodes = [
             node
             for node in self._store.view.nodes.values()
-            if asks_all or any(fits(where, node) for _, _, where, _ in wanted)
+            if asks_all or any(fits(change.constraints, node) for change in to_check)
         ]
         answers = await self._queries.ask_all(LIST_VOLUMES, {node.id: VolumeQuery() for node in nodes})
-        there = [(node, volume) for node in nodes for volume in answers.replies.get(node.id, ())]
-        volumes = [volume for _, volume in there]
-        for spec, present, where, options in wanted:
-            before = present.spec if present is not None else None
+        listed = [(node, volume) for node in nodes for volume in answers.replies.get(node.id, ())]
+        volumes = [volume for _, volume in listed]
+        for change in to_check:
             # Ownership is checked first, as the error for a difference would show the options of another stack's
             # volume.
             try:
-                if limited:
-                    require_own_volumes(limited, spec, before, self._store.view, volumes)
-                else:
-                    require_no_adoption(self._store.view, spec, before, volumes)
-                if not may_bind(caller) and (source := bound_mount(spec, before, self._store.view, volumes)):
-                    require_bind(caller, f"volume {excerpt(source)}, which is a bind mount,")
+                self._require_rights(caller, change.spec, change.present, volumes)
             except (AlreadyExists, PermissionDenied) as exc:
-                return spec, exc
-            for node, volume in there:
-                if volume.name not in options or volume.driver not in ("", "local") or not fits(where, node):
-                    continue
-                if conflict := _conflict(volume, options[volume.name], node.display_name):
-                    return spec, InvalidArgument(conflict)
+                return change.spec, exc
+            if conflict := _first_conflict(change, listed):
+                return change.spec, InvalidArgument(conflict)
         return None
+
+    def _needs_owners(self, caller: User | None, spec: ServiceSpec, present: Service | None) -> bool:
+        """Returns whether the engines' volumes are needed to decide if the caller may use the new mounts."""
+        if (caller is not None and caller.stacks) or not may_bind(caller):
+            return _has_new_volumes(spec, present)
+        return bool(contested_volumes(self._store.view, spec, present.spec if present is not None else None))
+
+    def _require_rights(
+        self, caller: User | None, spec: ServiceSpec, present: Service | None, volumes: list[VolumeInfo]
+    ) -> None:
+        """Raises PermissionDenied or AlreadyExists if the spec mounts a volume of another stack, or a volume
+        that is a bind mount which the caller may not use. ``volumes`` are the engines' volumes."""
+        before = present.spec if present is not None else None
+        if caller is not None and caller.stacks:
+            require_own_volumes(caller, spec, before, self._store.view, volumes)
+        else:
+            require_no_adoption(self._store.view, spec, before, volumes)
+        if not may_bind(caller) and (source := bound_mount(spec, before, self._store.view, volumes)):
+            require_bind(caller, f"volume {excerpt(source)}, which is a bind mount,")
+
+
+def _first_conflict(change: _MountChange, listed: Iterable[tuple[Node, VolumeInfo]]) -> str:
+    """Returns the error message for the first listed volume that has other options than a new mount asks for, on a
+    node where the service may run. Returns an empty string if there is none."""
+    for node, volume in listed:
+        is_mounted = volume.name in change.options and volume.driver in ("", "local")
+        if not is_mounted or not fits(change.constraints, node):
+            continue
+        if conflict := _conflict(volume, change.options[volume.name], node.display_name):
+            return conflict
+    return ""
 
 
 def _conflict(volume: VolumeInfo, asked: Mapping[str, str], hostname: str) -> str:
@@ -127,7 +157,8 @@ def _conflict(volume: VolumeInfo, asked: Mapping[str, str], hostname: str) -> st
     if volume.usage is not None:
         # Sizes are not compared: a volume with a size grows to the mount's size, or keeps its larger size.
         present = {"fs": volume.usage.file_system} if "fs" in asked and volume.usage.file_system else {}
-        wanted |= {"fs": asked["fs"].strip().lower()} if present else {}
+        if present:
+            wanted |= {"fs": asked["fs"].strip().lower()}
     elif "size" in asked and not present and not wanted:
         size = option("--size", excerpt(asked["size"]))
         update = quoted_command("pyswarm volume update", on_host(hostname, name), size)

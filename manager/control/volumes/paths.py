@@ -108,7 +108,7 @@ def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInf
     notes = _adopt_copies(tx, node, uses, infos) if adopts else []
     for name, own in uses.items():
         for path, use in own.items():
-            _require_here(view, name, path, node)
+            _require_no_data_elsewhere(view, name, path, node)
             if use.is_written and not innermost(before, path):
                 _require_usable(view, node, path, infos[path])
             if use.options:
@@ -127,11 +127,11 @@ def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInf
             ref, ways = volume_ref(view, missing), remedies(view, missing)
             notes.append(f"{ref} is missing, so its services wait until it is back; otherwise {ways}")
     notes += _record_links(tx, node, infos)
-    return notes + [
-        f"the settings of {path} have no effect, as it is a part of {outer}"
-        for path in sorted({path for own in uses.values() for path, use in own.items() if use.options})
-        if (outer := innermost(records, path)) not in ("", path)
-    ]
+    for path in sorted({path for own in uses.values() for path, use in own.items() if use.options}):
+        outer = innermost(records, path)
+        if outer not in ("", path):
+            notes.append(f"the settings of {path} have no effect, as it is a part of {outer}")
+    return notes
 
 
 def _record_links(tx: Transaction, node: Node, infos: Mapping[str, PathInfo]) -> list[str]:
@@ -161,9 +161,11 @@ def _adopt_copies(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, P
     view, notes = tx.view, []
     for volume in [v for v in view.volumes.values() if v.spec.name in infos and v.node_id != node.id]:
         path, names = volume.spec.name, {claim.service_name for claim in volume.claims}
-        stems = {name.partition("_")[0] for name in names & uses.keys()}
-        others = (n for n in names - uses.keys() if view.services.by_name(n) or n.partition("_")[0] not in stems)
-        if not stems or any(others) or innermost(paths_on(view, node.id), path):
+        projects = {name.partition("_")[0] for name in names & uses.keys()}
+        others = (
+            n for n in names - uses.keys() if view.services.by_name(n) or n.partition("_")[0] not in projects
+        )
+        if not projects or any(others) or innermost(paths_on(view, node.id), path):
             continue
         if volume.is_missing and infos[path].state is not PathState.DATA:
             raise FailedPrecondition(f"{volume_ref(view, volume)} is missing: {remedies(view, volume)}")
@@ -188,7 +190,7 @@ def adopt_copy(tx: Transaction, volume: Volume, node_id: str, slots: Iterable[Sl
     move_claims(tx, volume, node_id, is_same_data=False)
 
 
-def _require_here(view: View, service_name: str, path: str, node: Node) -> None:
+def _require_no_data_elsewhere(view: View, service_name: str, path: str, node: Node) -> None:
     """Raises FailedPrecondition if the service has its data for this path recorded only on another node than
     ``node``. A service must not leave its data behind.
     """
@@ -222,10 +224,14 @@ def _is_outdated(view: View, node_id: str, path: str) -> bool:
     """
     record = innermost(paths_on(view, node_id), path)
     names = (v.spec.name for v, copy in outdated_copies(view) if copy.node_id == node_id and is_path(v.spec.name))
-    return any(
-        len(name) > len(record) if is_within(path, name) else not record and is_within(name, path)
-        for name in names
-    )
+    for name in names:
+        if is_within(path, name):
+            # The path lies in the copy. That counts unless a record is at least as close above the path.
+            if len(name) > len(record):
+                return True
+        elif not record and is_within(name, path):
+            return True
+    return False
 
 
 def without_outdated(

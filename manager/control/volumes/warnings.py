@@ -51,7 +51,11 @@ class VolumeWarnings:
         found = [*writers, *left_behind, *service_warnings(callers_view(self._store.view), service, former)]
         declared = await self._image_volumes(service)
         if PROJECT_LABEL in service.spec.labels:
-            return [*found, *volume_warnings(service, ()), *_may_stay(self._store.view, service, declared)]
+            return [
+                *found,
+                *volume_warnings(service, ()),
+                *_image_volume_warnings(self._store.view, service, declared),
+            ]
         return found + volume_warnings(service, declared)
 
     async def _image_volumes(self, service: Service) -> list[str]:
@@ -81,14 +85,14 @@ def volume_warnings(service: Service, image_volumes: Collection[str]) -> list[st
     writable = [mount for mount in mounts if mount.type == "volume" and not mount.read_only]
     found = list(_start_first_warnings(service, [mount.source for mount in writable if outlives_task(mount)]))
     mounted = {clean_path(mount.target) for mount in mounts}
-    anonymous = {
-        **{
-            path: " (a VOLUME of the image)"
-            for path in sorted(map(clean_path, image_volumes))
-            if path not in mounted
-        },
-        **{clean_path(mount.target): "" for mount in writable if _is_anonymous(mount)},
-    }
+    # For each path, the words that say where its volume comes from.
+    anonymous = {}
+    for path in sorted(map(clean_path, image_volumes)):
+        if path not in mounted:
+            anonymous[path] = " (a VOLUME of the image)"
+    for mount in writable:
+        if _is_anonymous(mount):
+            anonymous[clean_path(mount.target)] = ""
     found += [
         f"service {service.spec.name} has an anonymous volume at {excerpt(path)}{origin}: every update and "
         "restart replaces it with an empty one. To keep the data, mount a named volume at exactly that path"
@@ -97,7 +101,7 @@ def volume_warnings(service: Service, image_volumes: Collection[str]) -> list[st
     return found
 
 
-def _may_stay(view: View, service: Service, image_volumes: Collection[str]) -> Iterator[str]:
+def _image_volume_warnings(view: View, service: Service, image_volumes: Collection[str]) -> Iterator[str]:
     """Yields warnings about the ``VOLUME`` paths of a Compose service's image: the service will stay on its node
     once it writes there, and the order start-first would give such a volume two writers.
 
