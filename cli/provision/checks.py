@@ -199,7 +199,7 @@ def why_unreached(check: Json, node_id: str) -> str:
     """
     names = {node["NodeID"]: node["Hostname"] for node in check["Nodes"] if not node["Error"]}
     for node in check["Nodes"]:
-        failed = [names[each["NodeID"]] for each in node["Reached"] if not each["Ok"] and each["NodeID"] in names]
+        failed = [names[peer["NodeID"]] for peer in node["Reached"] if not peer["Ok"] and peer["NodeID"] in names]
         if failed and node_id in ("", node["NodeID"]):
             return f"containers on {node['Hostname']} cannot reach {abridged(sorted(failed))}"
     return ""

@@ -119,7 +119,7 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
     notify_url = "" if given["notify"] is None else given_url(_NOTIFY_TARGET, given["notify"])
     release = own_release()
     with closing(Hosts(destinations)) as hosts:
-        first = _check(hosts, options)
+        first = _check_hosts(hosts, options)
         name = _context_name(given["name"], first, hosts.facts[first])
         token = "" if options.metrics_token is False else _metrics_token(first, hosts.facts[first])
         doctor = health.Doctor()
@@ -131,7 +131,7 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
         with resumable():
             hosts.in_parallel([host for host in hosts.all if not hosts.facts[host].is_member], prepare)
             hosts.stop_if_failed("the swarm was not formed")
-            _form(hosts, first, options)
+            _form_swarm(hosts, first, options)
             _use_context(name, first.url)
             # Only now can doctor check the paths to the managers.
             hosts.in_parallel(hosts.all, doctor.examine)
@@ -143,7 +143,7 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
         print_projects(first.client, emit)
 
 
-def _check(hosts: Hosts, options: plan.ProvisionOptions) -> SshHost:
+def _check_hosts(hosts: Hosts, options: plan.ProvisionOptions) -> SshHost:
     """Examines all hosts, and returns the host that is or becomes the swarm's first manager.
 
     Raises CliError unless all hosts can be in the swarm.
@@ -218,7 +218,7 @@ def _metrics_token(first: SshHost, facts: ServerFacts) -> str:
     return read_token(first, facts) or ("" if facts.is_member else new_token())
 
 
-def _form(hosts: Hosts, first: SshHost, options: plan.ProvisionOptions) -> None:
+def _form_swarm(hosts: Hosts, first: SshHost, options: plan.ProvisionOptions) -> None:
     """Tries the ports between the hosts, creates the swarm on the first host, and joins the other hosts to it.
 
     They join one at a time, as each new manager changes the quorum.
@@ -259,11 +259,11 @@ def _best_addr(hosts: Hosts, first: SshHost) -> str:
     reached = set(addrs) if others else set()
     for host in others:
         if len(addrs) > 1 and reached:
-            reached = _reached(host, hosts.facts[first], sorted(reached))
+            reached = _reached_addrs(host, hosts.facts[first], sorted(reached))
     return plan.choose_advertise_addr(addrs, reached)
 
 
-def _reached(host: SshHost, first: ServerFacts, addrs: Sequence[str]) -> set[str]:
+def _reached_addrs(host: SshHost, first: ServerFacts, addrs: Sequence[str]) -> set[str]:
     """Returns the addresses among ``addrs`` at which ``host`` reaches the SSH server of the first host.
 
     The host key proves that it is that server, as private networks of different providers use the same addresses.

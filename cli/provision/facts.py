@@ -131,23 +131,23 @@ def parse_config(content: bytes) -> dict[str, Any]:
 
 def parse_facts(name: str, lines: Iterable[str]) -> ServerFacts:
     """Returns a host's facts, from the lines that the script ``PROBE`` has printed there."""
-    said = dict(line.partition("=")[::2] for line in lines)
+    values = dict(line.partition("=")[::2] for line in lines)
     return ServerFacts(
         name=name,
-        hostname=said.get("hostname", ""),
-        system=said.get("system", ""),
-        system_version=said.get("system_version", ""),
-        architecture=said.get("architecture", ""),
-        has_systemd="systemd" in said,
-        can_encrypt="wireguard" in said,
-        addresses=candidates(json.loads(said.get("links") or "[]")),
-        host_keys=frozenset(said.get("host_keys", "").split()),
-        ssh_port=int(said.get("ssh_port") or 22),
-        docker_swarm_state=said.get("docker_swarm", ""),
-        daemon_path=said.get("daemon_path", ""),
-        release=said.get("release", "").removeprefix("pyswarmd "),
-        checksum=said.get("checksum", ""),
-        has_membership_file="member" in said,
-        swarm=json.loads(said.get("info") or "{}"),
-        config=base64.b64decode(said.get("config", "")),
+        hostname=values.get("hostname", ""),
+        system=values.get("system", ""),
+        system_version=values.get("system_version", ""),
+        architecture=values.get("architecture", ""),
+        has_systemd="systemd" in values,
+        can_encrypt="wireguard" in values,
+        addresses=candidates(json.loads(values.get("links") or "[]")),
+        host_keys=frozenset(values.get("host_keys", "").split()),
+        ssh_port=int(values.get("ssh_port") or 22),
+        docker_swarm_state=values.get("docker_swarm", ""),
+        daemon_path=values.get("daemon_path", ""),
+        release=values.get("release", "").removeprefix("pyswarmd "),
+        checksum=values.get("checksum", ""),
+        has_membership_file="member" in values,
+        swarm=json.loads(values.get("info") or "{}"),
+        config=base64.b64decode(values.get("config", "")),
     )

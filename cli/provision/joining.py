@@ -35,7 +35,7 @@ def join(host: SshHost, facts: ServerFacts, manager: Client, role: str, advertis
     which it reaches the manager.
     """
     swarm = manager.get("/info")["Swarm"]
-    addrs = [each["Addr"] for each in swarm["RemoteManagers"]]
+    addrs = [remote["Addr"] for remote in swarm["RemoteManagers"]]
     addrs.sort(key=lambda addr: addr.rpartition(":")[0] != swarm["NodeAddr"])
     advertise_addr = advertise_addr or facts.configured_addr or source_addr(host, addrs[0].rpartition(":")[0])
     report(host, f"joining as a {role}, at {advertise_addr}")

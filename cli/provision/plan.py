@@ -56,7 +56,7 @@ def init_request(options: ProvisionOptions, addr: str) -> Json:
 def resume_problems(options: ProvisionOptions, swarm: Swarm, manager: ServerFacts) -> Iterator[str]:
     """Yields a message for each given option that contradicts the swarm which an earlier run has created."""
     addr = manager.swarm["NodeAddr"]
-    names = {"", addr, *(each.interface for each in manager.addresses if each.addr == addr)}
+    names = {"", addr, *(address.interface for address in manager.addresses if address.addr == addr)}
     pools, has_token = swarm["DefaultAddrPool"], bool(manager.metrics_token_file)
     every_s = swarm_interval_s(swarm["Spec"])
     for option, value, agrees in (
@@ -89,7 +89,9 @@ def manager_count(host_count: int) -> int:
 
     The number is odd, as an even number tolerates no more failures than the odd number below it.
     """
-    return 1 if host_count < 3 else 3 if host_count < 7 else 5
+    if host_count < 3:
+        return 1
+    return 3 if host_count < 7 else 5
 
 
 def manager_count_warnings(count: int) -> list[str]:
@@ -157,7 +159,7 @@ def context_name(hostname: str, url: str, existing: Mapping[str, str]) -> str:
         return known[0]
     name = "swarm-" + re.sub(r"[^a-zA-Z0-9_-]", "", hostname.partition(".")[0])
     names = (name, *(f"{name}-{number}" for number in range(2, len(existing) + 2)))
-    return next(each for each in names if each not in existing)
+    return next(candidate for candidate in names if candidate not in existing)
 
 
 def upgrade_order(nodes: Sequence[Node]) -> list[Node]:

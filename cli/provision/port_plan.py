@@ -68,7 +68,8 @@ def new_peer(host: ServerFacts, advertise_addr: str, *, is_manager: bool) -> Pla
     That is an address or an interface, and may have a port. Raises ValueError if it gives no IPv4 address.
     """
     name = advertise_addr.partition(":")[0]
-    addr = str(IPv4Address(next((each.addr for each in host.addresses if each.interface == name), name)))
+    interface_addrs = (address.addr for address in host.addresses if address.interface == name)
+    addr = str(IPv4Address(next(interface_addrs, name)))
     return PlannedHost(host.name, addr, addr, _manager_port(host, advertise_addr) if is_manager else 0)
 
 
@@ -79,7 +80,12 @@ def member_peer(name: str, node: Node, promoted: ServerFacts | None = None) -> P
     """
     addr, _, port = (node.get("ManagerStatus") or {}).get("Addr", "").rpartition(":")
     addr = addr or node["Status"]["Addr"]
-    manager_port = int(port) if port else _manager_port(promoted, "") if promoted else 0
+    if port:
+        manager_port = int(port)
+    elif promoted:
+        manager_port = _manager_port(promoted, "")
+    else:
+        manager_port = 0
     return PlannedHost(name, addr, node["Status"].get("DataPathAddr") or addr, manager_port, is_serving=bool(port))
 
 
@@ -102,16 +108,18 @@ def needed_probes(
     An encrypted swarm sends nothing to VXLAN's port. ``replicates`` says that the swarm has synchronous volumes,
     which use WireGuard in any case.
     """
-    data_path = (data_path_port + 1, "WireGuard") if encrypted else (data_path_port, "VXLAN")
+    overlay_port, transport = (data_path_port + 1, "WireGuard") if encrypted else (data_path_port, "VXLAN")
     for target in peers:
-        for source in (peer for peer in peers if peer != target):
+        for source in peers:
+            if source == target:
+                continue
             if target.manager_port:
                 yield PortProbe(source, target, "tcp", target.manager_port, "cluster management")
                 yield PortProbe(source, target, "tcp", target.manager_port + 1, "joining nodes")
             if target.manager_port and source.manager_port:
                 yield PortProbe(source, target, "tcp", 2379, "etcd clients")
                 yield PortProbe(source, target, "tcp", 2380, "etcd peers")
-            yield PortProbe(source, target, "udp", data_path[0], f"overlay traffic, {data_path[1]}")
+            yield PortProbe(source, target, "udp", overlay_port, f"overlay traffic, {transport}")
             if replicates and not encrypted:
                 yield PortProbe(source, target, "udp", data_path_port + 1, "synchronous standbys, WireGuard")
 
@@ -146,8 +154,8 @@ def closed_ports(
         ports = ", ".join(dict.fromkeys(map(str, probes)))
         text = f"private address {target.addr} cannot be reached at all from {names}"
         yield target, f"{text}. Either a firewall closes all of {ports}, or {NO_COMMON_NETWORK}"
-    for (target, port), some in sources.items():
-        text = f"port {port} cannot be reached from {abridged(some)}"
+    for (target, port), source_names in sources.items():
+        text = f"port {port} cannot be reached from {abridged(source_names)}"
         if target in behind_nat:
             text += ": the host is behind NAT, so it can only be a worker of an encrypted swarm"
         yield target, text

@@ -67,7 +67,9 @@ def _receive_only_probes(udp: socket.socket) -> None:
         (0x06, 0, 0, 0xFFFF),  # accept
         (0x06, 0, 0, 0),  # drop
     )
-    program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *each) for each in instructions))
+    program = ctypes.create_string_buffer(
+        b"".join(struct.pack("HBBI", *instruction) for instruction in instructions)
+    )
     udp.setsockopt(
         socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HP", len(instructions), ctypes.addressof(program))
     )

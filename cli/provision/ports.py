@@ -48,7 +48,7 @@ def check_new_swarm(
             return first_peer
         return _peer(hosts, host, nodes, "", first_peer.addr, is_manager=host.name in managers)
 
-    logins = dict(zip(_side_by_side(peer, hosts.all), hosts.all, strict=True))
+    logins = dict(zip(_in_parallel(peer, hosts.all), hosts.all, strict=True))
     encrypted = is_encrypted(swarm) if swarm else encrypted
     port = swarm.get("DataPathPort", port_plan.DEFAULT_DATA_PATH_PORT)
     _check(logins, list(port_plan.needed_probes(list(logins), port, encrypted=encrypted)), encrypted=encrypted)
@@ -84,15 +84,14 @@ def check_new_node(
     if manager and (peer := managers.get(manager.client.get("/info")["Swarm"]["NodeID"])):
         logins[peer] = manager
     encrypted = is_encrypted(swarm)
-    probes = [
-        probe
-        for probe in port_plan.needed_probes(
-            [new, *managers.values()], swarm["DataPathPort"], encrypted=encrypted, replicates=replicates
-        )
-        if new in (probe.source, probe.target)
-        and probe.source in logins
-        and (probe.protocol == "tcp" or probe.target in logins)
-    ]
+    probes = []
+    for probe in port_plan.needed_probes(
+        [new, *managers.values()], swarm["DataPathPort"], encrypted=encrypted, replicates=replicates
+    ):
+        # Only a listener on the target can tell that a UDP probe has arrived.
+        can_be_tried = probe.source in logins and (probe.protocol == "tcp" or probe.target in logins)
+        if new in (probe.source, probe.target) and can_be_tried:
+            probes.append(probe)
     _check(logins, probes, encrypted=encrypted)
 
 
@@ -106,7 +105,7 @@ def _peer(
     facts = hosts.facts[host]
     if node := node_of(facts, nodes):
         return port_plan.member_peer(host.name, node, facts if is_manager else None)
-    with _naming(host):
+    with _errors_naming(host):
         addr = advertise_addr or facts.configured_addr or joining.source_addr(host, toward)
     try:
         return port_plan.new_peer(facts, addr, is_manager=is_manager)
@@ -180,9 +179,9 @@ class _Trial:
 
         After an error in the block, the listeners end only with their SSH sessions.
         """
-        stoppers = _side_by_side(self._start_listener, list(self._logins))
+        stoppers = _in_parallel(self._start_listener, list(self._logins))
         yield
-        _side_by_side(lambda stop: stop(), stoppers)
+        _in_parallel(lambda stop: stop(), stoppers)
 
     def _start_listener(self, peer: PlannedHost) -> Callable[[], None]:
         """Starts the listener of ``port_probe.py`` on a host, waits until it is ready or has ended, and returns a
@@ -226,13 +225,15 @@ class _Trial:
         """Has the hosts send these probes, all at once, and records the results of the TCP probes."""
 
         def send_from(source: PlannedHost) -> None:
-            own = (probe for probe in probes if probe.source == source and not probe.is_futile)
-            arguments = [f"{self._numbers[each]},{each.protocol},{each.addr},{each.port}" for each in own]
-            with _naming(self._logins[source]):
+            own_probes = (probe for probe in probes if probe.source == source and not probe.is_futile)
+            arguments = [
+                f"{self._numbers[probe]},{probe.protocol},{probe.addr},{probe.port}" for probe in own_probes
+            ]
+            with _errors_naming(self._logins[source]):
                 for line in self._logins[source].check(self._command("send", arguments), self._files):
                     self._record(line)
 
-        _side_by_side(send_from, list({probe.source for probe in probes if not probe.is_futile}))
+        _in_parallel(send_from, list({probe.source for probe in probes if not probe.is_futile}))
 
     def _command(self, verb: str, arguments: Collection[str]) -> str:
         return shlex.join(["python3", "-IS", _PROGRAM, verb, self._token, *arguments])
@@ -243,7 +244,7 @@ class _Trial:
 
 
 @contextmanager
-def _naming(host: SshHost) -> Iterator[None]:
+def _errors_naming(host: SshHost) -> Iterator[None]:
     """Adds the host's name to the message of a CliError that the block raises."""
     try:
         yield
@@ -251,7 +252,7 @@ def _naming(host: SshHost) -> Iterator[None]:
         raise CliError(f"cannot try ports from {host.name}: {exc}") from exc
 
 
-def _side_by_side(step: Callable[[T], R], items: Sequence[T]) -> list[R]:
+def _in_parallel(step: Callable[[T], R], items: Sequence[T]) -> list[R]:
     """Runs ``step`` on all items in parallel, and returns the results in order.
 
     Each item gets its own thread, as the steps mostly wait.

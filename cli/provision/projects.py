@@ -31,9 +31,8 @@ def print_projects(client: Client, say: Callable[[str], None], hostname: str = "
     except CliError as exc:
         warn(None, [f"cannot look for projects of Docker Compose: {exc}"])
         return
-    warn(
-        None, [f"cannot look for projects of Docker Compose on {h.hostname}: {h.error}" for h in hosts if h.error]
-    )
+    failures = [f"{host.hostname}: {host.error}" for host in hosts if host.error]
+    warn(None, [f"cannot look for projects of Docker Compose on {failure}" for failure in failures])
     if rows := list(project_rows(hosts)):
         for line in (*_ADVICE, *table([["HOST", "DIRECTORY", "COMMAND"], *rows]).splitlines()):
             say(line)
@@ -46,7 +45,8 @@ def project_rows(hosts: Sequence[ForeignHost]) -> Iterator[list[str]]:
     for host in hosts:
         # A container that runs was made by a later command than one that was left behind.
         ordered = sorted(host.containers, key=lambda container: container.is_running)
-        for name, container in sorted({each.project: each for each in ordered if each.project}.items()):
+        by_project = {container.project: container for container in ordered if container.project}
+        for name, container in sorted(by_project.items()):
             yield [host.hostname, container.labels.get(COMPOSE_DIRECTORY_LABEL, ""), _command(name, container)]
 
 
@@ -59,7 +59,7 @@ def _command(project: str, container: ForeignContainer) -> str:
     directory = container.labels.get(COMPOSE_DIRECTORY_LABEL, "")
 
     def paths(label: str) -> list[str]:
-        return [each.removeprefix(f"{directory}/") for each in container.labels.get(label, "").split(",") if each]
+        return [path.removeprefix(f"{directory}/") for path in container.labels.get(label, "").split(",") if path]
 
     files = paths(_FILES_LABEL)
     options = [option("-p", project), *(option("-f", path) for path in files)]

@@ -83,7 +83,7 @@ def reboot(client: Client, refs: tuple[str, ...], everything: bool, force: bool,
     with closing(Hosts(destinations)) as hosts:
         checks = RebootChecks(client, hosts, key)
         by_node = checks.check_all(nodes, force=force)
-        managers = [by_node[n["ID"]] for n in nodes if n["ID"] in by_node and n.get("ManagerStatus")]
+        managers = [by_node[node["ID"]] for node in nodes if node["ID"] in by_node and node.get("ManagerStatus")]
         with signals_as_ctrl_c():
             _reboot_all(client, by_node, managers, checks, timeout_s)
     emit(escaped(f"Rebooted {hostnames([node for node in nodes if node['ID'] in by_node])}."))
@@ -178,7 +178,7 @@ class _Reboot:
             )
             self._change(reboot_plan.finish)
         except BaseException:
-            self._give_up([self._manager, *(each.client for each in managers if each is not self._host)])
+            self._give_up([self._manager, *(host.client for host in managers if host is not self._host)])
             raise
         finally:
             with suppress(CliError):  # If this fails, the silence ends by itself.
@@ -210,7 +210,7 @@ class _Reboot:
         A move takes the other volumes of its tasks along, so the list is read again after each move.
         """
         tried: set[str] = set()
-        while volume := next((each for each in self._movable() if each["Name"] not in tried), None):
+        while volume := next((movable for movable in self._movable() if movable["Name"] not in tried), None):
             name, target = volume["Name"], reboot_plan.standby_of(volume)
             tried.add(name)
             report(self._host, f"moving {name} to its standby on {target}")
@@ -222,7 +222,8 @@ class _Reboot:
 
         It retries for up to a minute, because the managers refuse the move while a backup of the volume is made.
         """
-        path, begun = f"/pyswarm/volumes/{quote(name, safe='')}/move", []
+        path = f"/pyswarm/volumes/{quote(name, safe='')}/move"
+        begun = []
 
         def attempt() -> str:
             begun.append(self._manager.post(path, None, node=self._node_id, to=target))

@@ -62,7 +62,10 @@ def finish(spec: NodeSpec) -> bool:
     """Gives the node's spec its settings from before the reboot, and removes the reboot label. Returns whether it
     had that label.
     """
-    return restore(spec) and spec["Labels"].pop(REBOOT_LABEL) is not None
+    if not restore(spec):
+        return False
+    del spec["Labels"][REBOOT_LABEL]
+    return True
 
 
 def is_marked(node: Node) -> bool:
@@ -147,7 +150,8 @@ def why_in_dns(node_id: str, zones: Iterable[Any]) -> str:
     """
     for zone, host in _records(node_id, zones):
         if host["Published"] and not host["Last"]:
-            return f"the zone {zone['Name']} still has its address{': ' * bool(zone['Error'])}{zone['Error']}"
+            reason = f"the zone {zone['Name']} still has its address"
+            return f"{reason}: {zone['Error']}" if zone["Error"] else reason
     return ""
 
 
@@ -177,10 +181,10 @@ def health_of(status: Any, volumes: Iterable[Volume]) -> Health:
     """Returns the swarm's health, from its status and its volumes. The problem that a node is being rebooted is
     left out.
     """
-    problems = (each for each in status["Problems"] if not re.fullmatch("node/.+/reboot", each["ID"]))
+    problems = (problem for problem in status["Problems"] if not re.fullmatch("node/.+/reboot", problem["ID"]))
     tasks = status["Summary"]["Tasks"]
     return Health(
-        {(each["ID"], each["Severity"]): each["Title"] for each in problems},
+        {(problem["ID"], problem["Severity"]): problem["Title"] for problem in problems},
         max(tasks["Desired"] - tasks["Running"], 0),
         frozenset(volume["Name"] for volume in volumes if standby_of(volume)),
         status["Stale"],

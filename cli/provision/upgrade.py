@@ -77,7 +77,7 @@ class _Upgrader:
         """
         is_current = facts.has(self._release.checksum)
         if not is_current:
-            self._require_spare(node_id)
+            self._wait_until_quorum_allows(node_id)
             self._install(host)
         unlock(host, self._unlock_key)
         if not is_current:
@@ -97,7 +97,7 @@ class _Upgrader:
                 report(host, f"warning: run 'pyswarm swarm unlock' there if it is locked: {exc}")
             raise
 
-    def _require_spare(self, node_id: str) -> None:
+    def _wait_until_quorum_allows(self, node_id: str) -> None:
         """Waits until the node's daemon can restart without losing the quorum. Raises CliError after the
         timeout.
         """

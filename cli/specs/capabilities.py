@@ -18,7 +18,7 @@ def effective(add: Iterable[str], drop: Iterable[str]) -> tuple[list[str], list[
 
     ALL replaces all other names in its list, and a capability that is in both lists is added.
     """
-    added, dropped = _alone(normalized(add)), _alone(normalized(drop))
+    added, dropped = _simplified(normalized(add)), _simplified(normalized(drop))
     return sorted(added), sorted(dropped - added)
 
 
@@ -29,7 +29,7 @@ def contradictory(add: Iterable[str], drop: Iterable[str]) -> list[str]:
     return sorted((normalized(add) & normalized(drop)) - {_ALL, _RESET})
 
 
-def _alone(names: set[str]) -> set[str]:
+def _simplified(names: set[str]) -> set[str]:
     """Returns only ALL if the names contain it, and otherwise the names without RESET."""
     return {_ALL} if _ALL in names else names - {_RESET}
 

@@ -44,23 +44,30 @@ def why_untrusted(names: Collection[str], statuses: Sequence[Any], https: Mappin
     ``statuses`` are the states of the swarm's domains, and ``https`` are its settings. Domains with a certificate
     from a secret are left out.
     """
-    ordered = {each["Name"]: each for each in statuses if each["Name"] in names and each["Issuer"] != "secret"}
-    if not ordered:
+    by_name = {}
+    for status in statuses:
+        if status["Name"] in names and status["Issuer"] != "secret":
+            by_name[status["Name"]] = status
+    if not by_name:
         return
-    rejected = f"browsers will reject the certificate of {abridged(sorted(ordered))}"
+    rejected = f"browsers will reject the certificate of {abridged(sorted(by_name))}"
     if not https.get("AcmeEmail"):
         yield f"{rejected}, which the swarm's own CA signs: {ACME_ADVICE}"
     elif urlsplit(https.get("AcmeDirectory") or "").hostname == _STAGING_HOST:
         yield f"{rejected}, which a staging CA signs: run 'pyswarm swarm update --acme-directory=\"\"'"
     else:
-        for name, status in sorted(ordered.items()):
-            for problem in (each for each in status["Problems"] if each["State"] == "failed"):
+        for name, status in sorted(by_name.items()):
+            for problem in status["Problems"]:
+                if problem["State"] != "failed":
+                    continue
                 reason = "; ".join(filter(None, (problem["Text"], problem.get("Hint"))))
                 yield f"browsers will reject the certificate of {name}: {reason}"
-        if waiting := sorted(name for name, status in ordered.items() if _awaits_first(status)):
+        if waiting := sorted(name for name, status in by_name.items() if _awaits_first_certificate(status)):
             yield f"browsers will reject {abridged(waiting)} until the CA has answered: see 'pyswarm domain ls'"
 
 
-def _awaits_first(status: Any) -> bool:
+def _awaits_first_certificate(status: Any) -> bool:
     """Returns whether a domain is still waiting for its first certificate from the ACME CA."""
-    return bool(status["Issuer"] != "acme") and any(each["State"] == "pending" for each in status["Problems"])
+    return bool(status["Issuer"] != "acme") and any(
+        problem["State"] == "pending" for problem in status["Problems"]
+    )

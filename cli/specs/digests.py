@@ -39,7 +39,7 @@ class ImageResolver:
             return []
         is_first = image not in self._answers
         if is_first:
-            self._answers[image] = self._asked(image, auth)
+            self._answers[image] = self._look_up(image, auth)
         found = self._answers[image]
         if found is None:
             is_known = present.startswith(f"{image}@")
@@ -55,9 +55,9 @@ class ImageResolver:
 
     def has(self, image: str) -> bool:
         """Returns whether the image's registry has the image, and gives it without the client's credentials."""
-        return self._asked(image, "") is not None
+        return self._look_up(image, "") is not None
 
-    def _asked(self, image: str, auth: str) -> Any:
+    def _look_up(self, image: str, auth: str) -> Any:
         """Asks the image's registry for its digest and platforms, and returns the answer, or None after any
         failure.
         """

@@ -94,8 +94,9 @@ def apply_domains(spec: Spec, given: Mapping[str, Any], add: Sequence[str], remo
     kept = [domain for domain in domains_in(spec) if without_port(domain) not in removed]
     domains = {without_port(domain): domain for domain in (*kept, *add)}
     if not domains:
-        for label in filter(changes.get, changes):
-            raise CliError(f"{_flag(label)} needs a service with a domain")
+        for label, value in changes.items():
+            if value:
+                raise CliError(f"{_flag(label)} needs a service with a domain")
         changes |= {label: "" for label in _SETTINGS.values() if label not in PROTECTION_LABELS}
     for label, value in {**changes, DOMAIN_LABEL: ",".join(domains.values())}.items():
         # An empty value overrides the containers' label, whose removal would replace the tasks.
@@ -133,11 +134,11 @@ def require_protection(client: Client, specs: Iterable[Spec]) -> None:
     """Raises CliError if a spec restricts who may use its domains or ports, and the daemon's release would ignore
     that.
     """
-    labels = list(map(labels_in, specs))
-    used = [label for label in PROTECTION_LABELS if any(each.get(label) for each in labels)]
+    label_sets = list(map(labels_in, specs))
+    used = [label for label in PROTECTION_LABELS if any(labels.get(label) for labels in label_sets)]
     if used:
         require_release(client, _FIRST_PROTECTING_RELEASE, f"ignore {' and '.join(used)}, and serve everybody")
-    if any(each.get(PORTS_ALLOW_LABEL) for each in labels):
+    if any(labels.get(PORTS_ALLOW_LABEL) for labels in label_sets):
         require_release(client, _FIRST_RESTRICTING_RELEASE, f"ignore {PORTS_ALLOW_LABEL}, and let everybody in")
 
 
@@ -148,7 +149,8 @@ def domains_in(spec: Spec) -> list[str]:
     from pyswarm.common.domains.labels import format_domain, parse_domains
 
     try:
-        return [format_domain(*each) for each in parse_domains(labels_in(spec).get(DOMAIN_LABEL, "")).items()]
+        ports = parse_domains(labels_in(spec).get(DOMAIN_LABEL, ""))
+        return [format_domain(domain, port) for domain, port in ports.items()]
     except InvalidArgument as exc:
         raise CliError(f"label {DOMAIN_LABEL}: {exc}") from exc
 
@@ -235,12 +237,13 @@ def pretty_domains(service: Service) -> list[str]:
         "Timeout": "DomainTimeout" in extras and go_duration(extras["DomainTimeout"]),
     }
     first = url_of(domains[0].partition("/")[0])
-    return [
-        "Domains:",
-        *(f" {url_of(each)}" + (f" (port {ports[each]})" if each in ports else "") for each in domains),
-        *(f" {url_of(name)} (redirects to {first})" for name in extras.get("DomainRedirects", ())),
-        *(f" {name} = {value}" for name, value in settings.items() if value),
-    ]
+    lines = ["Domains:"]
+    for domain in domains:
+        port_suffix = f" (port {ports[domain]})" if domain in ports else ""
+        lines.append(f" {url_of(domain)}{port_suffix}")
+    lines += [f" {url_of(name)} (redirects to {first})" for name in extras.get("DomainRedirects", ())]
+    lines += [f" {name} = {value}" for name, value in settings.items() if value]
+    return lines
 
 
 def _extras(service: Service) -> EndpointExtras:

@@ -31,17 +31,22 @@ def _option(*names: str, **kwargs: Any) -> Declare:
     return click.option(*names, **kwargs)
 
 
-def _update_options(kind: str, done: str, actions: list[str]) -> tuple[Declare, ...]:
+def _update_options(kind: str, operation: str, actions: list[str]) -> tuple[Declare, ...]:
     """Returns the declarations of the six options ``--KIND-*`` that say how an update or a rollback replaces
     tasks.
 
-    ``done`` names the operation in the help texts, and ``actions`` are the choices of ``--KIND-failure-action``.
+    ``operation`` is the word for that in the help texts, and ``actions`` are the choices of
+    ``--KIND-failure-action``.
     """
     return (
-        _option(f"--{kind}-delay", type=POSITIVE_DURATION, help=f"Delay between task {done}s [0s]"),
-        _option(f"--{kind}-failure-action", type=click.Choice(actions), help=f"Action on {done} failure [pause]"),
+        _option(f"--{kind}-delay", type=POSITIVE_DURATION, help=f"Delay between task {operation}s [0s]"),
         _option(
-            f"--{kind}-max-failure-ratio", type=_RATIO, help=f"Failure rate to tolerate during a task {done} [0]"
+            f"--{kind}-failure-action", type=click.Choice(actions), help=f"Action on {operation} failure [pause]"
+        ),
+        _option(
+            f"--{kind}-max-failure-ratio",
+            type=_RATIO,
+            help=f"Failure rate to tolerate during a task {operation} [0]",
         ),
         _option(
             f"--{kind}-monitor", type=POSITIVE_DURATION, help="Time to monitor each new task for failure [5s]"
@@ -49,9 +54,9 @@ def _update_options(kind: str, done: str, actions: list[str]) -> tuple[Declare, 
         _option(
             f"--{kind}-order",
             type=click.Choice(["start-first", "stop-first"]),
-            help=f"{done.capitalize()} order [stop-first]",
+            help=f"{operation.capitalize()} order [stop-first]",
         ),
-        _option(f"--{kind}-parallelism", type=_UINT, help=f"Tasks per {done} batch, 0 for all [1]"),
+        _option(f"--{kind}-parallelism", type=_UINT, help=f"Tasks per {operation} batch, 0 for all [1]"),
     )
 
 

@@ -83,13 +83,13 @@ def _hosts(present: Any, add: tuple[str, ...], remove: tuple[str, ...]) -> list[
         for text in remove:
             name, _, of_ip = text.partition(":")
             if of_ip in ("", ip):
-                names = [one for one in names if one != name]
+                names = [other for other in names if other != name]
         if names:
             kept.append(" ".join((ip, *names)))
     return list(dict.fromkeys([*kept, *add]))
 
 
-def _by(key: Callable[[Any], str], *, in_order: bool = False) -> Merge:
+def _merge_by(key: Callable[[Any], str], *, in_order: bool = False) -> Merge:
     """Returns a merge function for values that have a key. An added value replaces the value with the same key.
 
     Values are removed by their keys. The result is sorted by key, unless ``in_order`` keeps the order in which
@@ -105,7 +105,7 @@ def _by(key: Callable[[Any], str], *, in_order: bool = False) -> Merge:
 
 
 def _ulimits(given: tuple[Spec, ...]) -> list[Spec]:
-    found: list[Spec] = _by_name(None, given, ())
+    found: list[Spec] = _merge_by_name(None, given, ())
     return found
 
 
@@ -118,7 +118,7 @@ def _resources(present: Any, add: tuple[Spec, ...], remove: tuple[str, ...]) -> 
     for kind in remove:
         if kind not in known:
             raise CliError(f"could not find generic-resource `{kind}` to remove it")
-    found: list[Spec] = _by(_kind)(present, add, remove)
+    found: list[Spec] = _merge_by(_kind)(present, add, remove)
     return found
 
 
@@ -133,10 +133,10 @@ def _rate_option(name: str, unit: str, type: ParsedType) -> ListOption:
         words[-1] = "Iops"
     path = (*_HOST, "".join(words))
     what = f"a limit on the {unit} per second of a block device"
-    return ListOption(name, "PATH:RATE", what, path, _by(lambda v: str(v["Path"])), type, "PATH")
+    return ListOption(name, "PATH:RATE", what, path, _merge_by(lambda v: str(v["Path"])), type, "PATH")
 
 
-_by_name = _by(lambda value: str(value["Name"]))
+_merge_by_name = _merge_by(lambda value: str(value["Name"]))
 
 OPTIONS: tuple[ListOption, ...] = (
     ListOption(
@@ -145,11 +145,12 @@ OPTIONS: tuple[ListOption, ...] = (
     ),
     ListOption(
         "depends-on", "SERVICE[:CONDITION]", "a dependency: started, healthy or completed",
-        ("Pyswarm", "DependsOn"), _by(lambda value: str(value["Service"]), in_order=True), DEPENDENCY, "SERVICE",
+        ("Pyswarm", "DependsOn"), _merge_by(lambda value: str(value["Service"]), in_order=True), DEPENDENCY,
+        "SERVICE",
     ),
     ListOption(
         "device", "HOST[:CONTAINER][:PERMISSIONS]", "a host device", (*_HOST, "Devices"),
-        _by(lambda value: str(value["PathOnHost"]), in_order=True), DEVICE, "HOST",
+        _merge_by(lambda value: str(value["PathOnHost"]), in_order=True), DEVICE, "HOST",
     ),
     _rate_option("device-read-bps", "bytes read", BYTE_RATE),
     _rate_option("device-read-iops", "reads", OPERATION_RATE),
@@ -177,7 +178,7 @@ OPTIONS: tuple[ListOption, ...] = (
         _preferences, PREFERENCE, removed_type=PREFERENCE,
     ),
     ListOption(
-        "security-opt", "OPTION", "a security option", (*_HOST, "SecurityOpt"), _by(str, in_order=True),
+        "security-opt", "OPTION", "a security option", (*_HOST, "SecurityOpt"), _merge_by(str, in_order=True),
         SECURITY_OPTION,
     ),
     ListOption(
@@ -185,7 +186,8 @@ OPTIONS: tuple[ListOption, ...] = (
         "KEY", dict,
     ),
     ListOption(
-        "ulimit", "NAME=SOFT[:HARD]", "a ulimit", (*_CONTAINER, "Ulimits"), _by_name, ULIMIT, "NAME", _ulimits,
+        "ulimit", "NAME=SOFT[:HARD]", "a ulimit", (*_CONTAINER, "Ulimits"), _merge_by_name, ULIMIT, "NAME",
+        _ulimits,
     ),
 )  # fmt: skip
 
@@ -201,16 +203,18 @@ def _declared(options: Iterable[tuple[str, str, ParsedType | None, str]]) -> Cal
 
 def create_options(function: Function) -> Function:
     """Decorates ``service create`` with all options that may be repeated."""
-    rows = [(o.name, o.metavar, o.type, f"Add {o.what}") for o in OPTIONS]
+    rows = [(option.name, option.metavar, option.type, f"Add {option.what}") for option in OPTIONS]
     return _declared(rows)(function)
 
 
 def update_options(function: Function) -> Function:
     """Decorates ``service update`` with ``--X-add`` and ``--X-rm`` for all options that may be repeated."""
     rows = []
-    for o in OPTIONS:
-        rows.append((f"{o.name}-add", o.metavar, o.type, f"Add or update {o.what}"))
-        rows.append((f"{o.name}-rm", o.removed or o.metavar, o.removed_type, f"Remove {o.what}"))
+    for option in OPTIONS:
+        rows.append((f"{option.name}-add", option.metavar, option.type, f"Add or update {option.what}"))
+        rows.append(
+            (f"{option.name}-rm", option.removed or option.metavar, option.removed_type, f"Remove {option.what}")
+        )
     return _declared(rows)(function)
 
 
@@ -218,7 +222,7 @@ def apply_created(spec: Spec, given: Mapping[str, Any]) -> None:
     """Puts the values of the repeatable options of ``service create`` into a new spec, in place."""
     for option in OPTIONS:
         if values := given[option.key]:
-            _holder(spec, option)[option.path[-1]] = option.made(values)
+            _parent_of_values(spec, option)[option.path[-1]] = option.made(values)
 
 
 def apply_updated(spec: Spec, given: Mapping[str, Any]) -> None:
@@ -226,11 +230,11 @@ def apply_updated(spec: Spec, given: Mapping[str, Any]) -> None:
     for option in OPTIONS:
         add, remove = given[f"{option.key}_add"], given[f"{option.key}_rm"]
         if add or remove:
-            holder, name = _holder(spec, option), option.path[-1]
+            holder, name = _parent_of_values(spec, option), option.path[-1]
             holder[name] = option.merge(holder.get(name), add, remove)
 
 
-def _holder(spec: Spec, option: ListOption) -> Spec:
+def _parent_of_values(spec: Spec, option: ListOption) -> Spec:
     """Returns the dictionary in the spec that contains the option's values, and creates it if it is missing."""
     found = spec
     for key in option.path[:-1]:

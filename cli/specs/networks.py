@@ -77,10 +77,10 @@ def changed_attachments(
     Raises CliError for an added network that the service already has.
     """
     removed = {network_attachment(client, text)["Target"] for text in remove}
-    networks = [n for n in present if n["Target"] not in removed]
+    networks = [network for network in present if network["Target"] not in removed]
     for text in add:
         added = network_attachment(client, text)
-        if any(n["Target"] == added["Target"] for n in networks):
+        if any(network["Target"] == added["Target"] for network in networks):
             raise CliError(f"service is already attached to network {text}")
         networks.append(added)
     return sorted(networks, key=_target)

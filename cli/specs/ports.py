@@ -128,7 +128,10 @@ def _short_form(text: str) -> list[Port]:
 
 def _port(protocol: str, target: int, published: int) -> Port:
     port: Port = {"Protocol": protocol, "TargetPort": target}
-    return {**port, **({"PublishedPort": published} if published else {}), "PublishMode": "ingress"}
+    if published:
+        port["PublishedPort"] = published
+    port["PublishMode"] = "ingress"
+    return port
 
 
 def _span(text: str, what: str) -> range:
@@ -161,12 +164,12 @@ def unpublished(present: Sequence[Port], remove: Iterable[list[Port]]) -> list[s
     An example is ``port of mode ingress with target 8080/tcp``. Ports are removed by their target port, and it is
     a common mistake to give the published port.
     """
-    there = {_target(port) for port in present}
+    present_targets = {_target(port) for port in present}
     wanted = [_target(port) for ports in remove for port in ports]
     return [
         f"port of mode {mode} with target {target}/{protocol}"
         for target, protocol, mode in wanted
-        if (target, protocol, mode) not in there
+        if (target, protocol, mode) not in present_targets
     ]
 
 
@@ -192,7 +195,9 @@ def published_ports(service: Service) -> str:
             shown.append(_shown_run(run))
             run = []
         run.append(port)
-    return ", ".join([*shown, *([_shown_run(run)] if run else [])])
+    if run:
+        shown.append(_shown_run(run))
+    return ", ".join(shown)
 
 
 def _continues(run: list[PortConfig], port: PortConfig) -> bool:
@@ -202,11 +207,11 @@ def _continues(run: list[PortConfig], port: PortConfig) -> bool:
     always the same.
     """
     first, last = run[0], run[-1]
-    published = [p.get("PublishedPort", 0) for p in (last, port)]
-    targets = [p["TargetPort"] for p in (first, last, port)]
-    if port.get("Protocol") != last.get("Protocol") or published[1] - published[0] > 1:
+    published_step = port.get("PublishedPort", 0) - last.get("PublishedPort", 0)
+    if port.get("Protocol") != last.get("Protocol") or published_step > 1:
         return False
-    return targets[2] == targets[1] + 1 or targets[0] == targets[1] == targets[2]
+    target = port["TargetPort"]
+    return target == last["TargetPort"] + 1 or first["TargetPort"] == last["TargetPort"] == target
 
 
 def _shown_run(run: list[PortConfig]) -> str:
@@ -223,10 +228,11 @@ def _shown_span(first: int, last: int) -> str:
 def host_ports(task: Task) -> str:
     """Returns the text of a task's PORTS column: the ports that are published on the task's host."""
     ports = (task["Status"].get("PortStatus") or {}).get("Ports") or []
-    return ",".join(
-        f"{p.get('HostIP') or '*'}:{p.get('PublishedPort', 0)}->{p['TargetPort']}/{p.get('Protocol', 'tcp')}"
-        for p in ports
-    )
+    shown = []
+    for port in ports:
+        published = f"{port.get('HostIP') or '*'}:{port.get('PublishedPort', 0)}"
+        shown.append(f"{published}->{port['TargetPort']}/{port.get('Protocol', 'tcp')}")
+    return ",".join(shown)
 
 
 def pretty_ports(service: Service) -> list[str]:
@@ -239,6 +245,7 @@ def pretty_ports(service: Service) -> list[str]:
             f"  Protocol = {port.get('Protocol', 'tcp')}",
             f"  TargetPort = {port['TargetPort']}",
             f"  PublishMode = {port.get('PublishMode', 'ingress')}",
-            *([f"  HostIP = {port['HostIP']}"] if port.get("HostIP") else []),
         ]
+        if port.get("HostIP"):
+            lines.append(f"  HostIP = {port['HostIP']}")
     return lines

@@ -26,4 +26,4 @@ def is_before(client: Client, first: tuple[int, int]) -> bool:
 
 def _release_of(client: Client) -> str:
     components = client.get("/version")["Components"]
-    return str(next(each["Version"] for each in components if each["Name"] == "pyswarm"))
+    return str(next(component["Version"] for component in components if component["Name"] == "pyswarm"))

@@ -56,39 +56,56 @@ def apply_shared(spec: Spec, given: Given) -> None:
     """
     template = spec.setdefault("TaskTemplate", {})
     container = template.setdefault("ContainerSpec", {})
-    container.update(_chosen(given, _CONTAINER))
+    container.update(_given_fields(given, _CONTAINER))
     _apply_isolation(container, given)
     _apply_capabilities(container, given)
     _apply_health(container, given)
     _apply_resources(template, given)
-    if policy := _chosen(given, _RESTART):
+    if policy := _given_fields(given, _RESTART):
         template["RestartPolicy"] = {**(template.get("RestartPolicy") or _DEFAULT_RESTART), **policy}
     if given["log_driver"]:
         template["LogDriver"] = {"Name": given["log_driver"], "Options": dict(given["log_opt"])}
-    if placement := _chosen(given, (("replicas_max_per_node", "MaxReplicas"),)):
+    if placement := _given_fields(given, (("replicas_max_per_node", "MaxReplicas"),)):
         template["Placement"] = {**(template.get("Placement") or {}), **placement}
+    _apply_update_configs(spec, given)
+    if given["endpoint_mode"] is not None:
+        spec["EndpointSpec"] = {**(spec.get("EndpointSpec") or {}), "Mode": given["endpoint_mode"]}
+    if extras := _given_fields(given, _EXTRAS):
+        spec["Pyswarm"] = {**(spec.get("Pyswarm") or {}), **extras}
+    _apply_plain_options(template, given)
+    _apply_bandwidth(template, given)
+
+
+def _apply_update_configs(spec: Spec, given: Given) -> None:
+    """Puts the options ``--update-*`` and ``--rollback-*`` into the spec, in place.
+
+    For a service of a Compose project, a label says that the order is still chosen automatically. A given order
+    removes that label.
+    """
     for kind, field, label in _UPDATE_KINDS:
-        if config := _chosen(given, [(f"{kind}_{option}", name) for option, name in _UPDATE]):
+        if config := _given_fields(given, [(f"{kind}_{option}", name) for option, name in _UPDATE]):
             labels = spec.get("Labels") or {}
             if "Order" in config:
                 labels.pop(label, None)
             elif PROJECT_LABEL in labels and not spec.get(field):
                 labels[label] = AUTO
             spec[field] = {**_DEFAULT_UPDATE, **(spec.get(field) or {}), **config}
-    if given["endpoint_mode"] is not None:
-        spec["EndpointSpec"] = {**(spec.get("EndpointSpec") or {}), "Mode": given["endpoint_mode"]}
-    if extras := _chosen(given, _EXTRAS):
-        spec["Pyswarm"] = {**(spec.get("Pyswarm") or {}), **extras}
+
+
+def _apply_plain_options(template: Spec, given: Given) -> None:
     for option in PLAIN_OPTIONS:
         if (value := given[option.flag.replace("-", "_")]) is not None:
             part, field = option.api_path
             template[part] = {**(template.get(part) or {}), field: value}
-    if bandwidth := _chosen(given, _BANDWIDTH):
+
+
+def _apply_bandwidth(template: Spec, given: Given) -> None:
+    if bandwidth := _given_fields(given, _BANDWIDTH):
         extras = template.get("Pyswarm") or {}
         template["Pyswarm"] = {**extras, "Bandwidth": {**(extras.get("Bandwidth") or {}), **bandwidth}}
 
 
-def _chosen(given: Given, options: Any) -> Spec:
+def _given_fields(given: Given, options: Any) -> Spec:
     """Returns the values of those ``options`` that were given, by their field names in the API.
 
     ``options`` are pairs of an option's name and its field's name.
@@ -116,7 +133,7 @@ def _apply_capabilities(container: Spec, given: Given) -> None:
 
 
 def _apply_health(container: Spec, given: Given) -> None:
-    command, settings = given["health_cmd"], _chosen(given, _HEALTH)
+    command, settings = given["health_cmd"], _given_fields(given, _HEALTH)
     if given["no_healthcheck"]:
         if command is not None or settings:
             raise CliError("--no-healthcheck conflicts with --health-* options")
@@ -135,6 +152,8 @@ def _apply_resources(template: Spec, given: Given) -> None:
     for part, option, name in _RESOURCES:
         if given[option] is not None:
             resources[part] = {**(resources.get(part) or {}), name: given[option]}
-    resources.update(_chosen(given, (("memory_swap", "SwapBytes"), ("memory_swappiness", "MemorySwappiness"))))
+    resources.update(
+        _given_fields(given, (("memory_swap", "SwapBytes"), ("memory_swappiness", "MemorySwappiness")))
+    )
     if resources.get("SwapBytes") and not (resources.get("Limits") or {}).get("MemoryBytes"):
         raise CliError("memory swap provided, but no memory-limit was set")

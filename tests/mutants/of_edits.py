@@ -16,7 +16,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "edit-over-made-file",
         "a file that a container has made is never replaced",
-        "_is_made",
+        "_is_made_by_container",
         "return file.in_volume == ABSENT and not",
         "return False and not",
         f"{_EDITS}::test_what_a_container_has_made_stays_its_own",

@@ -54,18 +54,18 @@ def require_no_other(
     ``command`` is ``up`` as the user has typed it. Returns a ``Takeover`` that removes the networks which Docker
     Compose has left behind for the project. Only admins get to see those networks.
     """
-    running = {each["Spec"]["Name"]: each["Spec"] for each in deployed if not is_stopped(each)}
-    in_use = {source for spec in running.values() for source in _sources(spec)}
+    running = {service["Spec"]["Name"]: service["Spec"] for service in deployed if not is_stopped(service)}
+    in_use = {source for spec in running.values() for source in _mount_sources(spec)}
     specs = translation.stack.services
     is_new = any(
         spec["Name"] not in running and not (running and ONE_OFF_LABEL in spec["Labels"]) for spec in specs
     )
     is_interrupted = project.moved_in is not None and not project.moved_in.is_finished
     # Asking all hosts takes a moment, so an ordinary update skips it.
-    if not (is_new or is_interrupted or any(_sources(spec) - in_use for spec in specs)):
+    if not (is_new or is_interrupted or any(_mount_sources(spec) - in_use for spec in specs)):
         return _NOTHING
     query = query_of(translation, in_use)
-    hosts = _ask(client, query)
+    hosts = _foreign_hosts_if_supported(client, query)
     move_in = quoted_command(command, option("--move-in"))
     if is_interrupted:
         remedy = f"its move was interrupted, and {move_in} continues it"
@@ -82,13 +82,13 @@ def require_no_other(
         # The query has left out the containers that are merely connected to one of the bridges.
         bridges = left_bridges(foreign_hosts(client), project.name)
     return Takeover(
-        partial(remove_bridges, client, bridges), networks=frozenset(each.network.name for each in bridges)
+        partial(remove_bridges, client, bridges), networks=frozenset(bridge.network.name for bridge in bridges)
     )
 
 
 def require_no_compose(client: Client, project: str, remedy: str) -> None:
     """Raises CliError if Docker Compose has containers of the project."""
-    _require_no_containers(_ask(client, ForeignQuery(project)), project, remedy)
+    _require_no_containers(_foreign_hosts_if_supported(client, ForeignQuery(project)), project, remedy)
 
 
 def require_vacated(client: Client, host: ForeignHost, query: ForeignQuery) -> None:
@@ -102,7 +102,7 @@ def require_vacated(client: Client, host: ForeignHost, query: ForeignQuery) -> N
     require_no_writers(now, query)
 
 
-def _ask(client: Client, query: ForeignQuery) -> list[ForeignHost]:
+def _foreign_hosts_if_supported(client: Client, query: ForeignQuery) -> list[ForeignHost]:
     """Returns the hosts with the containers and networks that match the query. Empty if the manager is too old to
     say.
     """
@@ -115,14 +115,14 @@ def _ask(client: Client, query: ForeignQuery) -> list[ForeignHost]:
 def _require_no_containers(hosts: list[ForeignHost], project: str, remedy: str) -> None:
     """Raises CliError if Docker Compose has containers of the project on one of the hosts."""
     for host in hosts:
-        if own := sorted(each.name for each in host.containers if each.project == project):
+        if own := sorted(container.name for container in host.containers if container.project == project):
             raise CliError(
                 f"Docker Compose has containers of {project} on {host.hostname} ({abridged(own, MAX_NAMED)}): "
                 f"{remedy}"
             )
 
 
-def _sources(spec: Mapping[str, Any]) -> set[str]:
+def _mount_sources(spec: Mapping[str, Any]) -> set[str]:
     return {mount.get("Source", "") for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()}
 
 
@@ -131,12 +131,11 @@ def query_of(translation: Translation, in_use: Collection[str] = ()) -> ForeignQ
 
     The volumes and paths that are ``in_use`` by its running services already are left out.
     """
-    groups = translation.storage.groups
-    volumes = tuple(name for group in groups for name in group.volumes if name not in in_use)
-    paths = tuple(
-        path for group in groups for path, writes in group.paths.items() if writes and path not in in_use
-    )
-    return ForeignQuery(translation.stack.name, volumes, paths)
+    volumes, paths = [], []
+    for group in translation.storage.groups:
+        volumes += [name for name in group.volumes if name not in in_use]
+        paths += [path for path, is_written in group.paths.items() if is_written and path not in in_use]
+    return ForeignQuery(translation.stack.name, tuple(volumes), tuple(paths))
 
 
 def require_no_writers(
@@ -149,8 +148,10 @@ def require_no_writers(
     ``services`` are the services of the Compose files.
     """
     for host in hosts:
-        for container in (each for each in host.containers if each.is_running and each.project != query.project):
-            if query.shared_by(container) and _is_same(container, services.get(container.service, {})):
+        for container in host.containers:
+            if not container.is_running or container.project == query.project:
+                continue
+            if query.shared_by(container) and _is_same_service(container, services.get(container.service, {})):
                 raise CliError(
                     f"Docker Compose runs {container.service} with the same paths on {host.hostname}, in the "
                     f"project {container.project}: move that in with -p {container.project} and --move-in, or "
@@ -164,19 +165,18 @@ def require_no_writers(
                     )
 
 
-def _is_same(container: ForeignContainer, service: Config) -> bool:
+def _is_same_service(container: ForeignContainer, service: Config) -> bool:
     """Returns whether the container has every writable bind mount of the service, and so seems to be the same
     service.
 
     Projects are named after their directories, so a copy of a project often has another name. A service without
     such mounts matches no container.
     """
-    written = {
-        (posixpath.normpath(each.get("source", "")), posixpath.normpath(each["target"]))
-        for each in service.get("volumes", ())
-        if each["type"] == "bind" and not each.get("read_only")
-    }
-    return bool(written) and written <= {(each.source, each.target) for each in container.mounts}
+    written = set()
+    for mount in service.get("volumes", ()):
+        if mount["type"] == "bind" and not mount.get("read_only"):
+            written.add((posixpath.normpath(mount.get("source", "")), posixpath.normpath(mount["target"])))
+    return bool(written) and written <= {(mount.source, mount.target) for mount in container.mounts}
 
 
 def silent_hosts(hosts: list[ForeignHost], project: str) -> Iterator[str]:
@@ -191,13 +191,14 @@ def left_bridges(hosts: list[ForeignHost], project: str) -> list[LeftBridge]:
     """Returns the networks that Docker Compose has made for the project, and to which no container outside it is
     connected.
     """
-    return [
-        LeftBridge(host, network)
-        for host in hosts
-        for network in host.networks
-        if is_network_of_project(network.labels, project)
-        and not any(network.name in each.networks and each.project != project for each in host.containers)
-    ]
+    bridges = []
+    for host in hosts:
+        others = [container for container in host.containers if container.project != project]
+        for network in host.networks:
+            is_used_by_others = any(network.name in container.networks for container in others)
+            if is_network_of_project(network.labels, project) and not is_used_by_others:
+                bridges.append(LeftBridge(host, network))
+    return bridges
 
 
 def remove_bridges(client: Client, bridges: list[LeftBridge]) -> None:

@@ -93,12 +93,12 @@ def _data_node_ids(client: Client, snapshot: ProjectSnapshot) -> set[str]:
     """Returns the IDs of the nodes on which the project keeps data. Global services do not count, as they have
     data on all nodes.
     """
-    following = {
+    service_ids = {
         service["ID"] for service in snapshot.services.values() if "Global" not in service["Spec"]["Mode"]
     }
     node_ids = set()
     for volume in client.get("/pyswarm/volumes")["Volumes"]:
-        if any(claim["ServiceID"] in following for claim in volume["Pyswarm"]["Claims"]):
+        if any(claim["ServiceID"] in service_ids for claim in volume["Pyswarm"]["Claims"]):
             node_ids.add(volume["Pyswarm"]["NodeID"])
     return node_ids
 
@@ -115,7 +115,9 @@ def _last_tasks(snapshot: ProjectSnapshot, service_ids: Collection[str]) -> list
             continue
         tasks = [task for task in snapshot.tasks_of(service) if _container_id(task)]
         current = [task for task in tasks if task["ID"] in snapshot.up_to_date]
-        found += (current or tasks)[-1:]
+        candidates = current or tasks
+        if candidates:
+            found.append(candidates[-1])
     return sorted(found, key=lambda task: parse_time(task["CreatedAt"]))
 
 

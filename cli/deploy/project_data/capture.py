@@ -57,35 +57,38 @@ def back_up_before_deployment(client: Client, project: str, *, until_stored: boo
     captured: list[Any] = []
     reason = "the command was interrupted"
     try:
-        captured, reason = _captured(client, begun, until_s)
+        captured, reason = _wait_until_captured(client, begun, until_s)
     except DaemonError as exc:
         reason = str(exc)
     finally:
         # A capture that went on would show the data of the new release, or a part of it.
-        for operation_id in begun if reason else ():
-            with suppress(DaemonError):
-                client.post(f"/pyswarm/operations/{operation_id}/cancel")
+        if reason:
+            for operation_id in begun:
+                with suppress(DaemonError):
+                    client.post(f"/pyswarm/operations/{operation_id}/cancel")
     if reason:
         _warn_not_made(reason, parts)
         return ()
-    for each in captured if until_stored else ():
-        if (ended := wait_ended(client, each))["State"] != "completed":
-            _warn_not_made(ended["Error"] or "it was cancelled", parts)
-            return ()
-    return tuple(backup_id for each in captured for backup_id in each["Result"].split())
+    if until_stored:
+        for backup in captured:
+            ended = wait_ended(client, backup)
+            if ended["State"] != "completed":
+                _warn_not_made(ended["Error"] or "it was cancelled", parts)
+                return ()
+    return tuple(backup_id for backup in captured for backup_id in backup["Result"].split())
 
 
-def _captured(client: Client, operation_ids: list[str], until_s: float) -> tuple[list[Any], str]:
+def _wait_until_captured(client: Client, operation_ids: list[str], until_s: float) -> tuple[list[Any], str]:
     """Waits until the backup operations have captured their data, and returns the operations and an empty text.
 
     If an operation fails or the deadline passes, returns an empty list and the reason.
     """
     while True:
         found = [operation(client, operation_id) for operation_id in operation_ids]
-        for each in found:
-            if each["State"] not in ("running", "completed"):
-                return [], each["Error"] or "it was cancelled"
-        if all(each["Result"] for each in found):
+        for backup in found:
+            if backup["State"] not in ("running", "completed"):
+                return [], backup["Error"] or "it was cancelled"
+        if all(backup["Result"] for backup in found):
             return found, ""
         if time.monotonic() >= until_s:
             return [], f"the data was not captured within {MAX_WAIT_S} seconds"

@@ -30,13 +30,14 @@ def ask_until_begun(client: Client, route: str, body: Any, until_s: float = math
     While the managers wait for another backup or measure the data, it asks again, until the monotonic time
     ``until_s``. An answer after that time may still have ``WaitsFor``.
     """
-    told = ""
+    announced = ""
     while True:
         answer = client.post(route, body, **query)
-        if not (running := answer.get("WaitsFor")) or time.monotonic() >= until_s:
+        if not (awaited := answer.get("WaitsFor")) or time.monotonic() >= until_s:
             return answer
-        if running != told:
-            note(escaped(f"Waiting for the {(told := running)}"))
+        if awaited != announced:
+            announced = awaited
+            note(escaped(f"Waiting for the {awaited}"))
         time.sleep(_BUSY_POLL_S)
 
 

@@ -46,7 +46,7 @@ def plan_restore(
     answer = ask(client, project, "restore", body, plan="1")
     parts, left_out, running = (answer.get(key, []) for key in ("Parts", "LeftOut", "Operations"))
     if not parts and not running:
-        reason = f"{left_out[0]['Volume']}: {_why(left_out[0])}" if left_out else "it has no data"
+        reason = f"{left_out[0]['Volume']}: {_why_left_out(left_out[0])}" if left_out else "it has no data"
         raise CliError(escaped(f"nothing of project {project} can be restored: {reason}"))
     return RestorePlan(
         project, parts, left_out, replaced, running[0] if running else "", answer.get("MountPoints", [])
@@ -71,12 +71,14 @@ def show(plan: RestorePlan) -> None:
     if plan.replaced:
         emit(table([["VOLUME", "GETS"], *([escaped(part["Volume"]), "its replaced data"] for part in plan.parts)]))
     else:
-        rows = ([escaped(p["Volume"]), truncated_id(p["BackupID"]), ago(p["At"], now)] for p in plan.parts)
-        emit(table([["VOLUME", "BACKUP", "DATA FROM"], *rows]))
+        rows = [["VOLUME", "BACKUP", "DATA FROM"]]
+        for part in plan.parts:
+            rows.append([escaped(part["Volume"]), truncated_id(part["BackupID"]), ago(part["At"], now)])
+        emit(table(rows))
     for part in plan.parts:
         if part.get("NewHost"):
             emit(escaped(f"{part['Volume']} is restored on {part['NewHost']}, as its host is gone."))
-    warn(None, [escaped(f"{part['Volume']} stays as it is: {_why(part)}") for part in plan.left_out])
+    warn(None, [escaped(f"{part['Volume']} stays as it is: {_why_left_out(part)}") for part in plan.left_out])
     if not plan.replaced:
         since = min(parse_time(part["At"]) for part in plan.parts).astimezone()
         emit(f"This undoes all writes since {since:%Y-%m-%d %H:%M:%S %Z}.")
@@ -95,7 +97,7 @@ def show_stop(project: str, mount_points: Sequence[str]) -> None:
         emit(escaped(f"{ref} is a mount point, so the {stopped} is also stopped while that backup is written."))
 
 
-def _why(part: Any) -> str:
+def _why_left_out(part: Any) -> str:
     """Returns why a volume is left out of the restore. If it has a backup, adds the command that restores it all
     the same.
     """
@@ -132,10 +134,12 @@ def wait_until_restarted(client: Client, project: str) -> None:
     """Waits until the services that a restore has started again are up, and warns of the services that were
     stopped before it.
     """
-    now = take_snapshot(client, project)
-    lasting = {name: each for name, each in now.services.items() if not is_job(mode_of(each["Spec"]))}
-    if stopped := sorted(name for name, each in lasting.items() if is_stopped(each)):
+    snapshot = take_snapshot(client, project)
+    non_jobs = {
+        name: service for name, service in snapshot.services.items() if not is_job(mode_of(service["Spec"]))
+    }
+    if stopped := sorted(name for name, service in non_jobs.items() if is_stopped(service)):
         start = quoted_command("pyswarm compose", option("-p", project), "start")
         warn(None, [f"stopped as before: {', '.join(stopped)}; {start} starts them"])
-    if names := sorted(name for name, each in lasting.items() if not is_stopped(each)):
-        wait_until_up(client, project, names, now, is_changed=True)
+    if names := sorted(name for name, service in non_jobs.items() if not is_stopped(service)):
+        wait_until_up(client, project, names, snapshot, is_changed=True)

@@ -52,7 +52,10 @@ def external_volumes(project: Project | None, services: Iterable[Service]) -> se
     for service in services:
         for mount in service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Mounts") or ():
             has_label = STACK_LABEL in (mount.get("VolumeOptions", {}).get("Labels") or {})
-            (labelled if has_label else unlabelled).add(mount.get("Source", ""))
+            if has_label:
+                labelled.add(mount.get("Source", ""))
+            else:
+                unlabelled.add(mount.get("Source", ""))
     declared = project.model.get("volumes", {}).values() if project is not None else ()
     return {volume["name"] for volume in declared if volume.get("external")} | (unlabelled - labelled)
 
@@ -80,18 +83,18 @@ def remove_volumes(
     until_s = time.monotonic() + _IN_USE_TIMEOUT_S
     for volume in sorted(volumes, key=lambda volume: (volume["Name"], volume["Pyswarm"]["Hostname"])):
         shown = on_host(volume["Pyswarm"]["Hostname"], volume["Name"])
-        if what := _kept_as(volume, project, is_in_swarm=is_in_swarm):
+        if what := _description_if_kept(volume, project, is_in_swarm=is_in_swarm):
             warn(None, [f"{what} stays: {quoted_command('pyswarm volume rm', shown)} deletes it"])
             continue
         emit_lines([f"Removing volume {shown}"])
         try:
             _remove_volume(client, volume, until_s, give_up=volume["Pyswarm"]["NodeID"] not in node_ids)
         except DaemonError as exc:
-            errors.append(f"Failed to remove volume {shown}: {exc.prefix}{exc}{_hint(exc, volume)}")
+            errors.append(f"Failed to remove volume {shown}: {exc.prefix}{exc}{_force_hint(exc, volume)}")
     return errors
 
 
-def _kept_as(volume: Volume, project: str, *, is_in_swarm: bool) -> str:
+def _description_if_kept(volume: Volume, project: str, *, is_in_swarm: bool) -> str:
     """Returns a phrase for a volume that must not be removed, such as "the external volume". Empty if it may be
     removed.
     """
@@ -117,7 +120,9 @@ def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: b
     ``give_up`` forces the removal, for the volume of a node that has left the swarm. Its standby and its last
     backup stay.
     """
-    query = {"node": volume["Pyswarm"]["NodeID"], "warnings": "1", **({"force": "1"} if give_up else {})}
+    query = {"node": volume["Pyswarm"]["NodeID"], "warnings": "1"}
+    if give_up:
+        query["force"] = "1"
     while True:
         try:
             warn(client.delete(f"/pyswarm/volumes/{quote(volume['Name'], safe='')}", **query))
@@ -130,7 +135,7 @@ def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: b
         time.sleep(_POLL_S)
 
 
-def _hint(error: DaemonError, volume: Volume) -> str:
+def _force_hint(error: DaemonError, volume: Volume) -> str:
     """Returns a ``volume rm --force`` command to append to an error that advises ``--force``, or else an empty
     text.
 

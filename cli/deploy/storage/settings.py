@@ -61,13 +61,20 @@ def volume_changes(client: Client, specs: Iterable[Spec]) -> tuple[list[VolumeCh
 
     A notice names each volume that is larger than its label says, as a volume cannot shrink.
     """
-    wanted = {mount["Source"]: found for spec in specs for mount in _mounts(spec) if (found := _labelled(mount))}
+    wanted = {}
+    for spec in specs:
+        for mount in _mounts(spec):
+            if options := _settings_in_labels(mount):
+                wanted[mount["Source"]] = options
     volumes = client.get("/pyswarm/volumes")["Volumes"] if wanted else []
     changes, notices = [], []
     for source, options in sorted(wanted.items()):
-        for volume in _meant_by(source, volumes):
+        for volume in _volumes_of_source(source, volumes):
             present = _settings_of(volume)
-            lacking = {k: text for k, text in options.items() if with_options(present, {k: text}) != present}
+            lacking = {}
+            for name, text in options.items():
+                if with_options(present, {name: text}) != present:
+                    lacking[name] = text
             if with_options(present, options).size_bytes < present.size_bytes:
                 notices.append(
                     f"volume {_ref(volume)} has grown to {human_bytes(present.size_bytes)}, and cannot shrink to "
@@ -109,13 +116,13 @@ def _mounts(spec: Spec) -> list[Spec]:
     return list(spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()))
 
 
-def _labelled(mount: Spec) -> dict[str, str]:
+def _settings_in_labels(mount: Spec) -> dict[str, str]:
     """Returns the settings that a mount's volume labels ask for, by the setting's name."""
     labels = mount.get("VolumeOptions", {}).get("Labels", {}) if "Source" in mount else {}
     return {setting.name: labels[setting.label] for setting in SETTINGS if setting.label in labels}
 
 
-def _meant_by(source: str, volumes: Sequence[Volume]) -> Iterator[Volume]:
+def _volumes_of_source(source: str, volumes: Sequence[Volume]) -> Iterator[Volume]:
     """Returns the volumes that a mount's source names. They are several if the source is a template with the slot.
 
     If services keep data in a volume, an unused volume of the same name on another host is a leftover, and is left

@@ -51,16 +51,19 @@ def print_protection(client: Client, specs: Sequence[Json]) -> None:
             volumes = client.get("/pyswarm/volumes", filters=json.dumps({"service": services}))["Volumes"]
         if any(_is_local_volume(mount) for spec in specs for mount in _mounts(spec)):
             default_s = swarm_interval_s(client.get("/info")["Swarm"].get("Cluster", {}).get("Spec", {}))
-        if line := protection_line(specs, volumes, default_s, _labelled(client, specs)):
+        if line := protection_line(specs, volumes, default_s, _path_uses(client, specs)):
             emit(escaped(line))
 
 
-def _labelled(client: Client, specs: Sequence[Json]) -> dict[str, PathUse]:
+def _path_uses(client: Client, specs: Sequence[Json]) -> dict[str, PathUse]:
     """Returns how the deployed services use the paths of their hosts, by path, as their ``PATHS_LABEL`` says."""
     names = [spec["Name"] for spec in specs if _written_paths(spec)]
     services = client.listed("services", {"name": names}) if names else []
-    labels = (each["Spec"]["Labels"].get(PATHS_LABEL, "{}") for each in services if each["Spec"]["Name"] in names)
-    return {path: use for text in labels for path, use in decode_paths(text).items()}
+    uses: dict[str, PathUse] = {}
+    for service in services:
+        if service["Spec"]["Name"] in names:
+            uses.update(decode_paths(service["Spec"]["Labels"].get(PATHS_LABEL, "{}")))
+    return uses
 
 
 def protection_line(
@@ -74,34 +77,44 @@ def protection_line(
     path on a network file system is not listed, as no host keeps it. A path that ``uses`` lacks counts as
     unprotected even inside a recorded path, because a symbolic link leads out to it.
     """
-    kept = [*(path for path, use in (uses or {}).items() if use.share), *(volume["Name"] for volume in volumes)]
-    paths = (path for spec in specs for path in _written_paths(spec))
-    unrecorded = [
-        (path, _NO_COPY)
-        for path in paths
-        if not any(is_within(path, outer) for outer in kept) or (uses and path not in uses)
-    ]
+    unrecorded = [(path, _NO_COPY) for path in _unrecorded_paths(specs, volumes, uses or {})]
     names: dict[str, set[str]] = {}
-    for name, how in (*map(_of_existing, volumes), *_of_mounts(specs, volumes, default_s), *unrecorded):
-        names.setdefault(how, set()).add(name)
-    order = sorted(names, key=lambda how: (how == _NO_COPY, how))
-    parts = [f"{how}: {abridged(sorted(names[how]), _MAX_NAMES)}" for how in order]
+    for name, protection in (
+        *map(_protection_of_volume, volumes),
+        *_protection_of_new_volumes(specs, volumes, default_s),
+        *unrecorded,
+    ):
+        names.setdefault(protection, set()).add(name)
+    order = sorted(names, key=lambda protection: (protection == _NO_COPY, protection))
+    parts = [f"{protection}: {abridged(sorted(names[protection]), _MAX_NAMES)}" for protection in order]
     advice = " ('pyswarm status' says what to do)" if _NO_COPY in names else ""
     return f"Data: {'; '.join(parts)}{advice}" if parts else ""
 
 
-def _of_existing(volume: Volume) -> tuple[str, str]:
+def _unrecorded_paths(specs: Sequence[Json], volumes: Sequence[Volume], uses: Mapping[str, PathUse]) -> list[str]:
+    """Returns the host paths that the services write to, and that no record or network file system covers."""
+    covering_paths = [path for path, use in uses.items() if use.share] + [volume["Name"] for volume in volumes]
+    paths = []
+    for spec in specs:
+        for path in _written_paths(spec):
+            is_covered = any(is_within(path, outer) for outer in covering_paths)
+            if not is_covered or (uses and path not in uses):
+                paths.append(path)
+    return paths
+
+
+def _protection_of_volume(volume: Volume) -> tuple[str, str]:
     """Returns the name of an existing volume, and a phrase for its protection, such as "standby"."""
     extras = volume["Pyswarm"]
     settings, protection = extras.get("Settings", {}), extras.get("Protection", {})
     standby = _STANDBYS["sync" if settings.get("IsSynchronous") else str(settings.get("Standby", 0))]
     if protection.get("Problem"):
-        return volume["Name"], _how(0, standby if "standby" in protection.get("Copies", ()) else "")
+        return volume["Name"], _protection_text(0, standby if "standby" in protection.get("Copies", ()) else "")
     # Managers of release 0.3 report only the settings.
-    how = _how(protection.get("BackupEvery", settings.get("BackupEvery", 0)), standby)
+    text = _protection_text(protection.get("BackupEvery", settings.get("BackupEvery", 0)), standby)
     if _may_be_too_large(volume):
-        how += f" if not above {MAX_DEFAULT_BACKUP_BYTES // 10**9} GB"
-    return volume["Name"], "manual backups only" if how == _NO_COPY and protection.get("Copies") else how
+        text += f" if not above {MAX_DEFAULT_BACKUP_BYTES // 10**9} GB"
+    return volume["Name"], "manual backups only" if text == _NO_COPY and protection.get("Copies") else text
 
 
 def _may_be_too_large(volume: Volume) -> bool:
@@ -113,7 +126,9 @@ def _may_be_too_large(volume: Volume) -> bool:
     return is_default and "LastBackupAt" not in extras and VOLUME_LABEL not in (volume.get("Labels") or {})
 
 
-def _of_mounts(specs: Sequence[Json], volumes: Sequence[Volume], default_s: int) -> Iterator[tuple[str, str]]:
+def _protection_of_new_volumes(
+    specs: Sequence[Json], volumes: Sequence[Volume], default_s: int
+) -> Iterator[tuple[str, str]]:
     """Yields the name and the future protection of each volume that the specs mount, but that no task has created
     yet.
     """
@@ -125,18 +140,23 @@ def _of_mounts(specs: Sequence[Json], volumes: Sequence[Volume], default_s: int)
             if source not in known and not (has_template(source) and spec["Name"] in started):
                 options = mount.get("VolumeOptions", {}).get("DriverConfig", {}).get("Options") or {}
                 stays = spec.get("Pyswarm", {}).get("VolumePlacement") != "free"
-                own = options.get("backup-every")
-                every_s = default_s * stays if own is None else parse_interval(own.strip())
-                yield (
-                    _TEMPLATE.sub("*", source),
-                    _how(every_s, _STANDBYS.get(options.get("standby", "0").strip().lower(), "")),
-                )
+                own_interval = options.get("backup-every")
+                if own_interval is not None:
+                    every_s = parse_interval(own_interval.strip())
+                else:
+                    every_s = default_s if stays else 0
+                standby = _STANDBYS.get(options.get("standby", "0").strip().lower(), "")
+                yield _TEMPLATE.sub("*", source), _protection_text(every_s, standby)
 
 
-def _how(every_s: int, standby: str) -> str:
+def _protection_text(every_s: int, standby: str) -> str:
     """Returns the phrase for a backup interval and a standby. Without either, it says that there is no copy."""
-    backup = [f"backup every {interval_text(every_s)}"] if every_s else []
-    return " and ".join(([standby] if standby else []) + backup) or _NO_COPY
+    parts = []
+    if standby:
+        parts.append(standby)
+    if every_s:
+        parts.append(f"backup every {interval_text(every_s)}")
+    return " and ".join(parts) or _NO_COPY
 
 
 def _mounts(spec: Json) -> list[Json]:

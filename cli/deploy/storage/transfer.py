@@ -108,7 +108,7 @@ def download(client: Client, operation: Any, write: Callable[[bytes], None]) -> 
             checksum.update(data)
             write(data)
 
-    _while_following(client, operation, receive)
+    _transfer_while_following(client, operation, receive)
     try:
         checksum.verify()
     except InvalidArgument as exc:
@@ -148,10 +148,12 @@ def upload(client: Client, operation: Any, start: bytes, read: Callable[[int], b
             send(data)
             data = read(_PIECE_BYTES)
 
-    return _while_following(client, operation, lambda other, path, query: other.upload(path, query, write_body))
+    return _transfer_while_following(
+        client, operation, lambda other, path, query: other.upload(path, query, write_body)
+    )
 
 
-def _while_following(
+def _transfer_while_following(
     client: Client, operation: Any, transfer: Callable[[Client, str, dict[str, str]], Any]
 ) -> Any:
     """Runs ``transfer`` in a thread while the operation's progress is shown, and returns the finished operation.

@@ -133,8 +133,11 @@ class SharedBridges:
     def convert(self) -> None:
         """Replaces the external bridges by overlay networks. Call it once the old containers have stopped."""
         for host in self._hosts:
-            bridges = [network for network in host.networks if network.name in self.external]
-            for network in bridges if host is self._server else self._unused_namesakes(host):
+            if host is self._server:
+                obsolete = [network for network in host.networks if network.name in self.external]
+            else:
+                obsolete = self._unused_namesakes(host)
+            for network in obsolete:
                 NodeEngine(self._client, host.id).delete(f"/networks/{network.id}")
         for name in sorted(self.external):
             if self._overlay(name) is None:
@@ -189,7 +192,8 @@ class SharedBridges:
         after an error, this prints the command for the user. A fixed address was in the bridge's subnet, and is
         dropped.
         """
-        aliases, reason = sorted(set(settings.get("Aliases") or ())), ""
+        aliases = sorted(set(settings.get("Aliases") or ()))
+        reason = ""
         inspected = self._engine.inspect_container(container_id)
         connected, labels = inspected["NetworkSettings"]["Networks"] or {}, inspected["Config"]["Labels"] or {}
         needs_egress = connected.keys() <= {network} and not (self._overlay(network) or {}).get("Internal")

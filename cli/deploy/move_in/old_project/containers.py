@@ -113,8 +113,8 @@ class OldProject:
                 list(pool.map(self._stop_container, group))
 
     def _stop_container(self, container: OldContainer) -> None:
-        with closing(self._client.another(_STOP_TIMEOUT_S)) as patient_client:
-            NodeEngine(patient_client, self._move.node_id).post(f"/containers/{container.id}/stop")
+        with closing(self._client.another(_STOP_TIMEOUT_S)) as long_timeout_client:
+            NodeEngine(long_timeout_client, self._move.node_id).post(f"/containers/{container.id}/stop")
 
     def restore(self) -> None:
         """Creates the bridges again, gives the containers their networks and settings back, and starts the
@@ -170,7 +170,8 @@ class OldProject:
         if container.was_running:
             _report(container, "Starting")
             # The engine answers with this status for a container that is paused already.
-            with _unless_status(*([HTTPStatus.CONFLICT] if container.was_paused else [])):
+            ignored_statuses = [HTTPStatus.CONFLICT] if container.was_paused else []
+            with _unless_status(*ignored_statuses):
                 self._engine.post(f"/containers/{restored}/start")
                 if container.was_paused:
                     self._engine.post(f"/containers/{restored}/pause")

@@ -45,12 +45,15 @@ def has_left(client: Client, project: str, server: ForeignHost) -> bool:
     """
     containers = [container for container in server.containers if container.project == project]
     sources = {mount.source for container in containers for mount in container.mounts}
-    return any(
-        volume["Pyswarm"]["NodeID"] != server.id
-        and any(claim["ServiceName"].startswith(f"{project}_") for claim in volume["Pyswarm"]["Claims"])
-        and any(is_within(source, volume["Name"]) for source in sources)
-        for volume in client.get("/pyswarm/volumes")["Volumes"]
-    )
+    for volume in client.get("/pyswarm/volumes")["Volumes"]:
+        if volume["Pyswarm"]["NodeID"] == server.id:
+            continue
+        is_of_project = any(
+            claim["ServiceName"].startswith(f"{project}_") for claim in volume["Pyswarm"]["Claims"]
+        )
+        if is_of_project and any(is_within(source, volume["Name"]) for source in sources):
+            return True
+    return False
 
 
 def _require_tasks_ended(client: Client, project: str, server: ForeignHost, hostnames: Mapping[str, str]) -> None:

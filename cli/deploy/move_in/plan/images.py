@@ -34,26 +34,27 @@ class Pin(NamedTuple):
 
 
 def choose_pin(
-    registries: ImageResolver, name: str, image: Mapping[str, Any], node_id: str, everywhere: list[Any]
+    registries: ImageResolver, name: str, image: Mapping[str, Any], node_id: str, all_images: list[Any]
 ) -> Pin:
     """Returns the name under which a service runs exactly the image of its old container.
 
     The first choice is a digest that the image's registry gives the swarm. The second is the name in the files, if
     the image is from no registry and the name means this image on every host that has it. The last is a new tag.
-    ``image`` is as its engine inspects it, and the last argument lists the images of all hosts.
+    ``image`` is as its engine inspects it, and ``all_images`` are the images of all hosts.
     """
-    name, digests = with_tag(name), image.get("RepoDigests") or ()
-    if "@" in name and any(each.endswith(name[name.index("@") :]) for each in digests):
+    name = with_tag(name)
+    digests = image.get("RepoDigests") or ()
+    if "@" in name and any(digest.endswith(name[name.index("@") :]) for digest in digests):
         return Pin(image["Id"], name)
     name = with_tag(name.partition("@")[0])
-    for each in digests:
-        pinned = f"{name}@{each.partition('@')[2]}"
-        if repository_of(each) == repository_of(name) and registries.has(pinned):
+    for digest in digests:
+        pinned = f"{name}@{digest.partition('@')[2]}"
+        if repository_of(digest) == repository_of(name) and registries.has(pinned):
             return Pin(image["Id"], pinned)
-    named = [each for each in everywhere if name in map(with_tag, each["RepoTags"])]
-    is_own = any((each["Pyswarm"]["NodeID"], each["Id"]) == (node_id, image["Id"]) for each in named)
+    named = [listed for listed in all_images if name in map(with_tag, listed["RepoTags"])]
+    is_own = any((listed["Pyswarm"]["NodeID"], listed["Id"]) == (node_id, image["Id"]) for listed in named)
     # Hosts would pull a name that a registry knows, and that may be a newer image.
-    if is_own and not digests and len({each["Pyswarm"]["Key"] for each in named}) == 1:
+    if is_own and not digests and len({listed["Pyswarm"]["Key"] for listed in named}) == 1:
         return Pin(image["Id"], name)
     repository, _, tag = name.rpartition(":")
     short_id = image["Id"].partition(":")[2][:12]
@@ -104,8 +105,11 @@ def spread_image(client: Client, name: str) -> None:
         return
     with suppress(DaemonError):
         pushed = client.post("/pyswarm/images/push", None, name=name)
-        while any(each["State"] == "coming" for each in pushed["Nodes"]):
+        while any(arrival["State"] == "coming" for arrival in pushed["Nodes"]):
             time.sleep(_POLL_S)
             pushed = client.post("/pyswarm/images/push", None, name=name, key=pushed["Key"], push=pushed["Push"])
-        failed = (each for each in pushed["Nodes"] if each["State"] == "failed")
-        warn(None, [escaped(f"{each['Hostname']} has no copy of {name}: {each['Error']}") for each in failed])
+        failed = (arrival for arrival in pushed["Nodes"] if arrival["State"] == "failed")
+        warn(
+            None,
+            [escaped(f"{arrival['Hostname']} has no copy of {name}: {arrival['Error']}") for arrival in failed],
+        )

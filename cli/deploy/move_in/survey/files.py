@@ -27,7 +27,8 @@ def local_files(top: str) -> Files | None:
     size_bytes = 0
     try:
         for count, found in enumerate(walk(top, {}), start=1):
-            check_size(count, size_bytes := size_bytes + found.size_bytes)
+            size_bytes += found.size_bytes
+            check_size(count, size_bytes)
             if found.status is None:
                 return None
             if stat.S_ISLNK(found.mode):
@@ -54,7 +55,8 @@ def container_files(client: Client, node_id: str, container_id: str, top: str) -
             stream = _Stream(lambda most_bytes: own.received(lambda: reply.read_some(most_bytes)))
             with tarfile.open(fileobj=io.BufferedReader(stream), mode="r|") as archive:
                 for count, member in enumerate(archive, start=1):
-                    check_size(count, size_bytes := size_bytes + member.size)
+                    size_bytes += member.size
+                    check_size(count, size_bytes)
                     name = member.name.partition("/")[2]
                     if member.issym():
                         files[name] = os.fsencode(member.linkname)

@@ -181,15 +181,13 @@ def _only_server(project: str, hosts: list[ForeignHost], by_host: _ContainersByH
     if servers:
         return servers[0]
     other_projects = sorted({container.project for host in hosts for container in host.containers} - {""})
+    message = f"no host has containers of Docker Compose for {project}: "
+    for warning in silent_hosts(hosts, project):
+        message += f"{warning}; "
+    if other_projects:
+        message += f"choose another project with -p ({abridged(other_projects, MAX_NAMED)}), or "
     raise CliError(
-        f"no host has containers of Docker Compose for {project}: "
-        + "".join(f"{text}; " for text in silent_hosts(hosts, project))
-        + (
-            f"choose another project with -p ({abridged(other_projects, MAX_NAMED)}), or "
-            if other_projects
-            else ""
-        )
-        + "run 'docker compose up -d' on its server, as only its containers say where its data is"
+        f"{message}run 'docker compose up -d' on its server, as only its containers say where its data is"
     )
 
 

@@ -52,7 +52,9 @@ def check_image_data(
     wanted = {spec["Name"]: spec for spec in specs}
     new = {name: spec for name, spec in wanted.items() if name not in deployed and not is_cache(spec)}
     volumes = _settled_volumes(client, new) if wanted else []
-    for volume, mount in _unrecorded(volumes, new):
+    unrecorded = next(_unrecorded_volumes(volumes, new), None)
+    if unrecorded is not None:
+        volume, mount = unrecorded
         ref = volume_ref(volume)
         raise CliError(
             f"{mount.service_name} would start without its data in {mount.target}, as the swarm has no record of "
@@ -64,26 +66,34 @@ def check_image_data(
     for volume, mount in recorded(volumes):
         if (spec := wanted.get(mount.service_name)) is not None and _is_of_stack(volume, spec):
             service = deployed.get(mount.service_name)
-            notices += _compare(volume, mount.target, spec, service["Spec"] if service else None, names)
+            notices += _check_recorded_volume(
+                volume, mount.target, spec, service["Spec"] if service else None, names
+            )
     for name in wanted.keys() & deployed.keys():
-        notices += _replaced(wanted[name], deployed[name]["Spec"], volumes)
+        notices += _notices_of_replaced_volumes(wanted[name], deployed[name]["Spec"], volumes)
     return volumes, notices
 
 
-def _replaced(spec: Json, present: Json, volumes: Sequence[Volume]) -> Iterator[str]:
+def _notices_of_replaced_volumes(spec: Json, deployed_spec: Json, volumes: Sequence[Volume]) -> Iterator[str]:
     """Yields a notice for each existing volume that the deployed spec writes to, and that the new spec no longer
     mounts.
 
     That is not refused, because users start again with an empty volume by giving it another name.
     """
     sources = {mount.get("Source") for mount in mounts_of(spec).values()}
-    moves = moved_volumes(container_of(present).get("Labels") or {})
+    moves = moved_volumes(container_of(deployed_spec).get("Labels") or {})
     sources |= {move.former_source for move in moves if move.source in sources}
-    for path, source in written_mounts(present).items():
-        if source not in sources and (left := abridged(sorted({v["Name"] for v in of_source(volumes, source)}))):
+    for path, source in written_mounts(deployed_spec).items():
+        if source in sources:
+            continue
+        left_names = abridged(sorted({volume["Name"] for volume in of_source(volumes, source)}))
+        if left_names:
             successor = mounts_of(spec).get(path, {}).get("Source")
             instead = f", and gets {successor} instead" if successor else ""
-            yield f"{spec['Name']} no longer uses volume {left} at {path}{instead}; the data stays in {left}"
+            yield (
+                f"{spec['Name']} no longer uses volume {left_names} at {path}{instead}; "
+                f"the data stays in {left_names}"
+            )
 
 
 def _settled_volumes(client: Client, new: Mapping[str, Json]) -> list[Volume]:
@@ -92,10 +102,11 @@ def _settled_volumes(client: Client, new: Mapping[str, Json]) -> list[Volume]:
 
     The wait ends when no such volume is left, one poll after no container uses any of them, or at the timeout.
     """
-    until_s, was_used = time.monotonic() + _REMOVAL_TIMEOUT_S, True
+    until_s = time.monotonic() + _REMOVAL_TIMEOUT_S
+    was_used = True
     while True:
         volumes = client.get("/pyswarm/volumes")["Volumes"]
-        found = [volume for volume, _ in _unrecorded(volumes, new)]
+        found = [volume for volume, _ in _unrecorded_volumes(volumes, new)]
         if not found or not was_used or time.monotonic() > until_s:
             return volumes
         was_used = any(volume["Pyswarm"]["UsedBy"] for volume in found)
@@ -113,7 +124,7 @@ def recorded(volumes: Sequence[Volume]) -> Iterator[tuple[Volume, ImageMount]]:
             yield volume, msgspec.convert(volume["Pyswarm"]["ImageMount"], ImageMount)
 
 
-def _unrecorded(volumes: Sequence[Volume], new: Mapping[str, Json]) -> Iterator[tuple[Volume, ImageMount]]:
+def _unrecorded_volumes(volumes: Sequence[Volume], new: Mapping[str, Json]) -> Iterator[tuple[Volume, ImageMount]]:
     """Yields each volume that was made for an image's ``VOLUME`` of one of the ``new`` services, but has no
     record.
 
@@ -124,7 +135,7 @@ def _unrecorded(volumes: Sequence[Volume], new: Mapping[str, Json]) -> Iterator[
     def place(volume: Volume, mount: ImageMount) -> tuple[ImageMount, str]:
         return mount, "" if mount.slot else volume["Pyswarm"]["NodeID"]
 
-    taken = {place(*each) for each in recorded(volumes)}
+    taken = {place(volume, mount) for volume, mount in recorded(volumes)}
     for volume in volumes:
         mount = named_mount(volume["Name"], volume["Labels"] or {})
         if mount is None or "ImageMount" in volume["Pyswarm"] or place(volume, mount) in taken:
@@ -134,7 +145,9 @@ def _unrecorded(volumes: Sequence[Volume], new: Mapping[str, Json]) -> Iterator[
             yield volume, mount
 
 
-def _compare(volume: Volume, path: str, spec: Json, present: Json | None, names: set[str]) -> Iterator[str]:
+def _check_recorded_volume(
+    volume: Volume, path: str, spec: Json, deployed_spec: Json | None, volume_names: set[str]
+) -> Iterator[str]:
     """Checks the recorded volume of an image's ``VOLUME`` at ``path`` against the new spec of its service.
 
     Raises CliError if the service would go back to older data in the volume, or would get a new, empty volume in
@@ -144,35 +157,43 @@ def _compare(volume: Volume, path: str, spec: Json, present: Json | None, names:
     name, ref = spec["Name"], volume_ref(volume)
     down = quoted_command(typed_compose(), "down", name.removeprefix(spec["Labels"][STACK_LABEL] + "_"))
     removal = quoted_command("pyswarm volume rm", ref)
-    if present is None:
-        was_unused, first = "Shadowed" in volume["Pyswarm"], ""
+    if deployed_spec is None:
+        was_unused = "Shadowed" in volume["Pyswarm"]
+        down_first = ""
     else:
-        was_unused, first = is_cache(present) or mounts_of(present).get(path) is not None, f"{down} and "
+        was_unused = is_cache(deployed_spec) or mounts_of(deployed_spec).get(path) is not None
+        down_first = f"{down} and "
     mount = mounts_of(spec).get(path)
     if mount is None and not is_cache(spec):
         if was_unused:
             raise CliError(
                 f"{name} would go back to the older data that it had in {path}, in volume {ref}: if you want "
-                f"that, run {first}{quoted_command('pyswarm volume adopt', ref)}; to start empty, run "
-                f"{first}{removal}"
+                f"that, run {down_first}{quoted_command('pyswarm volume adopt', ref)}; to start empty, run "
+                f"{down_first}{removal}"
             )
         return
     source = mount.get("Source", "") if mount is not None and mount.get("Type") == "volume" else ""
-    if source and source not in names and not has_template(source) and not was_unused and not is_cache(spec):
+    if (
+        source
+        and source not in volume_names
+        and not has_template(source)
+        and not was_unused
+        and not is_cache(spec)
+    ):
         raise CliError(
             f"{name} keeps the data of {path} in volume {ref}, and would start without it on the new volume "
             f"{source}: to take it along, run {down}, {quoted_command('pyswarm volume backup', ref)} and "
             f"{quoted_command('pyswarm volume restore BACKUP', source)}; to start empty, run {down} and {removal}"
         )
     # The containers of ended tasks keep a volume in use.
-    steps = first + removal
+    steps = down_first + removal
     yield f"{name} no longer uses volume {ref}, which has its earlier data of {path}; to delete it, run {steps}"
 
 
 def is_cache(spec: Json) -> bool:
     """Returns whether a label says that the data in the volumes of the service's image may be lost."""
-    labels = (spec.get("Labels"), spec["TaskTemplate"]["ContainerSpec"].get("Labels"))
-    return any((each or {}).get(IMAGE_VOLUMES_LABEL) == "cache" for each in labels)
+    label_sets = (spec.get("Labels"), spec["TaskTemplate"]["ContainerSpec"].get("Labels"))
+    return any((labels or {}).get(IMAGE_VOLUMES_LABEL) == "cache" for labels in label_sets)
 
 
 def _is_of_stack(volume: Volume, spec: Json) -> bool:

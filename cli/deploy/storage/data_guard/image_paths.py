@@ -25,7 +25,7 @@ class ImagePaths(NamedTuple):
 
 def pgdata_in(env: Iterable[str] | None) -> str:
     """Returns the value of ``PGDATA`` in a list of ``NAME=VALUE`` texts, or an empty text if it is not set."""
-    return next((each.partition("=")[2] for each in env or () if each.startswith("PGDATA=")), "")
+    return next((variable.partition("=")[2] for variable in env or () if variable.startswith("PGDATA=")), "")
 
 
 def image_paths(client: Client, image: str, auth: str, *, may_pull: bool) -> ImagePaths | None:
@@ -49,9 +49,9 @@ def container_paths(client: Client, container_id: str) -> ImagePaths | None:
     This works even if the manager lacks the image, or if a later build has taken the image's name. Returns None if
     the container's host does not answer, and for users who are not admins.
     """
-    with closing(client.another(_CONTAINER_LIMIT_S)) as own:
+    with closing(client.another(_CONTAINER_LIMIT_S)) as own_client:
         try:
-            config = own.get(f"/containers/{container_id}/json")["Config"]
+            config = own_client.get(f"/containers/{container_id}/json")["Config"]
         except (DaemonError, NoAnswer):
             return None
     return _paths(config) if "Env" in config else None
@@ -71,14 +71,14 @@ def pull(client: Client, image: str, auth: str, engine: str = "") -> bool:
     engine pulls.
     """
     headers = {"X-Registry-Auth": auth} if auth else {}
-    with closing(Client(client.host)) as own:
+    with closing(Client(client.host)) as own_client:
         try:
-            reply = own.upload_and_stream(
+            reply = own_client.upload_and_stream(
                 f"{engine}/images/create", [("fromImage", image)], headers, lambda _send: None
             )
         except DaemonError:
             return False
-        while line := own.received(reply.read_line):
+        while line := own_client.received(reply.read_line):
             if line.strip() and "error" in json.loads(line):
                 return False
     return True

@@ -21,14 +21,15 @@ def kept_with_data(snapshot: ProjectSnapshot, names: Iterable[str]) -> Iterator[
         if service is None or service["Spec"]["Labels"].get(IMAGE_VOLUMES_LABEL) == "cache":
             continue
         newest = {task.get("Slot") or task.get("NodeID"): task for task in snapshot.current_tasks(service)}
-        found = [
-            (snapshot.hostname(task), mount["Target"])
-            for task in newest.values()
-            for mount in task["Spec"]["ContainerSpec"].get("Mounts") or ()
-            if IMAGE_VOLUME_LABEL in ((mount.get("VolumeOptions") or {}).get("Labels") or {})
-        ]
-        if found:
-            hosts, paths = (", ".join(sorted(set(filter(None, column)))) for column in zip(*found, strict=True))
+        hostnames, targets = set(), set()
+        for task in newest.values():
+            for mount in task["Spec"]["ContainerSpec"].get("Mounts") or ():
+                if IMAGE_VOLUME_LABEL in ((mount.get("VolumeOptions") or {}).get("Labels") or {}):
+                    hostnames.add(snapshot.hostname(task))
+                    targets.add(mount["Target"])
+        if targets:
+            hosts = ", ".join(sorted(filter(None, hostnames)))
+            paths = ", ".join(sorted(filter(None, targets)))
             yield escaped(
                 f"{name} keeps data in {paths}, a VOLUME of its image, and so stays on {hosts or 'its host'}; "
                 f"if that may be lost, give it the label {IMAGE_VOLUMES_LABEL}: cache"

@@ -64,9 +64,12 @@ def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]
     has recorded volumes of its image.
     """
     labels = container_of(service["Spec"]).get("Labels") if service is not None else None
-    sources = dict.fromkeys(set(recorded) - mounts_of(spec).keys(), "") | {
-        path: mount["Source"] for path, mount in mounts_of(spec).items() if mount.get("Source")
-    }
+    mounts = mounts_of(spec)
+    # A volume of the image has no source.
+    sources = dict.fromkeys(set(recorded) - mounts.keys(), "")
+    for path, mount in mounts.items():
+        if mount.get("Source"):
+            sources[path] = mount["Source"]
     return [move for move in moved_volumes(labels or {}) if sources.get(move.path) == move.source]
 
 
@@ -78,7 +81,8 @@ def with_moves(spec: dict[str, Any], moves: Sequence[RemountedVolume]) -> dict[s
     """
     if not moves:
         return spec
-    container = container_of(spec := deepcopy(spec))
+    spec = deepcopy(spec)
+    container = container_of(spec)
     container["Labels"] = {**(container.get("Labels") or {}), MOVED_VOLUMES_LABEL: moves_label(moves)}
     for move in moves:
         if move.former_source:
@@ -104,16 +108,20 @@ def with_shared(
     Other services mount such a volume through ``volumes_from``. Both arguments and the result are by the name of a
     service.
     """
-    formers = {move.source: move.former_source for own in moves.values() for move in own if move.former_source}
-    return {
-        name: own
-        + [
-            RemountedVolume(path, mount["Source"], path, formers[mount["Source"]])
-            for path, mount in mounts_of(specs[name]).items()
-            if mount.get("Source") in formers and all(move.path != path for move in own)
-        ]
-        for name, own in moves.items()
-    }
+    former_sources = {}
+    for own_moves in moves.values():
+        for move in own_moves:
+            if move.former_source:
+                former_sources[move.source] = move.former_source
+    extended = {}
+    for name, own_moves in moves.items():
+        extended[name] = list(own_moves)
+        moved_paths = {move.path for move in own_moves}
+        for path, mount in mounts_of(specs[name]).items():
+            source = mount.get("Source")
+            if source in former_sources and path not in moved_paths:
+                extended[name].append(RemountedVolume(path, source, path, former_sources[source]))
+    return extended
 
 
 def still_needed(moves: Iterable[RemountedVolume], image: ImagePaths) -> list[RemountedVolume]:
@@ -122,12 +130,13 @@ def still_needed(moves: Iterable[RemountedVolume], image: ImagePaths) -> list[Re
     A move is dropped if the image has a ``VOLUME`` at the former path again, or no longer has one at the path to
     which the data was moved. A move for a renamed service always stays.
     """
-    return [
-        move
-        for move in moves
-        if move.former_source
-        or (move.path not in image.volumes and move.target in ("", move.path, *image.volumes))
-    ]
+    needed = []
+    for move in moves:
+        is_undone = move.path in image.volumes
+        is_outdated = move.target not in ("", move.path, *image.volumes)
+        if move.former_source or not (is_undone or is_outdated):
+            needed.append(move)
+    return needed
 
 
 def declared_mounts(spec: Json, volumes: Iterable[Volume]) -> set[str]:
@@ -167,13 +176,13 @@ def left_mounts(
     for path in written_mounts(spec).keys() - image.volumes:
         if path == FORMER_PGDATA and image.pgdata:
             pgdata = pgdata_in(container_of(spec).get("Env")) or image.pgdata
-            is_left = not any(is_within(pgdata, each) for each in mounts_of(spec))
+            is_left = not any(is_within(pgdata, target) for target in mounts_of(spec))
         elif path in declared:
             is_left = bool(new)
         elif former is not None:
             is_left = bool(new) and path in former.volumes
         else:
-            is_left = any(is_below(path, each) for each in new)
+            is_left = any(is_below(path, new_path) for new_path in new)
         if is_left:
             yield path
 
@@ -185,8 +194,10 @@ def kept_at(path: str, left: Collection[str], new: Collection[str]) -> str:
     paths. If there is exactly one of each, the data goes to the new path, unless it lies below that already.
     Otherwise it stays at ``path``.
     """
-    (only,) = new if len(new) == len(left) == 1 else (path,)
-    return path if is_below(path, only) else only
+    if len(new) != 1 or len(left) != 1:
+        return path
+    (new_path,) = new
+    return path if is_below(path, new_path) else new_path
 
 
 def move_notices(name: str, moves: Iterable[RemountedVolume]) -> Iterator[str]:

@@ -114,6 +114,16 @@ class EditDecision(NamedTuple):
     withheld: list[bytes] = []
 
 
+class _UnsentNames(NamedTuple):
+    """The names of the edits that do not reach the volume, collected for the same fields of ``EditDecision``."""
+
+    kept: list[bytes]
+    blocked: list[bytes]
+    leftovers: list[bytes]
+    withheld: list[bytes]
+
+
+#: The record of a name that the baseline does not have.
 _NEW = BaselineFile()
 
 
@@ -140,15 +150,19 @@ def is_unchanged(baseline: DirectoryBaseline, local: Local, epoch: int) -> bool:
     sent.
     """
     last = {name: file.entry for name, file in baseline.files.items() if file.digest != ABSENT}
-    return epoch == baseline.epoch and last == local and not any(f.is_pending for f in baseline.files.values())
+    has_pending_file = any(file.is_pending for file in baseline.files.values())
+    return epoch == baseline.epoch and last == local and not has_pending_file
 
 
 def outdated(baseline: DirectoryBaseline) -> list[bytes]:
     """Returns the names of the files of which the volume has an earlier version than the client had at the last
     ``up``.
     """
-    files = baseline.files.items()
-    return [n for n, f in files if f.held is not None and not f.is_pending and f.digest not in (ABSENT, DIRECTORY)]
+    names = []
+    for name, file in baseline.files.items():
+        if file.held is not None and not file.is_pending and file.digest not in (ABSENT, DIRECTORY):
+            names.append(name)
+    return names
 
 
 def first(local: Local, found: Differences, epoch: int, *, is_original: bool) -> DirectoryBaseline:
@@ -161,14 +175,15 @@ def first(local: Local, found: Differences, epoch: int, *, is_original: bool) ->
     """
     held = {name: found.digests.get(name, entry.digest) for name, entry in local.items()}
     if not any(_is_content(name, digest) for name, digest in held.items()):
-        return _data(STARTED_EMPTY, local)
+        return _data_baseline(STARTED_EMPTY, local)
     for name, digest in sorted(held.items()):
         if digest == ABSENT:
-            is_written = next(up for up in _parents(name) if held.get(up) != ABSENT) in found.modified
+            nearest_existing_parent = next(parent for parent in _parents(name) if held.get(parent) != ABSENT)
+            is_written = nearest_existing_parent in found.modified
         else:
             is_written = name in found.modified and (digest != DIRECTORY or name in found.digests)
         if is_written or (name in found.digests and not is_original):
-            return _data(f"a container may have changed {shown(name)}", local)
+            return _data_baseline(f"a container may have changed {shown(name)}", local)
     files = {name: BaselineFile(*entry, held=found.digests.get(name)) for name, entry in local.items()}
     return DirectoryBaseline(files=files, epoch=epoch)
 
@@ -187,8 +202,10 @@ def to_compare(baseline: DirectoryBaseline, local: Local, *, resend: bool = Fals
     for name in due:
         if _is_content(name, expected.get(name, ABSENT)):
             expected |= {name + suffix: ABSENT for suffix in _JOURNALS if name + suffix not in expected}
-    filled = _filled((name, file.digest if file.is_pending else file.in_volume) for name, file in files.items())
-    for name in _filled((name, local[name].digest) for name in due) - filled:
+    filled = _directories_with_content(
+        (name, file.digest if file.is_pending else file.in_volume) for name, file in files.items()
+    )
+    for name in _directories_with_content((name, local[name].digest) for name in due) - filled:
         if expected.get(name) == DIRECTORY:
             expected[name] = EMPTY
     return expected
@@ -202,55 +219,81 @@ def decide(
     ``found`` has the digests in which the volume differs from the result of ``to_compare``. With ``resend``, files
     of which the volume has an earlier version are sent too.
     """
-    seen = {**to_compare(baseline, local, resend=resend), **found}
-    if why := _why_data(baseline, local, seen, epoch != baseline.epoch, resend):
-        arrived = {n: DirectoryEntry(f.in_volume if f.is_pending else f.digest) for n, f in baseline.files.items()}
-        return EditDecision(_data(why, arrived))
+    is_restored = epoch != baseline.epoch
+    volume_digests = {**to_compare(baseline, local, resend=resend), **found}
+    if why := _why_data(baseline, local, volume_digests, is_restored, resend):
+        return EditDecision(_data_baseline(why, _delivered_entries(baseline)))
     files: dict[bytes, BaselineFile] = {}
-    kept, blocked, leftovers, withheld = [], [], [], []
-    contested = _contested(baseline, local, found, epoch != baseline.epoch)
+    unsent = _UnsentNames(kept=[], blocked=[], leftovers=[], withheld=[])
+    contested = _contested_directories(baseline, local, found, is_restored)
+    # In this order a directory comes before its files, and a database before its journals.
     for name in sorted(baseline.files.keys() | local.keys()):
-        before, entry, now = (
-            baseline.files.get(name, _NEW),
-            local.get(name, DirectoryEntry()),
-            seen.get(name, ABSENT),
-        )
-        is_made = name in found and _is_made(before, now, epoch != baseline.epoch)
-        if before.is_kept or is_made or any(files.get(owner, _NEW).is_kept for owner in _owners(name)):
+        before = baseline.files.get(name, _NEW)
+        entry = local.get(name, DirectoryEntry())
+        volume_digest = volume_digests.get(name, ABSENT)
+        is_made = name in found and _is_made_by_container(before, volume_digest, is_restored)
+        if before.is_kept or is_made or _has_kept_owner(files, name):
             files[name] = BaselineFile(*entry, is_kept=True)
-            kept += [name] if entry != before.entry and entry.digest not in (ABSENT, DIRECTORY) else []
-            continue
-        if name not in baseline.files and posixpath.dirname(name) in contested:
+            if entry != before.entry and entry.digest not in (ABSENT, DIRECTORY):
+                unsent.kept.append(name)
+        elif name not in baseline.files and posixpath.dirname(name) in contested:
             contested.add(name)
-            withheld += [name] if entry.digest != DIRECTORY else []
-            continue
-        now = DIRECTORY if now == EMPTY else now
-        if now == DIRECTORY and entry.digest not in (ABSENT, DIRECTORY):
-            blocked.append(name)
-            entry = DirectoryEntry()
-        elif entry.digest == ABSENT and now not in (ABSENT, DIRECTORY):
-            leftovers.append(name)
-        file = BaselineFile(*entry, before.earlier, None if now == entry.digest else now)
-        if _is_sent(before, file, resend):
-            files[name] = _pending(file, before)
-            _add_parents(files, name)
-        elif file != _NEW:
-            files[name] = file
+            if entry.digest != DIRECTORY:
+                unsent.withheld.append(name)
+        else:
+            file = _updated_record(name, before, entry, volume_digest, unsent)
+            if _is_sent(before, file, resend):
+                files[name] = _as_pending(file, before)
+                _resend_missing_parents(files, name)
+            elif file != _NEW:
+                files[name] = file
     return EditDecision(
-        replace(baseline, files=files, epoch=epoch),
-        [name for name, file in files.items() if file.is_pending],
-        {name: digest for name, digest in seen.items() if not files.get(name, _NEW).is_kept},
-        kept,
-        blocked,
-        leftovers,
-        withheld,
+        baseline=replace(baseline, files=files, epoch=epoch),
+        sent=[name for name, file in files.items() if file.is_pending],
+        expected={name: digest for name, digest in volume_digests.items() if not files.get(name, _NEW).is_kept},
+        kept=unsent.kept,
+        blocked=unsent.blocked,
+        leftovers=unsent.leftovers,
+        withheld=unsent.withheld,
     )
+
+
+def _delivered_entries(baseline: DirectoryBaseline) -> dict[bytes, DirectoryEntry]:
+    """Returns the client's entries at the last ``up``, with the volume's earlier version for each pending file."""
+    entries = {}
+    for name, file in baseline.files.items():
+        entries[name] = DirectoryEntry(file.in_volume if file.is_pending else file.digest)
+    return entries
+
+
+def _has_kept_owner(files: Mapping[bytes, BaselineFile], name: bytes) -> bool:
+    """Returns whether a container has made the file's directory, or the database whose journal the file is."""
+    return any(files.get(owner, _NEW).is_kept for owner in _owners(name))
+
+
+def _updated_record(
+    name: bytes, before: BaselineFile, entry: DirectoryEntry, volume_digest: bytes, unsent: _UnsentNames
+) -> BaselineFile:
+    """Returns the new record of a file that no container has made, from the client's and the volume's versions.
+
+    Adds the name to ``unsent`` if a directory is in the file's way, or if the client has removed the file.
+    """
+    if volume_digest == EMPTY:
+        volume_digest = DIRECTORY
+    if volume_digest == DIRECTORY and entry.digest not in (ABSENT, DIRECTORY):
+        unsent.blocked.append(name)
+        entry = DirectoryEntry()
+    elif entry.digest == ABSENT and volume_digest not in (ABSENT, DIRECTORY):
+        unsent.leftovers.append(name)
+    return BaselineFile(*entry, before.earlier, None if volume_digest == entry.digest else volume_digest)
 
 
 def written(baseline: DirectoryBaseline) -> DirectoryBaseline:
     """Returns the baseline to store once its pending files have arrived in the volume."""
-    files = baseline.files.items()
-    return replace(baseline, files={n: BaselineFile(*f.entry, f.earlier) if f.is_pending else f for n, f in files})
+    files = {}
+    for name, file in baseline.files.items():
+        files[name] = BaselineFile(*file.entry, file.earlier) if file.is_pending else file
+    return replace(baseline, files=files)
 
 
 def without_history(baseline: DirectoryBaseline) -> DirectoryBaseline:
@@ -261,19 +304,23 @@ def without_history(baseline: DirectoryBaseline) -> DirectoryBaseline:
     return replace(baseline, files={name: replace(file, earlier=()) for name, file in baseline.files.items()})
 
 
-def _data(why: str, local: Local) -> DirectoryBaseline:
+def _data_baseline(why: str, local: Local) -> DirectoryBaseline:
     """Returns the baseline of a volume that is data, to which nothing is sent any more."""
     return DirectoryBaseline(data=why, fingerprint=fingerprint(local))
 
 
 def _why_data(
-    baseline: DirectoryBaseline, local: Local, seen: Mapping[bytes, bytes], is_restored: bool, resend: bool
+    baseline: DirectoryBaseline,
+    local: Local,
+    volume_digests: Mapping[bytes, bytes],
+    is_restored: bool,
+    resend: bool,
 ) -> str:
     """Returns why the volume now counts as data, such as "a container has changed NAME". Empty if it does not."""
     for name, file in baseline.files.items():
         if file.is_kept or file.in_volume == ABSENT:
             continue
-        now = DIRECTORY if seen[name] == EMPTY else seen[name]
+        now = DIRECTORY if volume_digests[name] == EMPTY else volume_digests[name]
         # Users remove leftovers themselves, and a directory's files are checked on their own.
         may_be_gone = file.digest == ABSENT or file.in_volume == DIRECTORY
         if not _is_ours(file, now, is_restored) and not (now == ABSENT and may_be_gone):
@@ -281,13 +328,13 @@ def _why_data(
             return f"{who} has {'removed' if now == ABSENT else 'changed'} {shown(name)}"
         if _is_content(name, now) and _is_due(file, local.get(name, DirectoryEntry()), resend):
             for journal in (name + suffix for suffix in _JOURNALS):
-                found = seen.get(journal, ABSENT)
+                found = volume_digests.get(journal, ABSENT)
                 if found != ABSENT and not _is_ours(baseline.files.get(journal, _NEW), found, is_restored):
                     return f"a container has written {shown(journal)}"
     return ""
 
 
-def _contested(
+def _contested_directories(
     baseline: DirectoryBaseline, local: Local, found: Mapping[bytes, bytes], is_restored: bool
 ) -> set[bytes]:
     """Returns the directories in which the client has a file that a container has created too.
@@ -298,9 +345,13 @@ def _contested(
 
     def is_made(name: bytes) -> bool:
         file = baseline.files.get(name, _NEW)
-        return file.is_kept or (name in found and _is_made(file, found[name], is_restored))
+        return file.is_kept or (name in found and _is_made_by_container(file, found[name], is_restored))
 
-    return {posixpath.dirname(n) for n, entry in local.items() if _is_content(n, entry.digest) and is_made(n)}
+    directories = set()
+    for name, entry in local.items():
+        if _is_content(name, entry.digest) and is_made(name):
+            directories.add(posixpath.dirname(name))
+    return directories
 
 
 def _is_ours(file: BaselineFile, digest: bytes, is_restored: bool) -> bool:
@@ -313,7 +364,7 @@ def _is_ours(file: BaselineFile, digest: bytes, is_restored: bool) -> bool:
     return is_restored and digest in (file.digest, *file.earlier)
 
 
-def _is_made(file: BaselineFile, found: bytes, is_restored: bool) -> bool:
+def _is_made_by_container(file: BaselineFile, found: bytes, is_restored: bool) -> bool:
     """Returns whether a container has created the file, or has filled the directory that was expected to be empty.
 
     ``found`` is the digest that the volume has in place of the expected one.
@@ -341,7 +392,7 @@ def _is_sent(before: BaselineFile, file: BaselineFile, resend: bool) -> bool:
     )
 
 
-def _pending(file: BaselineFile, before: BaselineFile) -> BaselineFile:
+def _as_pending(file: BaselineFile, before: BaselineFile) -> BaselineFile:
     """Returns the file's record marked as being sent, with the versions that it replaces added to its earlier
     ones.
     """
@@ -349,11 +400,11 @@ def _pending(file: BaselineFile, before: BaselineFile) -> BaselineFile:
     return replace(file, earlier=tuple(versions)[-_MAX_EARLIER:], is_pending=True)
 
 
-def _add_parents(files: dict[bytes, BaselineFile], name: bytes) -> None:
+def _resend_missing_parents(files: dict[bytes, BaselineFile], name: bytes) -> None:
     """Marks the directories above ``name`` as being sent, if the volume no longer has them."""
     for parent in _parents(name):
         if parent and files[parent].held is not None:
-            files[parent] = _pending(files[parent], files[parent])
+            files[parent] = _as_pending(files[parent], files[parent])
 
 
 def _parents(name: bytes) -> Iterator[bytes]:
@@ -375,7 +426,7 @@ def _is_content(name: bytes, digest: bytes) -> bool:
     return digest not in (ABSENT, DIRECTORY) and posixpath.basename(name) not in PLACEHOLDERS
 
 
-def _filled(digests: Iterable[tuple[bytes, bytes]]) -> set[bytes]:
+def _directories_with_content(digests: Iterable[tuple[bytes, bytes]]) -> set[bytes]:
     """Returns the directories that contain, at any depth, a file or link other than a placeholder."""
     nearest = {posixpath.dirname(name) for name, digest in digests if _is_content(name, digest)}
     return nearest | {parent for name in nearest for parent in _parents(name)}

@@ -111,29 +111,29 @@ class Editor:
         if not is_new and not os.path.isdir(directory.path):
             return Edits(directory, [])
         try:
-            info = self._info(directory)
+            info = self._baseline_info(directory)
         except Unsupported:
-            return _unsent(directory, "the managers run an earlier release of pyswarm")
+            return _unsent_edits(directory, "the managers run an earlier release of pyswarm")
         except DaemonError as exc:
             # The volume is missing, or several hosts have a volume of that name.
             if exc.status not in (400, 404):
                 raise
-            return _unsent(directory, str(exc))
+            return _unsent_edits(directory, str(exc))
         if info.is_outdated:
-            return _unsent(directory, f"{info.hostname} or a manager runs an earlier release of pyswarm")
+            return _unsent_edits(directory, f"{info.hostname} or a manager runs an earlier release of pyswarm")
         try:
             stored = unpacked(info.content, DirectoryBaseline) if info.content and not is_new else None
         except InvalidArgument as exc:
-            return _unsent(directory, str(exc))
+            return _unsent_edits(directory, str(exc))
         try:
             local = scan(directory)
         except (OSError, ValueError) as exc:
             why = f"{exc.filename}: {exc.strerror}" if isinstance(exc, OSError) else str(exc)
-            return Edits(directory, []) if stored and stored.data else _unsent(directory, why)
+            return Edits(directory, []) if stored and stored.data else _unsent_edits(directory, why)
         if stored is None:
-            return self._first(directory, info, local, is_new)
+            return self._plan_first_baseline(directory, info, local, is_new)
         if stored.data or (not self._resend and rules.is_unchanged(stored, local.entries, info.epoch)):
-            return self._edits(directory, info, local, stored, EditDecision(stored))
+            return self._plan_for(directory, info, local, stored, EditDecision(stored))
         if info.operation_id:
             wait_ended(self._client, self._client.get(f"/pyswarm/operations/{info.operation_id}"))
             return self.plan(directory)
@@ -144,8 +144,10 @@ class Editor:
             raise failed(f"cannot compare {directory.portable} with its volume on {info.hostname}", exc) from exc
         decision = rules.decide(stored, local.entries, found, info.epoch, resend=self._resend)
         if decision.sent and self._keep:
-            return _unsent(directory, "its services are not to be restarted; a plain 'compose up' sends them")
-        return self._edits(directory, info, local, stored, decision)
+            return _unsent_edits(
+                directory, "its services are not to be restarted; a plain 'compose up' sends them"
+            )
+        return self._plan_for(directory, info, local, stored, decision)
 
     def apply(self, edits: Edits) -> None:
         """Stores the baseline and sends the planned files, which restarts the tasks that use the volume.
@@ -156,15 +158,16 @@ class Editor:
         directory = edits.directory
         for attempt in range(1, _ATTEMPTS + 1):
             try:
-                if self._is_applied(edits):
+                if self._try_to_apply(edits):
                     return
             except TransferCutOff:
                 if attempt == _ATTEMPTS:
                     raise
             except DaemonError as exc:
-                if exc.code != UpdateOutOfSequence.code and not self._info(directory).operation_id:
+                if exc.code != UpdateOutOfSequence.code and not self._baseline_info(directory).operation_id:
                     raise failed(f"failed to update volume {directory.volume}", exc) from exc
-            earlier, edits = edits, self.plan(directory)
+            earlier = edits
+            edits = self.plan(directory)
             warn(None, [escaped(warning) for warning in edits.warnings if warning not in earlier.warnings])
         raise CliError(f"volume {directory.volume} keeps changing, so nothing was sent: run this command again")
 
@@ -175,7 +178,7 @@ class Editor:
             warn(None, [escaped(warning) for warning in edits.warnings])
             self.apply(edits)
 
-    def _is_applied(self, edits: Edits) -> bool:
+    def _try_to_apply(self, edits: Edits) -> bool:
         """Makes one attempt to store the baseline and send the files.
 
         Returns False if nothing was written, because the volume has changed since it was compared.
@@ -194,11 +197,11 @@ class Editor:
         if upload_pieces(self._client, operation, pieces)["Result"]:
             return False
         # If the stored baseline differs, another client has seen the files in the volume already.
-        if (info := self._info(directory)).content == edits.content:
-            self._post(directory, "baseline", _content(rules.written(decision.baseline)), info.version)
+        if (info := self._baseline_info(directory)).content == edits.content:
+            self._post(directory, "baseline", _packed_baseline(rules.written(decision.baseline)), info.version)
         return True
 
-    def _first(self, directory: Directory, info: BaselineInfo, local: Scan, is_new: bool) -> Edits:
+    def _plan_first_baseline(self, directory: Directory, info: BaselineInfo, local: Scan, is_new: bool) -> Edits:
         """Returns the plan for a volume that has no baseline yet. The plan stores a first baseline, if possible,
         and sends nothing.
         """
@@ -209,19 +212,19 @@ class Editor:
             try:
                 found = self._compare(directory, Expected(digests, since_s=since_s))
             except DaemonError as exc:
-                return _unsent(directory, f"its volume on {info.hostname} cannot be compared yet: {exc}")
+                return _unsent_edits(directory, f"its volume on {info.hostname} cannot be compared yet: {exc}")
         elif not is_new:
             # No baseline is stored for an empty directory, because another clone may have the files.
             return Edits(directory, [])
         # A volume that a user has restored lacks the label, and its files are all older than itself.
         is_original = info.is_original and INNER_LABEL in info.labels
         first = rules.first(local.entries, found, info.epoch, is_original=is_original)
-        edits = self._edits(directory, info, local, None, EditDecision(first))
+        edits = self._plan_for(directory, info, local, None, EditDecision(first))
         if first.data and not is_new:
             return edits._replace(warnings=[self._data_warning(directory, info, first)])
         return edits
 
-    def _edits(
+    def _plan_for(
         self,
         directory: Directory,
         info: BaselineInfo,
@@ -230,19 +233,23 @@ class Editor:
         decision: EditDecision,
     ) -> Edits:
         """Returns the plan that carries out a decision, with its warnings and the services that it restarts."""
-        users = {n: one for n, one in self._deployed.items() if directory.volume in mounted_volumes(one["Spec"])}
-        jobs = {name: one for name, one in users.items() if is_job(mode_of(one["Spec"]))}
+        users = {}
+        for name, service in self._deployed.items():
+            if directory.volume in mounted_volumes(service["Spec"]):
+                users[name] = service
+        jobs = {name: service for name, service in users.items() if is_job(mode_of(service["Spec"]))}
         runs = {job["ID"]: job["Spec"]["TaskTemplate"].get("ForceUpdate", 0) for job in jobs.values()}
         if decision.sent:
             decision = decision._replace(baseline=replace(decision.baseline, jobs=runs))
         reruns = [name for name, job in jobs.items() if decision.baseline.jobs.get(job["ID"]) == runs[job["ID"]]]
-        content = _content(decision.baseline) if decision.sent or decision.baseline != stored else b""
+        content = _packed_baseline(decision.baseline) if decision.sent or decision.baseline != stored else b""
         if len(content) > MAX_BASELINE_BYTES:
-            return _unsent(directory, "the list of its files is too long")
+            return _unsent_edits(directory, "the list of its files is too long")
         warnings = list(_warnings(directory, decision))
         if _has_edits_beside_data(local, decision.baseline):
             warnings.insert(0, self._data_warning(directory, info, decision.baseline))
-        return Edits(directory, warnings, decision, local, content, info.version, (*sorted(users),), (*reruns,))
+        user_names = tuple(sorted(users))
+        return Edits(directory, warnings, decision, local, content, info.version, user_names, tuple(reruns))
 
     def _data_warning(self, directory: Directory, info: BaselineInfo, baseline: DirectoryBaseline) -> str:
         """Returns the warning that a directory's edits are not sent, as its volume holds the containers' data.
@@ -270,11 +277,11 @@ class Editor:
                     return f"{self._keys[name]}:{posixpath.join(unescaped(mount['Target']), 'FILE')}"
         return "SERVICE:PATH"
 
-    def _info(self, directory: Directory) -> BaselineInfo:
-        return msgspec.convert(self._client.request("GET", _path(directory, "baseline")), BaselineInfo)
+    def _baseline_info(self, directory: Directory) -> BaselineInfo:
+        return msgspec.convert(self._client.request("GET", _route(directory, "baseline")), BaselineInfo)
 
     def _post(self, directory: Directory, action: str, content: bytes, version: int = 0) -> Any:
-        return self._client.post(_path(directory, action), content, version=str(version))
+        return self._client.post(_route(directory, action), content, version=str(version))
 
     def _compare(self, directory: Directory, expected: Expected) -> Differences:
         """Has the volume's node compare the volume with the expected digests, and returns the differences."""
@@ -285,11 +292,11 @@ class Editor:
             raise CliError(f"cannot compare {directory.portable} with its volume: {exc}") from exc
 
 
-def _path(directory: Directory, action: str) -> str:
+def _route(directory: Directory, action: str) -> str:
     return f"/pyswarm/volumes/{quote(directory.volume)}/{action}"
 
 
-def _content(baseline: DirectoryBaseline) -> bytes:
+def _packed_baseline(baseline: DirectoryBaseline) -> bytes:
     """Returns the packed baseline. If it would be too large to store, the earlier versions of its files are left
     out.
     """
@@ -297,7 +304,7 @@ def _content(baseline: DirectoryBaseline) -> bytes:
     return content if len(content) <= MAX_BASELINE_BYTES else packed(rules.without_history(baseline))
 
 
-def _unsent(directory: Directory, why: str) -> Edits:
+def _unsent_edits(directory: Directory, why: str) -> Edits:
     """Returns a plan that sends nothing, and warns that the directory's edits are not sent."""
     return Edits(directory, [f"edits in {directory.portable} are not sent: {why}"])
 

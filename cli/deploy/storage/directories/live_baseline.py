@@ -78,7 +78,12 @@ def names_to_compare(state: LiveState, local: Mapping[bytes, LocalFile]) -> list
 
     ``find_edits`` needs the host's versions of these files.
     """
-    return [name for name, file in local.items() if state.versions(name)[-1:] != (file.digest,)]
+    names = []
+    for name, file in local.items():
+        versions = state.versions(name)
+        if not versions or versions[-1] != file.digest:
+            names.append(name)
+    return names
 
 
 def find_edits(

@@ -123,7 +123,7 @@ def store_first_states(client: Client, copies: Iterable[LiveCopy]) -> None:
             state = LiveState(_baseline_info(client, copy).created_at.timestamp())
             # On the host itself the files change all the time, and say nothing about other copies.
             if not copy.is_on(copy.hostname):
-                state = rules.with_accepted(state, {name: file.digest for name, file in _read(copy).items()})
+                state = rules.with_accepted(state, {name: file.digest for name, file in _read_copy(copy).items()})
         except _NotComparable:
             # The next ``up`` warns that the copy cannot be compared.
             continue
@@ -154,7 +154,7 @@ def _plan(
     if is_outdated_copy:
         # The application has written here too, so the versions that other copies had say nothing.
         state = LiveState(state.moved_at_s)
-    local = _read(copy)
+    local = _read_copy(copy)
     named_files = [name for name in requested if name in local]
     on_host = _host_files(client, copy, local, [*rules.names_to_compare(state, local), *named_files], state)
     edits, new_state = rules.find_edits(state, local, on_host)
@@ -165,7 +165,8 @@ def _plan(
 
     sent = [name for name in named_files if on_host[name].digest != local[name].digest]
     warnings = []
-    for directory in (name for name in requested if name not in local):
+    named_directories = [name for name in requested if name not in local]
+    for directory in named_directories:
         names = _edits_below(copy, directory, edits, named_files, command)
         sent += names
         if not names:
@@ -231,7 +232,7 @@ def _send(client: Client, edits: LiveEdits, state: LiveState) -> None:
     )
     names = [*edits.new_directories, *edits.sent]
     try:
-        files = [_found(copy, name) for name in names]
+        files = [_archive_entry(copy, name) for name in names]
     except OSError as exc:
         raise CliError(f"cannot read {exc.filename}: {exc.strerror}") from exc
     expected = packed(Expected(dict(edits.expected), [copy.name_in_record(name) for name in names]))
@@ -248,14 +249,14 @@ def _send(client: Client, edits: LiveEdits, state: LiveState) -> None:
         raise CliError(f"nothing was sent, as the files in {copy.ref} have changed meanwhile: run 'up' again")
 
 
-def _found(copy: LiveCopy, name: bytes) -> Found:
+def _archive_entry(copy: LiveCopy, name: bytes) -> Found:
     """Returns the name, path and status of a file of the copy, in the form that an archive is made from."""
     path = copy.local_path_of(name)
     status = os.lstat(path)
     return Found(os.fsdecode(name), path, status.st_mode, status)
 
 
-def _read(copy: LiveCopy) -> dict[bytes, LocalFile]:
+def _read_copy(copy: LiveCopy) -> dict[bytes, LocalFile]:
     try:
         return read_files(copy)
     except ValueError as exc:

@@ -36,14 +36,14 @@ def scan(directory: Directory) -> Scan:
     """
     found: dict[bytes, Found] = {}
     size_bytes = 0
-    for one in walk(directory.path, dict.fromkeys((*directory.inner, _REPOSITORY), DIRECTORY_MODE)):
-        if one.name and one.status is not None:
-            found[os.fsencode(one.name)] = one
-            size_bytes += one.size_bytes
+    for file in walk(directory.path, dict.fromkeys((*directory.inner, _REPOSITORY), DIRECTORY_MODE)):
+        if file.name and file.status is not None:
+            found[os.fsencode(file.name)] = file
+            size_bytes += file.size_bytes
         if len(found) > MAX_FILES or size_bytes > MAX_BYTES:
             raise ValueError(f"it has more than {MAX_FILES:,} files or {MAX_BYTES // 1024**3} GiB")
-    entries = {
-        name: DirectoryEntry(digest_of(one.path, one.mode), one.mode & _MODE_BITS if stat.S_ISREG(one.mode) else 0)
-        for name, one in found.items()
-    }
+    entries = {}
+    for name, file in found.items():
+        mode = file.mode & _MODE_BITS if stat.S_ISREG(file.mode) else 0
+        entries[name] = DirectoryEntry(digest_of(file.path, file.mode), mode)
     return Scan(entries, found)

@@ -66,7 +66,7 @@ def upload_pieces(client: Client, operation: Any, pieces: Iterator[bytes]) -> An
 
     The operation is cancelled if the first piece cannot be read.
     """
-    joined = _joined(pieces)
+    joined = _in_large_pieces(pieces)
     try:
         start = next(joined)
     except CliError:
@@ -84,7 +84,7 @@ def archive(directory: Directory) -> Iterator[bytes]:
     with _reading(directory):
         for found in _walk(directory):
             first = _first_name(found, first_names)
-            yield from _member(found.name or ".", found, "" if first == found.name else first)
+            yield from _tar_member(found.name or ".", found, "" if first == found.name else first)
     yield _END
 
 
@@ -99,11 +99,11 @@ def changes_archive(directory: Directory, expected: bytes, changed: list[Found])
     yield member.tobuf() + expected + bytes(-len(expected) % tarfile.BLOCKSIZE)
     with _reading(directory):
         for position, found in enumerate(changed):
-            yield from _member(str(position), found)
+            yield from _tar_member(str(position), found)
     yield _END
 
 
-def _member(name: str, found: Found, linked_to: str = "") -> Iterator[bytes]:
+def _tar_member(name: str, found: Found, linked_to: str = "") -> Iterator[bytes]:
     """Yields the tar header of a file, link or directory, and then any content. ``linked_to`` makes it a hard
     link.
     """
@@ -120,7 +120,7 @@ def _member(name: str, found: Found, linked_to: str = "") -> Iterator[bytes]:
         member.size = found.size_bytes
     yield member.tobuf(tarfile.PAX_FORMAT, "utf-8")
     if member.size:
-        yield from _content(found)
+        yield from _file_content(found)
 
 
 def _walk(directory: Directory) -> Iterator[Found]:
@@ -137,7 +137,7 @@ def _first_name(found: Found, first_names: dict[tuple[int, int], str]) -> str:
     return first_names.setdefault((found.status.st_dev, found.status.st_ino), found.name)
 
 
-def _content(found: Found) -> Iterator[bytes]:
+def _file_content(found: Found) -> Iterator[bytes]:
     """Yields a file's content, padded to whole tar blocks. Raises ValueError if the file has changed since it was
     listed.
     """
@@ -152,7 +152,7 @@ def _content(found: Found) -> Iterator[bytes]:
     yield bytes(-found.size_bytes % tarfile.BLOCKSIZE)
 
 
-def _joined(pieces: Iterator[bytes]) -> Iterator[bytes]:
+def _in_large_pieces(pieces: Iterator[bytes]) -> Iterator[bytes]:
     """Yields the same bytes in few large pieces, none of them empty, in place of many small pieces."""
     buffer = bytearray()
     for piece in pieces:

@@ -61,22 +61,18 @@ def choose_host(
 
     required_hosts = [host for host in current if required is not None and host.id == required.id]
     hosts = _with_volumes(facts, group, required_hosts or current)
-    pinned_hosts = [host for host in hosts if host.constraint == facts.pin_of(group)]
+    pinned_hosts = _pinned_among(facts, group, hosts)
     hosts = pinned_hosts or hosts
     _refuse_volume_on_several_hosts(facts, group, hosts)
 
     is_settled = bool(required_hosts or pinned_hosts or facts.existing_volumes(group))
     # The written paths that decide the host, because nothing else has.
     deciding_paths = [] if is_settled else written_paths(group)
-    filled_paths = [path for path in group.paths if any(host.has_data(path) for host in current)]
+    filled_paths = _paths_with_data(group, current)
     _refuse_silent_hosts(group, deciding_paths, hosts)
     for path in filled_paths:
         hosts = _with_files(group, path, hosts, current, is_settled=is_settled)
-    for path in group.paths:
-        hosts = [host for host in hosts if host.details(path).record] or hosts
-    for path in deciding_paths:
-        # An empty directory shows where the user has prepared the path.
-        hosts = [host for host in hosts if host.has_empty_directory(path)] or hosts
+    hosts = _preferring_prepared(group, deciding_paths, hosts)
 
     available = _available(facts, group, _port_host_among(facts, group, hosts) or hosts)
     if filled_paths:
@@ -85,6 +81,33 @@ def choose_host(
         chosen = _best_for_new_data(facts, group, available, volume_counts, writes_paths=bool(deciding_paths))
     ambiguous_paths = [path for path in deciding_paths if path in filled_paths]
     return HostChoice(chosen, _notices_of_other_data(group, ambiguous_paths, hosts, chosen))
+
+
+def _pinned_among(
+    facts: PlacementFacts, group: ServiceGroup, hosts: Sequence[PlacementHost]
+) -> list[PlacementHost]:
+    """Returns a list with the host to which an earlier ``up`` has pinned the group, if that is among ``hosts``."""
+    return [host for host in hosts if host.constraint == facts.pin_of(group)]
+
+
+def _paths_with_data(group: ServiceGroup, hosts: Sequence[PlacementHost]) -> list[str]:
+    """Returns the group's paths at which one of the hosts has data."""
+    return [path for path in group.paths if any(host.has_data(path) for host in hosts)]
+
+
+def _preferring_prepared(
+    group: ServiceGroup, deciding_paths: Sequence[str], hosts: list[PlacementHost]
+) -> list[PlacementHost]:
+    """Narrows the hosts to those with records of the group's paths, then to those with empty directories there.
+
+    Only the ``deciding_paths`` count for the directories. A step that would leave no host is skipped.
+    """
+    for path in group.paths:
+        hosts = [host for host in hosts if host.details(path).record] or hosts
+    for path in deciding_paths:
+        # An empty directory shows where the user has prepared the path.
+        hosts = [host for host in hosts if host.has_empty_directory(path)] or hosts
+    return hosts
 
 
 def _has_outdated_copy(facts: PlacementFacts, host: PlacementHost, path: str) -> bool:

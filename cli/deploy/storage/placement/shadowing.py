@@ -30,10 +30,12 @@ def require_sent_files(stack: Stack, storage: ProjectStorage, deployed: Mapping[
     """
     wanted = {secret.spec["Name"] for secret in stack.secrets}
     for service, target, portable in storage.absent:
-        for name, present, _ in _updated(stack, deployed):
-            for secret in present.get("Secrets") or () if name == service_name(stack.name, service) else ():
-                at = secret["File"]["Name"]
-                if target in (at, archive_of(at)) and secret["SecretName"] not in wanted:
+        for name, present, _ in _updated_services(stack, deployed):
+            if name != service_name(stack.name, service):
+                continue
+            for secret in present.get("Secrets") or ():
+                file_name = secret["File"]["Name"]
+                if target in (file_name, archive_of(file_name)) and secret["SecretName"] not in wanted:
                     raise CliError(
                         f"{portable} does not exist, and an empty directory would replace what {name} has at "
                         f"{target}: get a copy of it, or create the directory if it is to be empty"
@@ -50,7 +52,7 @@ def require_same_volumes(
     On a single host, data follows a directory that is renamed or spelled differently, but a volume does not.
     """
     new = {directory.volume: directory.portable for directory in seeds}
-    for name, present, wanted in _updated(stack, deployed):
+    for name, present, wanted in _updated_services(stack, deployed):
         successors = {mount["Target"]: mount.get("Source", "") for mount in wanted.get("Mounts", ())}
         for mount in present.get("Mounts") or ():
             old = ((mount.get("VolumeOptions") or {}).get("Labels") or {}).get(SOURCE_LABEL)
@@ -64,7 +66,9 @@ def require_same_volumes(
                 )
 
 
-def _updated(stack: Stack, deployed: Mapping[str, Service]) -> Iterator[tuple[str, ContainerSpec, ContainerSpec]]:
+def _updated_services(
+    stack: Stack, deployed: Mapping[str, Service]
+) -> Iterator[tuple[str, ContainerSpec, ContainerSpec]]:
     """Yields the name, the deployed container spec and the new container spec of each service that is in the swarm
     already.
     """
@@ -83,7 +87,9 @@ def require_unmounted(seeds: list[Directory], deployed: Mapping[str, Service]) -
     """
     for name, service in deployed.items():
         for mount in service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Mounts") or ():
-            for directory in seeds if mount["Type"] == "bind" and not mount.get("ReadOnly") else ():
+            if mount["Type"] != "bind" or mount.get("ReadOnly"):
+                continue
+            for directory in seeds:
                 if is_within(unescaped(mount["Source"]), directory.path):
                     raise CliError(
                         f"{name} keeps data in {mount['Source']} on its host, and {directory.portable} would be "
@@ -109,7 +115,7 @@ def check_earlier(
         remedy = f"or give the data up with {quoted_command('pyswarm volume rm', ref)}"
         left_out = [f"{path}/{name}" for name in json.loads(labels.get(INNER_LABEL, "[]"))]
         for directory in seeds:
-            if is_below(directory.path, path) and not any(is_within(directory.path, one) for one in left_out):
+            if is_below(directory.path, path) and not any(is_within(directory.path, inner) for inner in left_out):
                 raise CliError(
                     f"{directory.portable} would become a new volume, but its data is in that of {source}: "
                     f"mount {source} instead, {remedy}"

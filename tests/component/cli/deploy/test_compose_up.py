@@ -174,7 +174,7 @@ async def test_a_registry_that_does_not_answer_is_named(
     swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answers = {"web:latest": {"Descriptor": {"digest": f"sha256:{'1' * 64}"}}}
-    monkeypatch.setattr(ImageResolver, "_asked", lambda _self, image, _auth: answers.get(image))
+    monkeypatch.setattr(ImageResolver, "_look_up", lambda _self, image, _auth: answers.get(image))
     swarm.write({"web": service(pull_policy="missing"), "local": service("local")})
     await swarm.compose("up", "-d")
     answers.clear()
