@@ -84,12 +84,16 @@ def require_answer(project: ProjectFacts, decision: GuardDecision) -> None:
 
 
 def needs_running_image(project: ProjectFacts, service: ServiceFacts) -> bool:
-    """Returns whether the decision depends on the image of the service's running container."""
+    """Returns whether the data guard must read the image of the service's running container before it can
+    decide.
+    """
     return _is_checked(service) and bool(_filled_mounts(project, service))
 
 
 def needs_new_image(project: ProjectFacts, service: ServiceFacts) -> bool:
-    """Returns whether the decision depends on the service's new image. Read the running image first."""
+    """Returns whether the data guard must read the service's new image before it can decide. Read the running
+    image first.
+    """
     if not _is_checked(service):
         return False
     has_data = service.name in project.image_volumes or bool(_mounts_at_risk(project, service))
@@ -97,7 +101,10 @@ def needs_new_image(project: ProjectFacts, service: ServiceFacts) -> bool:
 
 
 def needs_deployed_image(project: ProjectFacts, service: ServiceFacts) -> bool:
-    """Returns whether the decision depends on the image in the deployed spec. Read the other images first."""
+    """Returns whether the data guard must read the image in the deployed spec before it can decide.
+
+    Read the running and the new image first.
+    """
     deployed = project.deployed.get(service.name)
     if deployed is None or service.new_image is None or _former_image(service) is not None:
         return False

@@ -20,9 +20,11 @@ def guard_services(
     requests: Iterable[ServiceRequest],
     earlier_moves: Mapping[str, Sequence[RemountedVolume]],
 ) -> GuardDecision:
-    """Returns what becomes of the data of the requested services, which are created or get another image.
+    """Finds the data that the requested services would start without, and returns the decision on what becomes of
+    it.
 
-    It may pull images, and changes nothing else. Raises CliError if the user has to choose first.
+    The services are those that are created or get another image. It may pull images and print warnings, and
+    changes nothing else. Raises CliError if the user has to choose ``--keep-data`` or ``--start-empty`` first.
     """
     services = []
     for request in requests:

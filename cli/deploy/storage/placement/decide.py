@@ -207,7 +207,11 @@ def _seeds(facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> l
 def _add_records(
     facts: PlacementFacts, decision: PlacementDecision, records: PathRecords, required: PlacementHost | None
 ) -> None:
-    """Adds the labels that name a group's recorded paths to the decision, and the request that records them."""
+    """Adds to the decision the labels that name a group's recorded paths, and the request that has the managers
+    record them.
+
+    Raises CliError if the group has more paths than can be recorded on one host.
+    """
     labels = {}
     claimed_paths: set[str] = set()
     for key in facts.wanted_keys(records.group):

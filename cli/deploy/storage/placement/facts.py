@@ -49,7 +49,9 @@ class PlacementHost(NamedTuple):
 
 
 class PortHostCandidate(NamedTuple):
-    """A node of the swarm, as far as the choice of a port host depends on it."""
+    """The name and state of a node that may become a port host: the node on which a moved-in service stays for its
+    ports.
+    """
 
     name: str
     takes_tasks: bool

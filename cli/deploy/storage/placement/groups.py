@@ -68,9 +68,11 @@ def split_groups(facts: PlacementFacts) -> list[SplitGroup]:
 
 
 def movable_parts(facts: PlacementFacts, group: ServiceGroup) -> list[ServiceGroup]:
-    """Returns the parts of a group that the managers can move separately.
+    """Splits a group of services into the parts that the managers can move to other hosts separately, and returns
+    them.
 
-    A parent directory that is only read, left out of backups or too large joins no service to the paths in it.
+    A service that mounts a parent directory is not tied to the services with recorded paths inside it, if the
+    parent is only read, left out of backups or too large.
     """
     if not any(host.can_record_paths for host in facts.hosts):
         return [group]
