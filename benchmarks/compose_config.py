@@ -37,7 +37,9 @@ def write_project(directory: Path, services: int) -> None:
 
 
 def bench_config(directory: Path) -> dict[str, float]:
-    """Runs both programs in turn, and checks that they print the same."""
+    """Times ``config`` of pyswarm and of Docker Compose in turn, and returns the medians and their ratio. Exits if
+    the two print different models.
+    """
     programs = {
         "pyswarm": [str(Path(sys.executable).with_name("pyswarm")), "compose"],
         "compose": [str(conda_forge.program("docker-compose"))],

@@ -38,7 +38,7 @@ def write_project(directory: Path) -> Path:
 
 
 def unchanged_ms(laptop: Laptop, host: str, file: Path) -> int:
-    """The median time of ``up``, after one that has deployed the project."""
+    """Deploys the project, and returns the median milliseconds of further runs of ``up``, which change nothing."""
     argv = (str(Path(sys.executable).with_name("pyswarm")), "-H", host, "compose", "-f", str(file), "up")
     laptop.run(*argv, timeout_s=300)
     took_s = []

@@ -31,7 +31,9 @@ else:
 
 
 def bench_images(cluster: Cluster, repeat: int) -> dict[str, Any]:
-    """Gives new images of a worker to the managers, by hand and by ``pyswarm image push``, in turn."""
+    """Times copying a worker's new image to the other hosts, by ``docker save | docker load`` and by ``pyswarm
+    image push``, in turn.
+    """
     source, others = cluster.hosts[-1], cluster.hosts[:-1]
     certificate = _certificate(cluster.lab.datadir)
     took: dict[str, list[float]] = {"by_hand": [], "push": []}
@@ -72,7 +74,7 @@ def _make(cluster: Cluster, host: str, name: str) -> None:
 
 
 def _received(cluster: Cluster) -> int:
-    """The bytes that all hosts have received from each other."""
+    """Returns the total bytes that the hosts have received on eth0."""
     return sum(
         int(line.split()[1])
         for host in cluster.hosts
@@ -82,7 +84,7 @@ def _received(cluster: Cluster) -> int:
 
 
 def _certificate(folder: Path) -> str:
-    """A file with a certificate and its key."""
+    """Writes a self-signed certificate and its key into one file, and returns the file's path."""
     path = str(folder / "pipe.pem")
     request = ("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=pipe")
     subprocess.run((*request, "-keyout", path, "-out", f"{path}.crt"), capture_output=True, check=True)

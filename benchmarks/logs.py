@@ -17,7 +17,9 @@ TALKER = (
 
 
 def bench_logs(cluster: Cluster, repeat: int) -> dict[str, Any]:
-    """Reads the lines that a task on each host has written, all at once: from the engines, and as a service's."""
+    """Measures the lines per second at which the logs of one task per host are read: directly from the engines,
+    and by ``service logs`` of both clients.
+    """
     count = len(cluster.hosts)
     spec = {
         "Name": "talk",

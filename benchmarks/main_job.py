@@ -35,7 +35,7 @@ REPLICAS = 30
 
 
 def bench_create(cluster: Cluster, repeat: int) -> dict[str, Any]:
-    """(a) Creates a service, beside the same containers made directly through the engines."""
+    """Times the creation of a service, and that of as many containers made directly through the engines."""
     ours, floor = [], []
     for number in range(repeat):
         ours.append(create_service(cluster, "many", REPLICAS))
@@ -52,7 +52,7 @@ def bench_create(cluster: Cluster, repeat: int) -> dict[str, Any]:
 
 
 def bench_failover(cluster: Cluster, repeat: int) -> dict[str, Any]:
-    """(c) Kills the leader's manager. Measures the time to the next acknowledged write through another manager."""
+    """Kills the leader's manager, and measures the time to the next acknowledged write through another manager."""
     samples = []
     for number in range(repeat):
         leader = cluster.leader()
@@ -91,14 +91,14 @@ def _whole(cluster: Cluster) -> bool:
 
 
 def bench_lost_worker(cluster: Cluster) -> dict[str, Any]:
-    """(d) Cuts off a worker. Measures the time until its tasks run elsewhere."""
+    """Cuts off a worker, and measures the time until its tasks run elsewhere."""
     cluster.ask = "h1"
     took_s, moving = lose_worker(cluster)
     return {"seconds": round(took_s, 2), "tasks_on_the_lost_worker": moving, "aim_s": 8.0}
 
 
 def bench_resources(cluster: Cluster, seconds: float = 20.0) -> dict[str, Any]:
-    """(e) Measures memory (PSS) and CPU of each kind of process on the leader's host while nothing happens."""
+    """Measures memory (PSS) and CPU of each kind of process on the leader's host while the cluster is idle."""
     host = cluster.leader()
     pids = cluster.processes(host)
     before = {name: cpu_s(pid) for name, pid in pids.items()}

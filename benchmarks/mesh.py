@@ -19,7 +19,8 @@ while True:
 
 
 def bench_mesh(cluster: Cluster, repeat: int) -> dict[str, Any]:
-    """Measures connections a second from outside, to a task by two of the hosts and to a server on a host.
+    """Measures connections per second from outside: to a published port on the task's host, to that port on
+    another host, and to a plain server on a host.
 
     The connections follow one another, so the time that each takes is compared.
     """

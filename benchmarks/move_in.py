@@ -40,7 +40,7 @@ exec {_AS_POSTGRES} postgres -k /tmp -c 'listen_addresses=*'
 
 
 def project(name: str, port: int) -> dict[str, Any]:
-    """A database on a named volume, with the official image's stop signal."""
+    """Returns a Compose project with PostgreSQL on a named volume, and the official image's stop signal."""
     db = {
         "image": debian_image.NAME,
         "command": ["sh", "-ec", _SERVE],
@@ -53,7 +53,7 @@ def project(name: str, port: int) -> dict[str, Any]:
 
 
 def accepts(addr: str, port: int) -> bool:
-    """Whether PostgreSQL lets a client in."""
+    """Returns whether PostgreSQL answers a startup message with an authentication message."""
     startup = struct.pack("!I", 3 << 16) + b"user\0postgres\0\0"
     try:
         with socket.create_connection((addr, port), timeout=0.1) as sock:
@@ -65,7 +65,7 @@ def accepts(addr: str, port: int) -> bool:
 
 
 def probe(addr: str, port: int) -> None:
-    """Prints the time of each success, until it is killed."""
+    """Keeps connecting to PostgreSQL, and prints the time of each success, until it is killed."""
     while True:
         if accepts(addr, port):
             print(time.monotonic(), flush=True)
@@ -73,7 +73,9 @@ def probe(addr: str, port: int) -> None:
 
 
 def downtime_s(server: ComposeServer, port: int, act: Callable[[], object]) -> float:
-    """The longest time in which a client on another host got no connection at the server's address."""
+    """Calls ``act``, and returns the longest time in which a client on another host could not connect to
+    PostgreSQL meanwhile.
+    """
     with tempfile.NamedTemporaryFile("r") as log:
         command = f"exec {sys.executable} {__file__} {server.lab.ip(SERVER)} {port} > {log.name}"
         prober = server.lab.popen("h3", "sh", "-c", command)
@@ -95,13 +97,15 @@ def downtime_s(server: ComposeServer, port: int, act: Callable[[], object]) -> f
 def in_database(
     cluster: Cluster, container: str, script: str, *, check: bool = True
 ) -> subprocess.CompletedProcess[str]:
-    """Runs a script beside the server."""
+    """Runs a shell script in the PostgreSQL container."""
     argv = ("exec", container, "sh", "-ec", f"{_ENV.replace('$$', '$')}; {script}")
     return cluster.lab.docker(SERVER, *argv, check=check, timeout_s=1800)
 
 
 def measure(cluster: Cluster, number: int, directory: Path) -> tuple[float, float]:
-    """The downtimes of Docker Compose's restart and of the move, for a new project."""
+    """Creates a project with a filled database, and returns its downtimes in seconds: for Docker Compose's
+    ``down`` and ``up``, and for ``up --move-in``.
+    """
     name, port, scale = f"pg{number}", 15432 + number, max(1, SIZE_MIB // _SCALE_MIB)
     server, old = ComposeServer(cluster, name, directory / name), f"{name}-db-1"
     server.write(files_of(project(name, port)))

@@ -15,7 +15,9 @@ RUNS = ("sh", "-c", "trap 'exit 0' TERM; sleep 3600 & wait")
 
 
 def bench_shells(cluster: Cluster, repeat: int) -> dict[str, Any]:
-    """Enters the task of a worker from a manager that does not lead."""
+    """Measures the time to the first byte and the throughput of an exec into a worker's task: through a manager
+    that does not lead, and directly on the worker.
+    """
     spec = {
         "Name": "shell",
         "TaskTemplate": {
@@ -70,7 +72,7 @@ def _first_byte_s(host: str, argv: list[str]) -> float:
 
 
 def _rate(host: str, argv: list[str]) -> float:
-    """Megabytes per second of the output, from its first byte on."""
+    """Runs a command, and returns the megabytes per second of its output, from the first byte on."""
     with _started(host, argv) as process:
         if process.stdout is None:
             raise SystemExit(f"{argv}: no output")

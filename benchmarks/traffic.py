@@ -35,9 +35,8 @@ print(statistics.median(took) * 1e6)
 
 @dataclass(frozen=True)
 class Way:
-    """The network namespaces of a client and a server, and the address at which the client reaches the server.
-
-    Throughput is measured at ``port``, and latency at the next one.
+    """A network path to measure: the namespaces of a client and a server, and the address at which the client
+    reaches the server. Throughput is measured at ``port``, and latency at the next port.
     """
 
     server_ns: str
@@ -106,7 +105,7 @@ def latency_us(way: Way, cores: tuple[str, str] = CORES) -> float:
 
 
 def bench_network(cluster: Cluster, network: str, repeat: int) -> dict[str, Any]:
-    """(b) Measures containers and hosts in turn."""
+    """Measures throughput and latency between containers on two hosts, and between the hosts themselves."""
     spec = {
         "Name": "traffic",
         "TaskTemplate": {

@@ -1,6 +1,6 @@
-"""Tells the story of a cluster on four real hosts: a heading, the commands and their results for each step.
+"""Demonstrates a cluster on a lab of four hosts. Each step prints a heading, its commands and their results.
 
-It can be run again and interrupted at any time. Each run begins by removing the demo's own lab, and touches
+The demo can be run again and interrupted at any time. Each run begins by removing the demo's own lab, and touches
 nothing else.
 """
 
@@ -29,7 +29,7 @@ HOSTS = {host.name: host for host in LAB.hosts(4)}
 HERE, OUTSIDE = "", "outside"
 DOMAIN = "web.test"
 REPLICAS = 8
-#: Only ends what hangs, so it is long enough for a busy machine.
+#: The timeout of every wait. It is only meant to end a hang, so it is long enough for a busy machine.
 WAIT_LIMIT_S = 120.0
 _POLL_S = 0.2
 _ERASE_LINE = "\r\033[K"
@@ -76,7 +76,7 @@ def start(place: str, command: str, directory: Path = REPOSITORY) -> subprocess.
 
 
 def heading(text: str) -> None:
-    """Begins a step."""
+    """Prints the heading of a step, in bold on a terminal."""
     print(f"\n\033[1m# {text}\033[0m" if sys.stdout.isatty() else f"\n# {text}", flush=True)
 
 
@@ -123,7 +123,7 @@ def attempt(place: str, command: str, directory: Path = REPOSITORY) -> tuple[int
 
 
 def wait_until(probe: Callable[[], bool], what: str) -> None:
-    """Raises DemoFailure unless ``probe`` returns True in time."""
+    """Polls until ``probe`` returns True. Raises DemoFailure after ``WAIT_LIMIT_S``."""
     deadline = time.monotonic() + WAIT_LIMIT_S
     while not probe():
         if time.monotonic() > deadline:
@@ -132,7 +132,9 @@ def wait_until(probe: Callable[[], bool], what: str) -> None:
 
 
 def request(command: str, directory: Path = REPOSITORY) -> None:
-    """Shows a client's command and its first answer. Hosts learn of a task or a domain a moment late."""
+    """Shows a command of the outside client, retries it until it succeeds, and prints its output. Retries are
+    needed because hosts learn of a task or a domain a moment late.
+    """
     prompt(OUTSIDE, command)
     deadline = time.monotonic() + WAIT_LIMIT_S
     while True:
@@ -187,7 +189,7 @@ def wait_for_nodes() -> None:
 
 
 def make_hosts() -> None:
-    """Starts over with a new lab."""
+    """Removes the demo's earlier lab, and starts the hosts of a new lab."""
     heading("Four hosts on this machine: network namespaces, each with its own Docker Engine and pyswarmd")
     code, output = attempt(HERE, f"{LAB_TOOL} down")
     if code:
@@ -291,7 +293,7 @@ def deploy_project() -> None:
 
 
 def scrape() -> None:
-    """Shows what the leader tells Prometheus of the nodes, and of ``web``."""
+    """Shows the leader's Prometheus metrics about the nodes and the service ``web``."""
     wanted = '^pyswarm_node_up|_healthy.service="web"'
     run(OUTSIDE, f"curl -fsS {HOSTS[leader()].address}:9323/metrics | grep -E '{wanted}'")
 
@@ -327,7 +329,7 @@ def lose_leader() -> float:
 
 
 def tell() -> None:
-    """Runs all steps, and sums them up."""
+    """Runs all steps of the demo, and prints a summary with timings."""
     started = time.monotonic()
     make_hosts()
     hosts_up = time.monotonic()
@@ -361,7 +363,7 @@ def tell() -> None:
 
 
 def main() -> int:
-    """Returns the exit code."""
+    """Runs the demo, and returns the exit code."""
     try:
         tell()
     except KeyboardInterrupt:

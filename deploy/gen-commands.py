@@ -37,7 +37,7 @@ class _Options(click.HelpFormatter):
 
 
 def _prose(text: str) -> str:
-    """Returns text as one line that Markdown shows as it is."""
+    """Returns the text as one line, with Markdown's special characters escaped."""
     return re.sub(r"[\\`*<|~$]|(?<!\w)_|_(?!\w)|(?<=\])\(", r"\\\g<0>", " ".join(text.split()))
 
 

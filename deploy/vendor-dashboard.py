@@ -55,12 +55,16 @@ def unpack(package: str, integrity: str, directory: Path) -> Path:
 
 
 def for_browsers(text: str) -> str:
-    """A browser cannot resolve a package's name, and source maps are not copied."""
+    """Returns a library's source with the import of preact made relative and source map comments removed. A
+    browser cannot resolve a package's name, and source maps are not copied.
+    """
     return re.sub(r"(?m)^//# sourceMappingURL=.*\n?", "", text).replace('from"preact"', 'from"./preact.js"')
 
 
 def main() -> None:
-    """Replaces the directory."""
+    """Downloads the pinned packages, and replaces the vendor directory with their files, licences and
+    checksums.
+    """
     files = {"LICENSES.txt": ""}
     for package, (integrity, names) in PACKAGES.items():
         with tempfile.TemporaryDirectory() as directory:

@@ -19,7 +19,11 @@ _LABEL = "pyswarm.domain"
 
 
 def bench_first(rig: Rig) -> list[Comparison]:
-    """Each service has the swarm's first domain, so the time includes the start of the proxies."""
+    """Measures the time from ``service create`` until every host serves the domain with a trusted certificate,
+    from the swarm's CA and from Pebble (ACME).
+
+    Each service has the swarm's first domain, so the time includes the start of the proxies.
+    """
     samples: dict[str, list[float]] = {"swarm's CA": [], "pebble": []}
     with pebble(rig.directory / "pebble", rig.lab.ip("h1"), rig.lab.netns("h1")) as ca:
         root = rig.write("pebble-root.pem", ca.root_pem)
@@ -45,7 +49,9 @@ def _first_response_s(rig: Rig, name: str, ca: Path) -> float:
 
 
 def bench_domains(rig: Rig) -> list[Comparison]:
-    """Adds domains to a running service, one at a time."""
+    """Measures the elapsed and processor time of adding one domain to a running service, in a swarm with few and
+    with many domains.
+    """
     rig.create_nginx("grows", "--domain=grows.test")
     _wait_served_everywhere(rig, "grows.test", rig.swarm_ca)
     for number in range(_SERVICES):
@@ -80,7 +86,9 @@ def _fill(rig: Rig, count: int) -> None:
 
 
 def _add(rig: Rig, name: str) -> tuple[float, float]:
-    """Returns the seconds until every host serves a new name, and the processor time of daemons and proxies."""
+    """Adds a domain. Returns the seconds until every host serves it, and the processor seconds that daemons and
+    proxies used.
+    """
     proxies = rig.pids("haproxy")
     pids = [*proxies, *(pid for host in rig.cluster.hosts for pid in rig.cluster.processes(host).values())]
     before_s, began_s = sum(map(cpu_s, pids)), time.monotonic()
@@ -94,7 +102,9 @@ def _add(rig: Rig, name: str) -> tuple[float, float]:
 
 
 def _add_domains(rig: Rig, service_name: str, names: list[str]) -> None:
-    """Through the API, as the client's start would take longer than the change."""
+    """Adds domains to a service's label. Uses the API, as starting the client would take longer than the
+    change.
+    """
     service = rig.cluster.get(f"/services/{service_name}")
     labels = service["Spec"].setdefault("Labels", {})
     labels[_LABEL] = ",".join(sorted({*labels.get(_LABEL, "").split(","), *names} - {""}))

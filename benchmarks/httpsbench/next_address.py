@@ -11,7 +11,8 @@ from support.env import require_binary
 from httpsbench.rig import BODY, TIMEOUT_S, Rig
 
 NAME = "two.test"
-#: Nothing on the switch has it. With a neighbour entry the client gets no error, as from a host behind a router.
+#: A MAC address that nothing on the switch has. With a neighbour entry for it the client gets no error, as with a
+#: dead host behind a router.
 _NO_MAC = "02:00:00:00:00:01"
 #: Makes ``$0`` the hosts file of the command that follows.
 _WITH_HOSTS = ("unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"')
@@ -23,7 +24,9 @@ _COUNTER = (
 
 
 def bench_next_address(rig: Rig) -> list[Comparison]:
-    """Each client gets the page once from a name with one address, and once with a silent one before that."""
+    """Measures how long curl and Chromium take to get a page: from a name with one address, and from a name whose
+    first address is silent.
+    """
     require_binary("chromium")
     rig.create_nginx("two", f"--domain={NAME}")
     rig.wait_served(NAME, rig.swarm_ca, "h1")

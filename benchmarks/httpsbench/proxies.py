@@ -34,7 +34,9 @@ backend web
 
 @dataclass(frozen=True)
 class Proxy:
-    """It listens on this port of h1. Its processor time is that of ``pids``."""
+    """A proxy to measure: the port of h1 on which it listens, and the processes whose processor time counts for
+    it.
+    """
 
     port: int
     pids: set[int]
@@ -42,7 +44,9 @@ class Proxy:
 
 @contextmanager
 def three_proxies(rig: Rig) -> Iterator[dict[str, Proxy]]:
-    """Yields the proxies by name, once all of them serve ``NAME``."""
+    """Starts pyswarm's proxy, a hand-configured haproxy and Traefik, and yields them by name once all serve
+    ``NAME``.
+    """
     pem = rig.write("web.pem", own_certificate(NAME).decode())
     rig.pyswarm("secret", "create", "web_tls", str(pem))
     rig.pyswarm("network", "create", "--driver=overlay", _NETWORK)
@@ -78,7 +82,9 @@ def three_proxies(rig: Rig) -> Iterator[dict[str, Proxy]]:
 
 
 def _create_traefik(rig: Rig, pem: Path) -> None:
-    """With its fastest way in and out: a port of the host, and connections to the task that are kept open."""
+    """Creates a Traefik service on h1 in its fastest setup: a port in host mode, and connections to the task that
+    are kept open.
+    """
     traefik = program("traefik")
     certificates = rig.write("traefik.yml", f"tls: {{certificates: [{{certFile: {pem}, keyFile: {pem}}}]}}\n")
     rig.create_service(

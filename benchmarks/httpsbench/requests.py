@@ -20,7 +20,7 @@ _RATIOS = (Ratio("pyswarm", "haproxy"), Ratio("pyswarm", "traefik"))
 
 
 class Round(NamedTuple):
-    """The result of one proxy. ``cpu_us`` is its processor time for each request."""
+    """The result of one round of load on one proxy. ``cpu_us`` is the proxy's processor time per request."""
 
     per_s: float
     p99_ms: float
@@ -28,7 +28,9 @@ class Round(NamedTuple):
 
 
 def bench_requests(rig: Rig) -> list[Comparison]:
-    """The proxies take turns in short rounds, so that other work on the machine slows them alike."""
+    """Measures request rate, p99 latency and processor time of each proxy, with HTTP/1.1 and HTTP/2. The proxies
+    take turns in short rounds, so that other work on the machine slows them alike.
+    """
     figures = []
     with three_proxies(rig) as proxies:
         for protocol, options in PROTOCOLS.items():

@@ -9,7 +9,7 @@ from support.cluster import Cluster
 from support.env import wait_until
 from support.outside import Outside
 
-#: For a busy machine: it only ends what hangs.
+#: The timeout of every wait. It is only meant to end a hang, so it is long enough for a busy machine.
 TIMEOUT_S = 300.0
 BODY = "x" * 1024
 _POLL_S = 0.02
@@ -46,7 +46,9 @@ def system_mounts() -> list[str]:
 
 
 class Rig:
-    """h1 is the manager, and h2 runs nginx. ``repeat`` is the number of rounds."""
+    """The setup of the HTTPS benchmarks: a swarm whose manager is h1 and whose h2 runs nginx, and a client outside
+    it. ``repeat`` is the number of rounds.
+    """
 
     def __init__(self, cluster: Cluster, directory: Path, repeat: int) -> None:
         self.cluster = cluster

@@ -24,7 +24,9 @@ ENGINE = ("dockerd", "containerd", "shims")
 
 
 def bench_failure(cluster: Cluster, repeat: int) -> list[Comparison]:
-    """Kills the process of a service's only task, while the first screen is open."""
+    """Kills the process of a service's only task, and measures how soon the dashboard's first screen shows the
+    problem.
+    """
     taken_s = []
     with dashboard_of(cluster.lab, cluster.ask) as url, chromium() as browser, timed_page(browser, url) as page:
         for name in (f"failing{number}" for number in range(repeat)):
@@ -39,7 +41,11 @@ def bench_failure(cluster: Cluster, repeat: int) -> list[Comparison]:
 
 
 def bench_usage(cluster: Cluster, repeat: int) -> list[Comparison]:
-    """The peer is the engine, when ``docker stats`` asks it once in each step. The client's time is left out."""
+    """Measures the share of a core that pyswarmd needs to collect the usage of idle tasks.
+
+    For comparison, it measures what one ``docker stats`` per sampling step costs the engine, without the client's
+    own time.
+    """
     make_network(cluster)
     create_service(cluster, "idle", TASKS)
     poll(lambda: bool(cluster.get("/pyswarm/usage")["Services"]), "the tasks have a sample")

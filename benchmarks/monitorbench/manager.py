@@ -25,7 +25,11 @@ BEFORE_S, AFTER_S = 0.1, 0.9
 
 
 def bench_idle(swarm: LargeSwarm, repeat: int) -> list[Comparison]:
-    """The nodes note when they are asked, and the leader's extra time at those moments is the cost of a round."""
+    """Measures the share of a core that an idle leader spends on its rounds of queries for status and usage.
+
+    The nodes note when they are asked, and the leader's extra processor time at those moments is the cost of a
+    round.
+    """
     leader = Timeline(swarm.pids["manager"], (repeat + 1) * usage.STEP_S)
     asked = swarm.ask("rounds")
     rounds = {kind: [(first_s - BEFORE_S, last_s + AFTER_S) for first_s, last_s in asked[kind]] for kind in asked}
@@ -47,7 +51,9 @@ def bench_idle(swarm: LargeSwarm, repeat: int) -> list[Comparison]:
 
 
 def bench_scrape(swarm: LargeSwarm, repeat: int) -> list[Comparison]:
-    """The metrics port has no token, so it leaves out services and nodes."""
+    """Measures the time, processor time and size of a scrape of the metrics, through the API and on the metrics
+    port. The port has no token, so it leaves out services and nodes.
+    """
     lab, host = swarm.cluster.lab, swarm.cluster.ask
     sources = {
         "API": ("--unix-socket", lab.socket(host), "http://localhost/pyswarm/metrics"),
@@ -68,7 +74,9 @@ def bench_scrape(swarm: LargeSwarm, repeat: int) -> list[Comparison]:
 
 
 def bench_dashboards(swarm: LargeSwarm, _repeat: int) -> list[Comparison]:
-    """Each dashboard is a client and a browser profile of its own."""
+    """Measures the processor use of manager and gateway without and with open dashboards, in a quiet swarm and
+    while tasks fail. Each dashboard has its own client process and browser profile.
+    """
     found: dict[str, dict[str, list[float]]] = defaultdict(dict)
 
     def measure(condition: str, way: str) -> None:

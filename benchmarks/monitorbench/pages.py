@@ -79,7 +79,9 @@ def time_to_problem(page: Page, service: str, fail: Callable[[], object]) -> flo
 
 
 def bench_views(swarm: LargeSwarm, repeat: int) -> list[Comparison]:
-    """Each round has a new profile, so the browser has no file in its cache."""
+    """Measures how long the dashboard takes to open and filter each view, and to show a failed task. Each round
+    has a new browser profile, so nothing is cached.
+    """
     opening: dict[str, list[float]] = defaultdict(list)
     filtering: dict[str, list[float]] = defaultdict(list)
     blocked: dict[str, list[float]] = defaultdict(list)
@@ -105,7 +107,9 @@ def bench_views(swarm: LargeSwarm, repeat: int) -> list[Comparison]:
 
 
 def bench_memory(swarm: LargeSwarm, _repeat: int) -> list[Comparison]:
-    """Reads the pages' heaps and DOM nodes after garbage collection. It starts once there are problems to show."""
+    """Measures the heap and DOM nodes of open dashboard pages while tasks keep failing, each time after garbage
+    collection. The first reading waits until there are problems to show.
+    """
     seconds = FAILURES * len(swarm.services) / 1000 / FAILURES_PER_S
     heaps: dict[str, list[float]] = {}
     elements: dict[str, list[float]] = {}

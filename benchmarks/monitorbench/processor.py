@@ -14,7 +14,9 @@ def precise_cpu_s(pid: int) -> float:
 
 
 class Timeline:
-    """Watches a process for some seconds. Times are those of ``time.time``."""
+    """A record of a process's processor time. The constructor blocks for ``seconds`` to take the samples. Times
+    are those of ``time.time``.
+    """
 
     def __init__(self, pid: int, seconds: float) -> None:
         self._times_s, self._cpu_s = [time.time()], [precise_cpu_s(pid)]
@@ -28,7 +30,7 @@ class Timeline:
         self._usual_cores = statistics.median(each_second)
 
     def extra_s(self, start_s: float, end_s: float) -> float:
-        """Returns the processor time between two moments, less that of as many median seconds."""
+        """Returns the processor time that the process used between two moments beyond its median rate."""
         return self._between(start_s, end_s) - self._usual_cores * (end_s - start_s)
 
     def _between(self, start_s: float, end_s: float) -> float:

@@ -63,7 +63,9 @@ class _Worker(NoWorker):
 
 
 class _Queries(QueryFeed):
-    """Has a sample of the present step, and no failed probe. ``asked_s`` gets the time of each query, by kind."""
+    """Answers the leader's queries to a simulated node, with a made-up usage sample and network probes that all
+    succeeded. Records the time of each query in ``asked_s``, by kind.
+    """
 
     def __init__(self, worker: _Worker, probed: bytes, asked_s: dict[str, list[float]]) -> None:
         super().__init__(QueryHandlers(), SystemClock())
@@ -97,7 +99,7 @@ class _Nodes(Agents):
         return worker, _Queries(worker, self._probed, self.asked_s)
 
     def fail(self, service: str = "") -> None:
-        """Ends a task with an error: one of this service, or any."""
+        """Ends a random running task with an error. With ``service``, the task is of that service."""
         for worker in random.sample(self._workers, len(self._workers)):
             if tasks := [task for task in worker.running.values() if service in ("", task.service_name)]:
                 exited = ContainerStatus(container_id=(task := random.choice(tasks)).id, exit_code=1)
@@ -123,7 +125,7 @@ def _rounds(times_s: Sequence[float]) -> list[list[float]]:
 
 
 async def run(host: str, token: str, root: Path, count: int) -> None:
-    """Runs until standard input ends."""
+    """Runs ``count`` simulated nodes, and answers the benchmark's requests until standard input ends."""
     configure_logging("agents", "error")
     nodes = _Nodes(host, token, root.read_bytes(), count)
     nodes.open(count)

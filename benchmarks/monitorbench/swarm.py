@@ -23,7 +23,9 @@ SETUP_POLL_S = 3.0
 
 
 class LargeSwarm:
-    """It has as many services as simulated nodes. The manager's own host has no tasks."""
+    """A swarm of one real manager and many simulated nodes, with as many services as nodes. The manager's own host
+    has no tasks.
+    """
 
     def __init__(self, cluster: Cluster, nodes: int, process: subprocess.Popen[str]) -> None:
         self.cluster = cluster
@@ -33,7 +35,9 @@ class LargeSwarm:
         self._answer()
 
     def ask(self, what: str, **details: Any) -> Any:
-        """Asks the simulated nodes. ``BenchProcess`` needs an event loop, and Playwright has the thread's."""
+        """Sends a request to the process of the simulated nodes, and returns the answer. ``BenchProcess`` is not
+        used because it needs an event loop, and Playwright occupies the thread's.
+        """
         print(json.dumps({"what": what, **details}), file=self._process.stdin, flush=True)
         return self._answer()
 
@@ -49,7 +53,7 @@ class LargeSwarm:
 
     @contextmanager
     def failing(self, per_s: float) -> Iterator[None]:
-        """Meanwhile, so many tasks fail each second, and are restarted."""
+        """Makes ``per_s`` tasks fail each second during the block. The swarm restarts them."""
         lost_before = self.ask("keep failing", per_s=per_s)["lost"]
         yield
         if lost := self.ask("keep failing", per_s=0)["lost"] - lost_before:
@@ -79,7 +83,9 @@ def _wait_for(wanted: int, what: str, count: Callable[[], int]) -> None:
 
 @contextmanager
 def large_swarm(nodes: int) -> Iterator[LargeSwarm]:
-    """Makes the lab, and removes it afterwards."""
+    """Yields a swarm with ``nodes`` simulated nodes and running services on a new lab, and removes the lab
+    afterwards.
+    """
     with Cluster.on_a_new_lab("bmon", hosts=1, managers=1) as cluster:
         lab, host = cluster.lab, cluster.ask
         lab.sh(host, "pyswarm", "swarm", "update", f"--dispatcher-heartbeat={HEARTBEAT}")

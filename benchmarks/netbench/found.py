@@ -46,7 +46,9 @@ while True:
 
 
 class _Found:
-    """The samples of each system."""
+    """Collects, for each system, how long a task's name takes to resolve after the start, and to vanish after a
+    removal or a kill.
+    """
 
     def __init__(self) -> None:
         self.answered: defaultdict[str, list[float]] = defaultdict(list)
@@ -54,7 +56,9 @@ class _Found:
         self.killed: defaultdict[str, list[float]] = defaultdict(list)
 
     def measure(self, system: str, cluster: Cluster, netns: str, number: int) -> None:
-        """Measures one task, from its start to its end."""
+        """Starts a task and times how soon its name resolves in ``netns``. Then kills the task (odd ``number``) or
+        removes its service, and times how soon the name is gone.
+        """
         name = f"found{number}"
         asker = names.start_in(netns, _ASKER, f"tasks.{name}", "there")
         tasks.begin_on(cluster, "h2", name)

@@ -33,7 +33,9 @@ QUIET_S = 2.0
 
 
 class Programmer:
-    """Passes states on, and finds out when forwarding, virtual IPs, names and published ports are in effect."""
+    """Feeds states to a host's overlay, and times how long forwarding, virtual IPs, names and published ports take
+    to be applied.
+    """
 
     def __init__(self, node_id: str, addr: str) -> None:
         self._collectors = CollectorRegistry()
@@ -57,7 +59,7 @@ class Programmer:
         self._changed.set()
 
     async def bring(self, state: OverlayState) -> float:
-        """Returns the seconds from the state's arrival until all of it is in effect on this host."""
+        """Gives the overlay a state, and returns the seconds until all of it is applied on this host."""
         self._turn += 1
         wanted = (1, self._turn)
         state = msgspec.structs.replace(state, synced=Synced(wanted, asked=wanted))
@@ -70,7 +72,7 @@ class Programmer:
             return time.perf_counter() - started
 
     async def look(self) -> float:
-        """Returns the seconds of a check of everything that finds nothing to do."""
+        """Returns the seconds that a full check of the forwarding entries takes when nothing needs to change."""
         started = time.perf_counter()
         await self._parts.forwarding.check()
         return time.perf_counter() - started
@@ -81,7 +83,9 @@ class Programmer:
 
 
 async def main(node_id: str, addr: str, pid: int, container_addr: str, count: int, rounds: int) -> None:
-    """Measures, prints the result and ends."""
+    """Times adding, checking and removing ``count`` endpoints of other hosts in each round, and prints the times
+    as JSON.
+    """
     programmer = Programmer(node_id, addr)
     overlay = programmer.overlay
     await overlay.start()

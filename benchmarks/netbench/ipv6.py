@@ -24,7 +24,9 @@ _RATIOS = (Ratio("relay", "docker", AIM), Ratio("relay to another host", "docker
 
 
 def bench_ipv6(repeat: int) -> list[Comparison]:
-    """Measures a client outside the swarm. A task and an ordinary container run on h2, each with 50 ports."""
+    """Measures IPv6 throughput, connection rate and memory of pyswarm's relay and of Docker's own published ports.
+    The client is outside the swarm. A task and an ordinary container run on h2, each with 50 ports.
+    """
     with Cluster.on_a_new_lab("bsix", hosts=2, managers=1) as cluster:
         ways = _open_ways(cluster)
         memory = {
@@ -50,7 +52,9 @@ def bench_ipv6(repeat: int) -> list[Comparison]:
 
 
 def _open_ways(cluster: Cluster) -> dict[str, Way]:
-    """Gives hosts and client IPv6 addresses, and starts the task and the container."""
+    """Gives hosts and client IPv6 addresses, starts the task and the container, and returns the network paths to
+    measure by name.
+    """
     lab, outside = cluster.lab, Outside(cluster.lab)
     for host, addr in _HOST_ADDRS.items():
         lab.sh(host, "ip", "addr", "add", f"{addr}/64", "dev", "eth0", "nodad")

@@ -18,13 +18,15 @@ THROUGHPUT_AIMS = {1: 0.6, 4: 0.8}
 
 
 def bench_paths(systems: Systems, repeat: int) -> list[Comparison]:
-    """Measures a service with its task on h2, from a container on h1 and, by published ports, from outside."""
+    """Measures throughput and latency to a task on h2: from a container on h1 and, by published ports, from
+    outside.
+    """
     with open_ways(systems) as ways:
         return measure_paths(ways, repeat)
 
 
 def measure_paths(ways: dict[str, Way], repeat: int) -> list[Comparison]:
-    """Measures these ways in turn."""
+    """Measures throughput and latency of each network path in ``ways``, in turn, on one core and on two."""
     throughput: dict[tuple[int, str], Samples] = {
         (streams, cores): defaultdict(list) for cores in CORES for streams in STREAMS
     }

@@ -26,7 +26,9 @@ def used_s() -> float:
 
 
 def main(node_id: str, addr: str, count: int, rounds: int) -> None:
-    """Measures and prints the result."""
+    """Prints, as JSON, the processor time of adding and of removing one task behind a port that has ``count``
+    tasks, and of a comparison with the kernel.
+    """
     reconciler = MeshReconciler(node_id, addr, lambda: Transports(Vxlan()))
 
     def cost_of_pass(state: OverlayState, *, compare: bool) -> float:

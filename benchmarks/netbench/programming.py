@@ -55,7 +55,9 @@ def bench_published(rig: TwoHosts, repeat: int) -> list[Comparison]:
 
 
 def _by_iproute2(host: OverlayHost, count: int) -> float:
-    """Does so on a host that runs no overlay, in a device made for it and removed afterwards."""
+    """Returns the seconds that iproute2's batch mode takes to add the forwarding and neighbour entries of
+    ``count`` endpoints. ``host`` runs no overlay, and gets a temporary VXLAN device.
+    """
     params = f"id {VNI} local {host.addr} dev eth0 dstport 4789 nolearning"
     host.ip(*f"link add {VXLAN} mtu 1450 type vxlan {params}".split())
     host.ip(*f"link set {VXLAN} master {BRIDGE} up".split())

@@ -1,4 +1,6 @@
-"""Measures how many questions a second a host's resolver answers, over a program that only echoes what it gets."""
+"""Measures how many DNS queries per second a host's resolver answers, compared with a program that only echoes
+packets.
+"""
 
 import subprocess
 from collections import defaultdict, deque
@@ -52,10 +54,10 @@ uvloop.run(main())
 
 
 def bench_queries(systems: Systems, repeat: int) -> list[Comparison]:
-    """Measures questions of a container for its own service, in three ways.
+    """Measures how many DNS queries per second a container gets answered for its own service.
 
-    They go to the resolver's address on the host, to its socket in the container, as a container's queries do,
-    and to Swarm's, which is the engine's.
+    The queries go to the resolver's address on the host, to the resolver's socket in the container, to Docker
+    Swarm's resolver, and to an echo server as the baseline.
     """
     ours, swarms = systems.pyswarm, systems.swarm
     container = tasks.netns(ours, tasks.run_on(ours, "h1", "asked"))

@@ -26,7 +26,8 @@ def _vip(backends: int) -> str:
 
 
 def bench_rates(rig: TwoHosts, repeat: int) -> list[Comparison]:
-    """Measures connections from a container to one on another host.
+    """Measures connections per second from a container to a container on another host, directly and through
+    virtual IPs with few and many backends.
 
     All addresses behind the virtual IPs belong to that one container, and each has the entries of an endpoint. The
     client's table is the one that the overlay loads.

@@ -19,7 +19,9 @@ def percentile(samples: Sequence[float], percent: int) -> float:
 
 @dataclass(frozen=True)
 class Ratio:
-    """The ratio of one way to another. ``aim`` is what it should be at least, or at most."""
+    """A ratio to report: the samples named ``of`` divided by the samples named ``over``. ``aim`` is its target, a
+    minimum unless ``at_most`` is set.
+    """
 
     of: str
     over: str
@@ -28,7 +30,7 @@ class Ratio:
 
     @property
     def name(self) -> str:
-        """Such as ``overlay/host``."""
+        """The ratio's label, such as ``overlay/host``."""
         return f"{self.of}/{self.over}"
 
 
@@ -89,9 +91,8 @@ class Comparison:
 
 @dataclass(frozen=True)
 class Spread:
-    """Times of something that happened often, by system.
-
-    ``aims`` are what the p99 of a system should be at most.
+    """The durations of a repeated event for each system, reported as p50 and p99. ``aims`` has the highest
+    acceptable p99 by system.
     """
 
     what: str
@@ -147,5 +148,5 @@ def _aim(value: float, aim: float | None, at_most: bool) -> str:
 
 
 def _short(value: float) -> float:
-    """Rounds to the digits that matter."""
+    """Rounds to four significant digits."""
     return float(f"{value:.4g}")

@@ -28,7 +28,7 @@ class TwoHosts:
 
 @contextmanager
 def rig() -> Iterator[TwoHosts]:
-    """Makes both hosts, and always removes them at the end."""
+    """Yields two hosts with a container each and a third, bare host, and removes them afterwards."""
     with three_hosts() as net:
         a, b = net.container(net.hosts[0], A), net.container(net.hosts[1], B)
         process = subprocess.Popen(a.inside("sleep", "infinity"))

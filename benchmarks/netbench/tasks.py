@@ -14,7 +14,9 @@ def run_on(cluster: Cluster, host: str, name: str, network: str = NETWORK, **end
 
 
 def begin_on(cluster: Cluster, host: str, name: str, network: str = NETWORK, **endpoint: Any) -> None:
-    """Creates a service. ``endpoint`` are fields of its EndpointSpec."""
+    """Creates a service with one task on ``host``, without waiting for the task. ``endpoint`` are fields of its
+    EndpointSpec.
+    """
     spec = spec_of(name, 1)
     if endpoint:
         spec["EndpointSpec"] = endpoint

@@ -1,4 +1,6 @@
-"""The ways from a client to a service with one task on another host, in both systems."""
+"""The network paths ("ways") from a client to a service with one task on another host, in pyswarm and in Docker
+Swarm.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator
@@ -41,7 +43,9 @@ def open_plain_ways(systems: Systems) -> Iterator[dict[str, Way]]:
 
 
 def compared(what: str, unit: str, samples: Samples, aim: float | None = None) -> Comparison:
-    """The overlay has an aim, and should be faster than Swarm's."""
+    """Returns the samples as a comparison: each path against the hosts' own connection, and the overlay against
+    Docker Swarm's, which it should beat. ``aim`` is the target for the ratio of overlay to host.
+    """
     ratios = [Ratio(way, "host", aim if way == "overlay" else None) for way in OURS]
     ratios += [Ratio("swarm", "swarm's host"), Ratio("overlay", "swarm", 1.0, at_most=unit == "us")]
     return Comparison(what, unit, dict(samples), ratios)
@@ -74,7 +78,7 @@ def _vip(service: dict[str, dict[str, list[dict[str, str]]]], network_id: str) -
 
 
 def between_hosts(cluster: Cluster) -> Way:
-    """Returns the way from h1 itself to h2."""
+    """Returns the network path from the host h1 itself to h2, without containers."""
     return Way(host_namespace(cluster, "h2"), host_namespace(cluster, "h1"), cluster.lab.ip("h2"), HOSTS_PORT)
 
 
@@ -90,7 +94,7 @@ def _remove_services(systems: Systems) -> None:
 
 
 def opened(ways: dict[str, Way]) -> dict[str, Way]:
-    """Returns the ways once each carries a connection."""
+    """Waits until each network path in ``ways`` carries a connection, and returns ``ways``."""
     for name, way in ways.items():
         _wait_open(name, way)
     return ways

@@ -1,4 +1,4 @@
-"""A tunnel of wireguard-go by itself between two hosts of a lab: the floor of encrypted networks."""
+"""A plain wireguard-go tunnel between two hosts of a lab: the baseline for encrypted networks."""
 
 import tempfile
 from collections.abc import Iterator
@@ -15,7 +15,9 @@ _ADDRS = ("198.18.0.1", "198.18.0.2")
 
 @contextmanager
 def wireguard_go(lab: Lab, client: str, server: str) -> Iterator[str]:
-    """Yields the server's address in the tunnel."""
+    """Connects two hosts by a wireguard-go tunnel during the block, and yields the server's address in the
+    tunnel.
+    """
     hosts = (client, server)
     # All hosts share the directory of wireguard-go's sockets, which are named after the devices.
     devices = [f"wg{lab.prefix}{host}" for host in hosts]

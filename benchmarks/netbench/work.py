@@ -31,13 +31,15 @@ _AT_ONCE = struct.pack("ii", 1, 0)
 
 
 def bench_work(systems: Systems, repeat: int) -> list[Comparison]:
-    """Measures each way to a service with its task on another host."""
+    """Measures the processor time of traffic on each network path to a task on another host."""
     with open_ways(systems) as ways:
         return measure_work(ways, repeat)
 
 
 def measure_work(ways: dict[str, Way], repeat: int) -> list[Comparison]:
-    """Measures these ways in turn."""
+    """Measures the processor time of a request, of 60 kB and of a new connection, on each network path in ``ways``
+    in turn.
+    """
     work: defaultdict[str, Samples] = defaultdict(lambda: defaultdict(list))
     for number in range(repeat * TURNS):
         order = deque(ways.items())
@@ -50,7 +52,7 @@ def measure_work(ways: dict[str, Way], repeat: int) -> list[Comparison]:
 
 
 def _work_us(way: Way) -> dict[str, float]:
-    """Returns how long a request with its answer takes, 60 kB, and a new connection."""
+    """Returns the microseconds that a request with its answer, a transfer of 60 kB and a new connection take."""
     with entered(way.server_ns):
         listener = socket.create_server(("", way.port))
     with listener, _on_one_core():

@@ -73,9 +73,8 @@ def _node(number: int) -> Node:
 
 
 def spec_of(case: str, container: ContainerSpec | None = None) -> TaskSpec:
-    """Returns what a task of a case asks for.
-
-    Without ``container`` that is nothing else, as in SwarmKit's benchmark.
+    """Returns the task spec for one of the ``CASES``. Without ``container`` the container spec is empty, as in
+    SwarmKit's benchmark.
     """
     container = container if container is not None else ContainerSpec()
     match case:
@@ -94,10 +93,10 @@ def spec_of(case: str, container: ContainerSpec | None = None) -> TaskSpec:
 
 
 def make_tasks(number: int, case: str) -> list[Task]:
-    """Returns tasks that wait for the scheduler.
+    """Returns pending tasks for the scheduler.
 
-    As in SwarmKit's benchmark they belong to no service. Only in the case ``spread`` they do, as just tasks of a
-    service are spread over anything but nodes.
+    As in SwarmKit's benchmark they belong to no service, except in the case ``spread``: spread preferences apply
+    only to tasks of a service.
     """
     pending = TaskStatus(state=TaskState.PENDING)
     service_id = new_id() if case == "spread" else ""
@@ -126,7 +125,7 @@ class Stopwatch:
         self._wall_s, self._cpu_s = time.perf_counter(), time.process_time()
 
     def read(self) -> dict[str, float]:
-        """Returns both in seconds."""
+        """Returns the wall time and the processor time since the start, in seconds."""
         return {
             "wall_s": round(time.perf_counter() - self._wall_s, 3),
             "cpu_s": round(time.process_time() - self._cpu_s, 3),

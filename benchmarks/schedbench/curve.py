@@ -9,7 +9,7 @@ COLOURS = {"plain": "#1f77b4", "plugins": "#ff7f0e", "constraints": "#2ca02c", "
 
 
 def svg(cases: Sequence[dict[str, Any]]) -> str:
-    """Returns a line for each case: microseconds of processor time per task against nodes."""
+    """Returns an SVG chart with a line for each case: microseconds of processor time per task against nodes."""
     most_nodes = max(case["nodes"] for case in cases)
     most_us = max(case["cpu_us_per_task"] for case in cases)
     top_us = 20 * (int(most_us) // 20 + 1)

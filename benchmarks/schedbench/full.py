@@ -44,7 +44,7 @@ QUIET_S = 3.0
 
 
 class _Nowhere:
-    """The network of a manager that is alone."""
+    """A Raft network that delivers nothing, for a single manager."""
 
     def send(self, _node_id: str, _addr: str, _payload: bytes) -> bool:
         return False
@@ -73,7 +73,9 @@ async def leading_store() -> AsyncIterator[Store]:
 
 
 async def run(nodes: int, tasks: int, case: str) -> dict[str, Any]:
-    """Measures (b) the creation and (d) one failure."""
+    """Measures how long a leader takes to place all tasks of a new service, and then to replace a single failed
+    task.
+    """
     async with leading_store() as store:
         leader = TaskGroupOwner("leader", lambda name, error: log(f"{name} failed: {error}"))
         try:
@@ -91,7 +93,7 @@ def start_planners(store: Store, leader: TaskGroupOwner) -> None:
 
 
 async def create_placed(store: Store, service: Service, tasks: int) -> None:
-    """Creates services, and returns once ``tasks`` of their tasks have nodes."""
+    """Creates the service, and returns once ``tasks`` tasks have been assigned to nodes."""
     watch = store.watch(max_pending=10 * tasks)
     await store.update(lambda tx: tx.create(service))
     async for batch in watch:
@@ -133,7 +135,7 @@ async def _measure(store: Store, leader: TaskGroupOwner, nodes: int, tasks: int,
 
 
 async def report_all(store: Store, service_id: str, state: TaskState) -> None:
-    """Reports for all tasks what their agents would."""
+    """Sets the status of all the service's tasks to ``state``, as their agents' reports would."""
     ids = [task.id for task in store.view.tasks.by_service(service_id)]
     for start in range(0, len(ids), PER_TRANSACTION):
         part = ids[start : start + PER_TRANSACTION]

@@ -20,8 +20,11 @@ BACKUPS = 10
 
 
 async def run(nodes: int, services: int) -> dict[str, Any]:
-    """A third of the services have a volume with backups, and half of those a standby. The others have three
-    replicas. All reserve memory."""
+    """Measures the time to plan the loss of every node, and the longest stall of the event loop meanwhile.
+
+    A third of the services have a volume with backups, and half of these volumes a standby. The other services
+    have three replicas. All reserve memory.
+    """
     view = view_of(*_objects(nodes, services))
     began_s, cpu_s = time.perf_counter(), time.process_time()
     planning = asyncio.ensure_future(

@@ -51,7 +51,7 @@ def _stat(pid: int) -> list[str]:
 
 
 def kind_of(pid: int) -> str:
-    """Returns the line in which a process counts."""
+    """Returns the kind under which a process is counted, such as ``dockerd``, ``manager`` or ``containers``."""
     name = Path(f"/proc/{pid}/comm").read_text().strip()
     if Path(f"/proc/{pid}").stat().st_uid == RELAY_UID:
         return "IPv6 relays"  # They run the engine's docker-proxy, but their cost is ours.
@@ -66,7 +66,7 @@ def kind_of(pid: int) -> str:
 
 
 class Accounts:
-    """The processor time between the moment when it is made and the one when it is read."""
+    """Measures the processor time of a lab's processes by kind, from its creation until ``read`` is called."""
 
     def __init__(self, prefix: str, host: str = "") -> None:
         """Measures the lab with this prefix, or only one of its hosts."""

@@ -58,7 +58,7 @@ class NoWorker:
 
 
 class Agents:
-    """The agents of one cluster, whose only manager is at ``host``."""
+    """Runs many simulated agents in this process, for a cluster whose only manager is at ``host``."""
 
     def __init__(self, host: str, token: str, root_pem: bytes) -> None:
         self._host = host
@@ -81,7 +81,7 @@ class Agents:
 
     @property
     def connected(self) -> int:
-        """How many agents the leader hears."""
+        """The number of agents that have a session with the leader."""
         return sum(session.connected for session in self._sessions)
 
     @property
@@ -90,7 +90,7 @@ class Agents:
         return self._opened - self.connected
 
     def open(self, count: int, *, at_once: bool = False) -> None:
-        """Starts to open ``count`` more agents."""
+        """Adds ``count`` agents in the background: each joins the cluster and opens a session."""
         self._owner.spawn(self._open(count, at_once=at_once), "open")
 
     async def _open(self, count: int, *, at_once: bool) -> None:
@@ -205,7 +205,7 @@ def _addr(number: int) -> str:
 
 
 async def run(host: str, token: str, root: Path) -> None:
-    """Runs until standard input ends."""
+    """Runs simulated agents as the benchmark requests them, until standard input ends."""
     configure_logging("agents", "error")
     agents = Agents(host, token, root.read_bytes())
 

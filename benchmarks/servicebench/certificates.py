@@ -15,9 +15,8 @@ ROTATION_LIMIT_S = 300.0
 
 
 async def bench_certificates(count: int) -> dict[str, Any]:
-    """Measures one manager on a lab host of its own, with ``count`` agents in one other process.
-
-    Makes and removes the lab.
+    """Measures how long ``count`` simulated nodes take to join one manager at once, and to follow a rotation of
+    the root certificate. Makes and removes its own lab.
     """
     with Lab("bcert") as lab:
         await asyncio.to_thread(lab.down)

@@ -27,10 +27,10 @@ def _samples() -> dict[int, Samples]:
 
 @dataclass
 class CreateRemove:
-    """The samples by number of replicas and by system.
+    """Measures the creation and removal of services, and holds the samples by number of replicas and by system.
 
-    ``two_networks`` are those of the engines with each container on a second network, like every task on an
-    overlay network.
+    In ``two_networks``, the containers made directly through the engines are on a second network, like every task
+    on an overlay network.
     """
 
     replicas: Sequence[int] = REPLICAS
@@ -47,9 +47,8 @@ class CreateRemove:
         return max(self.replicas)
 
     def measure(self, systems: Systems, repeat: int, *, most_only: bool) -> None:
-        """Measures in rounds.
-
-        ``most_only`` leaves out the smaller numbers of replicas, which only creation needs.
+        """Times creation and removal ``repeat`` times, in both systems and directly through the engines.
+        ``most_only`` leaves out the smaller numbers of replicas, which only the figures of creation need.
         """
         prepare(systems)
         for number in range(repeat):
@@ -81,7 +80,7 @@ class CreateRemove:
             log(f"{count} containers, engines directly, {networks}: {created_s:.2f} s, gone {removed_s:.2f} s")
 
     def create_figures(self) -> list[Figure]:
-        """Returns the times over each of the floors."""
+        """Returns the creation times, compared with those of the bare engines with one and with two networks."""
         return [
             figure
             for count in self.replicas
@@ -93,7 +92,7 @@ class CreateRemove:
         ]
 
     def remove_figures(self) -> list[Figure]:
-        """Returns the times with the most replicas."""
+        """Returns the times until the containers were stopped and removed, for the greatest number of replicas."""
         return [
             Figure(f"rm {self.most}, containers stopped", self.stopped[self.most]),
             Figure(f"rm {self.most}, containers removed", self.removed[self.most]),

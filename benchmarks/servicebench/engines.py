@@ -16,7 +16,9 @@ UP_LIMIT_S = 400.0
 
 
 def bench_engines(engines: str, repeat: int) -> list[Figure]:
-    """Measures one host for each of ``engines``, a list as ``lab up --engine`` takes it."""
+    """Times ``service create`` and direct container creation on one host for each release in ``engines``, a list
+    as ``lab up --engine`` takes it.
+    """
     samples: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     hosts = engines.count(",") + 1
     with Lab("bengine") as lab:

@@ -27,7 +27,9 @@ Replaced = dict[str, list[int]]
 
 
 def bench_paused(systems: Systems, repeat: int) -> Replaced:
-    """Pauses the process that sends a worker's heartbeats."""
+    """Pauses the process that sends a worker's heartbeats, and returns how many tasks each system replaced in each
+    round.
+    """
     replaced: Replaced = defaultdict(list)
     for number in range(repeat):
         for name, cluster in systems.in_turn(number):
@@ -45,7 +47,9 @@ def bench_paused(systems: Systems, repeat: int) -> Replaced:
 
 
 def bench_leader_lost(hosts: int) -> Replaced:
-    """Measures one system after the other, as so many hosts keep the machine busy."""
+    """Cuts off the leader's host several times, and returns how many tasks on other hosts each system replaced.
+    The systems run one after the other, as so many hosts keep the machine busy.
+    """
     replaced: Replaced = {}
     for name, kind in (("pyswarm", Cluster), ("swarm", DockerSwarm)):
         with _cluster(kind, hosts) as cluster:
@@ -58,7 +62,7 @@ def bench_leader_lost(hosts: int) -> Replaced:
 
 
 def replaced_table(what: str, replaced: Replaced) -> str:
-    """Returns the number of each round."""
+    """Returns a table with the number of needlessly replaced tasks in each round, by system."""
     counts = (", ".join(map(str, each)) for each in replaced.values())
     return aligned([["tasks replaced without need", *replaced, "aim"], [what, *counts, "0"]])
 
@@ -78,14 +82,16 @@ def _cluster(kind: type[Cluster], hosts: int) -> Iterator[Cluster]:
 
 
 def _publish_everywhere(cluster: Cluster) -> None:
-    """Every host then has work to do when another one is lost."""
+    """Runs a global service with a published port, so that every host has work to do when another host is lost."""
     ports = {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}
     must(cluster, "POST", "/services/create", spec_of("front", 0, Mode={"Global": {}}, EndpointSpec=ports))
     _wait(lambda: len(cluster.running("front")) == len(cluster.hosts), "a task of front runs on each host")
 
 
 def _wait(is_done: Callable[[], bool], what: str) -> None:
-    """So many hosts overload the machine, so it asks rarely, and again if a manager does not answer."""
+    """Polls until ``is_done`` returns True. So many hosts overload the machine, so it polls rarely, and retries if
+    a manager does not answer.
+    """
 
     def ask() -> bool:
         with suppress(AssertionError, OSError):
@@ -116,5 +122,5 @@ def _is_whole(cluster: Cluster) -> bool:
 
 
 def _wanted(cluster: Cluster) -> dict[str, str]:
-    """The host of each task that should run."""
+    """Returns the host of each task that should run, by task ID."""
     return {task.id: task.node for task in cluster.tasks(NAME, desired_state="running")}

@@ -1,4 +1,6 @@
-"""The engines' own floor: makes and removes the same containers through the engines' API and nothing else."""
+"""The baseline ("floor") of the service benchmarks: creates and removes containers directly through the engines'
+API.
+"""
 
 import http.client
 from collections.abc import Callable, Sequence
@@ -19,7 +21,9 @@ REQUEST_LIMIT_S = 120.0
 
 
 class DirectContainers:
-    """Idle containers on a bridge network of the same name on each engine, in turn."""
+    """Creates and removes idle containers directly through the engines, and times that. The containers are spread
+    evenly over the engines, on a bridge network.
+    """
 
     def __init__(
         self, cluster: Cluster, label: str, count: int, *, gateway: bool = False, hosts: Sequence[str] = ()
@@ -36,7 +40,7 @@ class DirectContainers:
         self._made: list[tuple[str, str]] = []
 
     def create(self) -> float:
-        """Returns the seconds until all were created and started."""
+        """Creates and starts all containers, and returns the seconds that took."""
         for engine in self._engines:
             _must(engine, "POST", "/networks/create", {"Name": NETWORK, "Driver": "bridge", "Internal": True})
         return timed(lambda: self._made.extend(self._each(self._one, range(self._count))))

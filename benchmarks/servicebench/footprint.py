@@ -88,7 +88,9 @@ def _start(systems: Systems, rows: Rows, number: int, replicas: int) -> None:
 
 
 def _idle(systems: Systems, rows: Rows, repeat: int, replicas: int) -> None:
-    """Measures both systems in the same minutes, each by its own processes."""
+    """Adds to ``rows`` the processor use of both systems with idle tasks. Both are measured in the same minutes,
+    each by its own processes.
+    """
     log(f"starting {replicas} tasks in both systems")
     both = dict(systems.in_turn(0))
     for cluster in both.values():

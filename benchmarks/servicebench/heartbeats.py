@@ -20,9 +20,8 @@ SECONDS = 30.0
 
 
 async def bench_heartbeats(count: int) -> dict[str, Any]:
-    """Measures a whole manager on a lab host of its own, with all agents in one other process.
-
-    Makes and removes the lab.
+    """Measures the processor use of a manager that gets heartbeats from ``count`` simulated agents. Makes and
+    removes its own lab.
     """
     with Lab("bbeat") as lab:
         await asyncio.to_thread(lab.down)
@@ -74,9 +73,8 @@ async def _measure(cluster: Cluster, count: int) -> dict[str, Any]:
 
 
 async def until_all_are_heard(agents: BenchProcess, count: int) -> None:
-    """Waits for all sessions.
-
-    On a busy machine some may never come, so it reports how many agents the figures are for.
+    """Waits until ``count`` agents have sessions. On a busy machine some never do, so it gives up after
+    ``OPEN_LIMIT_S``, and logs how many have.
     """
     until_s = time.monotonic() + OPEN_LIMIT_S
     seen = await agents.ask("look")

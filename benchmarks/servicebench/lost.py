@@ -43,7 +43,9 @@ def lose_worker(cluster: Cluster) -> tuple[float, int]:
 
 
 def bench_lost(systems: Systems, repeat: int) -> list[Figure]:
-    """Measures both systems and the last release that waited for no evidence, also with a firewall."""
+    """Measures how soon a lost worker's tasks run elsewhere, with and without a firewall on the worker, in
+    pyswarm, Docker Swarm and pyswarm 0.4.
+    """
     with _cluster_of(RELEASE, len(systems.pyswarm.hosts)) as earlier:
         clusters = [(RELEASE.version, earlier), *systems.in_turn(0)]
         plain = _rounds(clusters, repeat, "host lost")

@@ -75,7 +75,9 @@ def with_a_site(cluster: Cluster, repeat: int) -> list[dict[str, dict[str, float
 
 
 def _gateway_will_end(cluster: Cluster, host: str) -> bool:
-    """Whether a gateway runs, unless it is a manager's of a release up to 0.4, which stays."""
+    """Returns whether the host runs a gateway that will exit when idle. A manager's gateway of a release up to 0.4
+    never does.
+    """
     with suppress(KeyError, OSError):  # it has ended
         command = Path(f"/proc/{cluster.processes(host)['gateway']}/cmdline").read_text()
         return host not in cluster.managers or "--manager-idle-s" in command

@@ -55,9 +55,8 @@ def make_network(cluster: Cluster) -> None:
 
 
 def create_service(cluster: Cluster, name: str, replicas: int, host: str = "") -> float:
-    """Returns the seconds from the request until the API shows all tasks as RUNNING.
-
-    With ``host``, all tasks run on that one.
+    """Creates a service, and returns the seconds until the API shows all its tasks as RUNNING. With ``host``, all
+    tasks run on that host.
     """
     spec = spec_of(name, replicas)
     if host:
@@ -99,7 +98,9 @@ def scale_service(cluster: Cluster, spec: dict[str, Any]) -> float:
 
 
 def remove_service(cluster: Cluster, name: str) -> tuple[float, float]:
-    """Returns the seconds until none of its containers runs, and until the engines have none left."""
+    """Removes a service. Returns the seconds until none of its containers runs, and until the engines have none
+    left.
+    """
     engines = [cluster.lab.engine(host) for host in cluster.hosts]
     began_s = time.monotonic()
     must(cluster, "DELETE", f"/services/{name}")

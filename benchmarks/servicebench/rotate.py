@@ -21,7 +21,9 @@ NAME, SECRET = "holder", "password"
 
 
 def bench_rotate(systems: Systems, repeat: int) -> list[Figure]:
-    """Measures both systems in turn."""
+    """Measures, for pyswarm and Docker Swarm in turn, the time from a change of a secret until all tasks are
+    replaced.
+    """
     samples: dict[str, list[float]] = defaultdict(list)
     for number in range(repeat):
         for name, cluster in systems.in_turn(number):
@@ -65,7 +67,7 @@ def _secret(name: str, text: str) -> dict[str, str]:
 
 
 def _spec(cluster: Cluster, secret: str) -> dict[str, Any]:
-    """The service with this secret."""
+    """Returns the spec of the measured service, with a reference to the secret of this name."""
     spec = spec_of(NAME, REPLICAS, UpdateConfig={"Parallelism": PARALLELISM})
     target = {"Name": SECRET, "UID": "0", "GID": "0", "Mode": 0o444}
     reference = {"File": target, "SecretID": cluster.get(f"/secrets/{secret}")["ID"], "SecretName": secret}

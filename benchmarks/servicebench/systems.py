@@ -1,4 +1,4 @@
-"""The two systems side by side, each on a lab of its own with the same number of hosts."""
+"""Runs pyswarm and Docker Swarm side by side, each on a lab of its own with the same number of hosts."""
 
 from collections import deque
 from collections.abc import Iterator, Sequence
@@ -16,13 +16,15 @@ MANAGERS = 3
 
 @dataclass(frozen=True)
 class Systems:
-    """The clusters of both systems."""
+    """The two clusters that are compared: pyswarm's and Docker Swarm's."""
 
     pyswarm: Cluster
     swarm: DockerSwarm
 
     def in_turn(self, number: int) -> list[tuple[str, Cluster]]:
-        """Returns both with their names. Each comes first in every other round."""
+        """Returns both clusters with their names, in the order for round ``number``. Each comes first in every
+        other round.
+        """
         order = deque([("pyswarm", self.pyswarm), ("swarm", self.swarm)])
         order.rotate(number)
         return list(order)

@@ -65,7 +65,7 @@ def account_table(accounts: dict[str, dict[str, float]]) -> str:
 
 
 def aligned(lines: Sequence[Sequence[str]]) -> str:
-    """Aligns words to the left and numbers to the right."""
+    """Returns the rows as a text table, with the first column aligned left and all others right."""
     widths = [max(len(cell) for cell in column) for column in zip(*lines, strict=True)]
     rows = (
         [

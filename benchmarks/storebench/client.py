@@ -26,9 +26,9 @@ BENCHED = frozenset({"Put", "Nothing"})
 
 
 async def run(certs: Path) -> None:
-    """Answers until standard input ends.
+    """Runs the gRPC client process, which puts write load on a store as requested, until standard input ends.
 
-    Each question names an address and what listens there. For pyswarm it also says whether calls share a stream.
+    Each request names an address and what listens there. For pyswarm it also says whether calls share a stream.
     """
     identity = TLSIdentity.load(certs)
     channels: dict[str, grpc.aio.Channel] = {}
@@ -78,7 +78,9 @@ async def run(certs: Path) -> None:
 
 
 async def run_http(socket: str) -> None:
-    """Does the same over Docker's API on a unix socket, where each writer keeps one connection, as clients do."""
+    """Runs the HTTP client process, which creates configs through Docker's API on a unix socket as requested,
+    until standard input ends. Each writer keeps one connection, as clients do.
+    """
     numbers = itertools.count()
 
     async def answer(question: dict[str, Any]) -> dict[str, Any]:

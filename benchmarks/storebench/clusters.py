@@ -39,7 +39,7 @@ class Identities:
 
     @property
     def cluster_id(self) -> str:
-        """The id of their cluster."""
+        """The ID of the cluster that the certificates belong to."""
         return self._pki.cluster_id
 
     def save(self, folder: Path) -> str:
@@ -50,7 +50,9 @@ class Identities:
 
 
 class Managers:
-    """pyswarm's side: Raft and store of some managers. ``role`` is what ``store.py`` runs for each."""
+    """A Raft group of processes that each run a manager's Raft and store. ``role`` is the mode in which
+    ``store.py`` is started for each.
+    """
 
     def __init__(self, folder: Path, identities: Identities, role: str = "member", members: int = MEMBERS) -> None:
         self.members: list[BenchProcess] = []
@@ -84,7 +86,9 @@ class Managers:
 
 
 class Etcd:
-    """etcd 3.4 with its own defaults where they matter here, also over mutual TLS."""
+    """A cluster of three etcd processes to compare with, with mutual TLS and with etcd's own defaults where they
+    matter.
+    """
 
     def __init__(self, folder: Path, identities: Identities) -> None:
         self._processes: list[asyncio.subprocess.Process] = []

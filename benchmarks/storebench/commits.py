@@ -21,7 +21,9 @@ SETTLE_S = 1.0
 
 
 async def bench_commits(disk: Path, repeat: int) -> dict[str, Any]:
-    """(a) Measures both stores, and pyswarm without RPC, in turn, so that noise affects all of them."""
+    """Measures write throughput and latency of etcd and of pyswarm's store, with and without RPC. They take turns,
+    so that noise affects all alike.
+    """
     with tempfile.TemporaryDirectory(dir=disk) as made:
         folder, identities = Path(made), Identities()
         managers, etcd = Managers(folder, identities), Etcd(folder, identities)
@@ -63,9 +65,10 @@ async def _compare(managers: Managers, etcd: Etcd, client: BenchProcess, repeat:
 
 
 async def bench_failover(disk: Path, repeat: int) -> dict[str, Any]:
-    """(b) Measures the time from the leader's end to the next acknowledged write at one of the others.
+    """Measures the time from the leader's end to the next acknowledged write at another member.
 
-    The address of a killed process refuses connections. A frozen one is silent, like a host without power.
+    The leader is killed, so that its address refuses connections, or frozen, so that it is silent like a host
+    without power.
     """
     with tempfile.TemporaryDirectory(dir=disk) as made:
         managers = Managers(Path(made), Identities())

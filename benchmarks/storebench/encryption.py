@@ -14,7 +14,9 @@ AIM = 1.1
 
 
 class PlainKeys(Keyring):
-    """Has everything written as the first release did."""
+    """A keyring that turns encryption off, so that a manager writes its files in plain text as the first release
+    did.
+    """
 
     newest_id = b""
 

@@ -17,7 +17,9 @@ AIM_PERCENT = 1.0
 
 
 async def bench_idle(disk: Path) -> dict[str, Any]:
-    """(f) Measures the processor time of Raft and store while idle. That of whole managers is in ``managers``."""
+    """Measures the processor time of Raft and store while idle. The module ``managers`` measures whole
+    managers.
+    """
     with tempfile.TemporaryDirectory(dir=disk) as made:
         managers = Managers(Path(made), Identities())
         try:
@@ -37,7 +39,9 @@ async def bench_idle(disk: Path) -> dict[str, Any]:
 
 
 async def bench_steady(disk: Path, seconds: float) -> dict[str, Any]:
-    """(c) Keeps every core busy, and checks that the leader and its term stay the same."""
+    """Keeps every core busy for ``seconds``, and returns how many elections took place and whether the leader
+    stayed the same.
+    """
     with tempfile.TemporaryDirectory(dir=disk) as made:
         managers = Managers(Path(made), Identities())
         burners = []

@@ -44,7 +44,7 @@ T = TypeVar("T")
 
 
 class _Nowhere:
-    """The network of a manager that is alone."""
+    """A Raft network that delivers nothing, for a single manager."""
 
     def send(self, _node_id: str, _addr: str, _payload: bytes) -> bool:
         return False
@@ -120,7 +120,9 @@ class _Manager:
         return {"fill_s": round(took_s, 2), "rss_mib": rss_mib(os.getpid()), "rss_before_mib": before}
 
     async def snapshot(self) -> dict[str, Any]:
-        """Takes a snapshot as the applier does, while the loop checks the clock every millisecond."""
+        """Takes a snapshot as the applier does, and returns its duration, its size and the longest stall of the
+        event loop.
+        """
         quiet_ms, _ = await _longest_stall(asyncio.sleep(1))
         snapshots = SnapshotStore(self._folder, Disk(), Keyring(self._folder, Disk()))
         index = self.store.view.index
@@ -150,7 +152,7 @@ class _Manager:
         }
 
     async def fan_out(self) -> dict[str, Any]:
-        """Makes the same commits without and with subscribers, each of which reads every event."""
+        """Times the same commits without and with many subscribers, each of which reads every event."""
         task = next(iter(self.store.view.tasks.values()))
         alone_s = await self._commits(task.id)
         delivered = [0]
@@ -203,7 +205,9 @@ async def _longest_stall(work: Awaitable[T]) -> tuple[float, T]:
 
 
 async def run(folder: Path) -> None:
-    """Runs in the child: one manager, alone, on a real disk."""
+    """Runs a single manager's Raft and store in the child process, and takes the measurements that the parent
+    requests.
+    """
     be_like_a_manager()
     manager = _Manager(folder)
     began_s = time.perf_counter()
@@ -228,7 +232,9 @@ async def run(folder: Path) -> None:
 
 
 async def bench_large(disk: Path, repeat: int) -> dict[str, Any]:
-    """(e) Measures one manager; repeats snapshots, restarts and fan-out."""
+    """Fills one manager with 100,000 tasks, and measures its memory, snapshots, delivery of events and
+    restarts.
+    """
     with tempfile.TemporaryDirectory(dir=disk) as made:
         child = BenchProcess("large", made)
         try:

@@ -19,7 +19,9 @@ DOCKER = {1: {"ops_per_s": 225, "aim": 450}, 32: {"ops_per_s": 250, "p99_ms": 22
 
 
 async def bench_managers(repeat: int) -> dict[str, Any]:
-    """(d) and (f): makes the lab, measures, and removes it."""
+    """Measures the idle cost and the rate of ``config create`` of three whole managers. Makes and removes its own
+    lab.
+    """
     with Lab("store") as lab:
         await asyncio.to_thread(lab.down)
         await asyncio.to_thread(lab.up, 3)

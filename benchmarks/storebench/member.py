@@ -83,7 +83,9 @@ class _Writes:
 
 
 def _service(calls: dict[str, Callable[[bytes], Awaitable[bytes]]]) -> grpc.GenericRpcHandler:
-    """Serves each call by itself, and all of them on a stream, like the manager's Control service."""
+    """Returns a gRPC handler that serves each of ``calls`` as a unary RPC, and all of them on one stream, like the
+    manager's Control service.
+    """
 
     def method(call: Callable[[bytes], Awaitable[bytes]]) -> Method:
         async def answer(request: bytes, _context: Any) -> bytes:
@@ -103,7 +105,9 @@ def _service(calls: dict[str, Callable[[bytes], Awaitable[bytes]]]) -> grpc.Gene
 
 
 async def run(folder: Path, addr: str, members: list[str], keys: type[Keyring] = Keyring) -> None:
-    """Runs until standard input ends. ``members`` (id@address) are given at the first start."""
+    """Runs one Raft member with its store and gRPC server, and answers the parent's requests until standard input
+    ends. ``members`` (id@address) are given at the first start.
+    """
     be_like_a_manager()
     identity = TLSIdentity.load(folder / "certs")
     network = PeerNetwork(identity)
@@ -162,7 +166,9 @@ async def load(write: Callable[[bytes], Awaitable[object]], outstanding: int, se
 
 
 async def _write_after_leader(node: RaftNode, writes: _Writes) -> dict[str, Any]:
-    """Returns when this node's first write after the leader's end was acknowledged; empty if another leads."""
+    """Retries a write until this node acknowledges it, and returns the time of that. Returns an empty result if
+    another node becomes the leader, or after a timeout.
+    """
     term, until_s = node.term, time.monotonic() + TIMEOUT_S
     while time.monotonic() < until_s:
         try:

@@ -42,7 +42,9 @@ class _Samples:
 
 
 def bench_backup(rig: Rig) -> list[Figure]:
-    """Each round backs up the volume that the last one has restored, which has no repository yet."""
+    """Measures a volume's first backup and its restore, by pyswarm and by restic alone. Each round backs up the
+    volume that the previous round restored, which has no repository yet.
+    """
     samples, name = _Samples(rig), "data"
     rig.start_with_files(name, BTRFS, rig.size_bytes)
     for number in range(rig.repeat):

@@ -16,7 +16,9 @@ CHANGED_SHARE = 0.01
 
 
 def bench_bytes(rig: Rig) -> list[Figure]:
-    """Counts both directions, with all headers and whatever else the host says meanwhile."""
+    """Measures the bytes transferred for changed pages, in the last round of a move and in a round of a standby.
+    Counts both directions, with all headers and the host's other traffic.
+    """
     figures = []
     for kind in (BTRFS, PLAIN):
         rig.start_with_files(kind, kind, rig.size_bytes)
@@ -28,7 +30,9 @@ def bench_bytes(rig: Rig) -> list[Figure]:
 
 
 def _last_round_of_move(rig: Rig, name: str) -> Figure:
-    """The task ignores SIGTERM, so the move waits with its last round until the pages have changed."""
+    """Measures the bytes that the last round of a move transfers after pages have changed. The task ignores
+    SIGTERM, so that round waits until the task is killed.
+    """
     task, directory = rig.task(name), rig.directory(name)
     operation_id = rig.begin_move(name, task.node)
     rig.wait_step(operation_id, FINISHING)
@@ -39,7 +43,9 @@ def _last_round_of_move(rig: Rig, name: str) -> Figure:
 
 
 def _standby_round(rig: Rig, name: str) -> Figure:
-    """Counts from before the change until the end of a round that has sent it. A round may begin during it."""
+    """Measures the bytes that are transferred to bring changed pages to a standby. Counts from before the change,
+    as a round may begin during it.
+    """
     host, directory = rig.task(name).node, rig.directory(name)
     rig.pyswarm("volume", "update", "--standby=1", name)
     first_bytes = wait_until(lambda: _standby_bytes(rig), TIMEOUT_S, "the first round", 0.5)

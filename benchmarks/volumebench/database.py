@@ -53,8 +53,11 @@ def bench_pgbench(rig: Rig) -> list[Figure]:
 
 
 def bench_downtime(rig: Rig) -> list[Figure]:
-    """Measures from the end of the old container to the start of the new one, which leaves out PostgreSQL's own
-    stop and start. The peer is the same gap when the task is only replaced on its host."""
+    """Measures PostgreSQL's downtime in a move of each kind of volume, compared with a restart on the same host.
+
+    The time runs from the end of the old container to the start of the new one, which leaves out PostgreSQL's own
+    stop and start.
+    """
     figures = []
     for kind in rig.moved_kinds:
         moves_s, restarts_s = zip(*(_move_and_restart_s(rig, kind) for _ in range(rig.repeat)), strict=True)
@@ -64,7 +67,9 @@ def bench_downtime(rig: Rig) -> list[Figure]:
 
 
 def _move_and_restart_s(rig: Rig, kind: str) -> tuple[float, float]:
-    """One round, with a new database, as one that has been under load has a longer log."""
+    """Returns the downtime in seconds of one move under load and of one restart. Uses a new database, as a
+    database that has been under load has a longer log.
+    """
     first = start(rig, kind)
     rig.pyswarm("service", "update", "--detach", "--force", kind)
     restart_s, task = _gap_s(rig, kind, first)
@@ -96,7 +101,9 @@ def template(rig: Rig) -> Path:
 
 
 def start(rig: Rig, kind: str, *flags: str, name: str = "") -> RunningTask:
-    """Starts a service, by default named like the kind of its volume. A volume at /wal gets the log."""
+    """Starts a PostgreSQL service on a volume of this kind, and returns its task once it is ready. ``name``
+    defaults to the kind. A volume at /wal gets the write-ahead log.
+    """
     name = name or kind
     mount = f"--mount=type=bind,source={template(rig)},target=/template"
     options = (mount, "--stop-signal=SIGINT", f"--stop-grace-period={TIMEOUT_S:.0f}s", "--no-resolve-image")

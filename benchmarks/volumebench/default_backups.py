@@ -20,10 +20,10 @@ _LOG = "/tmp/transactions"  # noqa: S108 - in the container
 
 
 def bench_pause(rig: Rig) -> list[Figure]:
-    """The longest time without a transaction while a plain volume is backed up, beside that of the time before.
+    """Measures the longest time without a transaction while a plain volume is backed up, and without a backup.
 
-    The backup is started by hand and copies as a default one does. That would give up after 5 s and after 30 s,
-    and so could not show how long the pause has to be.
+    The backup is started by hand and copies as a default backup does. A default backup would give up at its limits
+    of 5 s and 30 s, and so could not show how long the pause has to be.
     """
     task, paused, before = database.start(rig, PLAIN), [], []
     for number in range(rig.repeat):
@@ -86,8 +86,9 @@ def _gaps(rig: Rig, task: RunningTask) -> Iterator[list[float]]:
 
 
 def bench_idle(rig: Rig) -> list[Figure]:
-    """The processor time of all hosts in one interval, in which every volume is found unchanged, beside that of
-    the same swarm without a schedule."""
+    """Measures the processor time of all hosts in one backup interval in which every volume is unchanged, and in
+    the same swarm without a schedule.
+    """
     for number, host in enumerate(WORKERS):
         names = [f"idle{each}" for each in range(number, rig.volumes, len(WORKERS))]
         mounts = [f"--mount=source={name},target=/data/{name}" for name in names]

@@ -16,7 +16,9 @@ _POLL_S = 0.1
 
 
 def bench_failover(rig: Rig) -> list[Figure]:
-    """Switches off the database's host in each round. The standby's peer is a restart after a crash."""
+    """Measures how soon PostgreSQL answers after a failover: from a standby, compared with a restart after a
+    crash, and from a backup, compared with restic's own restore.
+    """
     standby, restart, backup, restic = [], [], [], []
     for _ in range(rig.repeat):
         task = start(rig, BTRFS)
@@ -39,7 +41,9 @@ def bench_failover(rig: Rig) -> list[Figure]:
 
 
 def _failover_s(rig: Rig, name: str, task: RunningTask) -> float:
-    """Begins once the node is down. Afterwards the host is back, and the service and its volumes are gone."""
+    """Switches off the task's host, and returns the seconds from ``node failover`` until PostgreSQL answers again.
+    Afterwards the host is back, and the service and its volumes are gone.
+    """
     rig.cluster.lab.off(task.node)
     state = ("node", "inspect", "--format={{.Status.State}}", task.node)
     wait_until(lambda: rig.pyswarm(*state) == "down", TIMEOUT_S, f"{task.node} is down", interval_s=0.5)

@@ -11,7 +11,9 @@ from storebench.figures import median
 
 @dataclass(frozen=True)
 class Figure:
-    """Samples of pyswarm and of its peer, of which those at the same position are from the same round."""
+    """One measured quantity, with the samples of pyswarm and of the baseline (``peer``) that it is compared with.
+    Samples at the same position are from the same round.
+    """
 
     what: str
     ours: Sequence[float]

@@ -14,7 +14,9 @@ _RESET_PEAK = "5"
 
 
 def bench_memory(rig: Rig) -> list[Figure]:
-    """The small volume comes first, so what the daemons keep from it counts against the large one."""
+    """Compares the daemons' peak memory for a volume and for one ten times as large. The small volume comes first,
+    so memory that the daemons keep from it counts against the large one.
+    """
     small, large = _peaks_mib(rig, rig.size_bytes), _peaks_mib(rig, FACTOR * rig.size_bytes)
     return [
         Figure(f"peak memory of {name}, {FACTOR} times the data, MiB", [large[name]], "1 time", [small[name]], "1")
@@ -23,7 +25,9 @@ def bench_memory(rig: Rig) -> list[Figure]:
 
 
 def _peaks_mib(rig: Rig, size_bytes: int) -> dict[str, float]:
-    """A restore is left out, for its time: its requests take the same way as those of a backup."""
+    """Backs up and moves a volume of this size, and returns the peak memory of each kind of daemon. A restore is
+    left out to save time, as its requests take the same path as those of a backup.
+    """
     task = rig.start_with_files("data", BTRFS, size_bytes)
     daemons = {
         "the manager": [rig.cluster.processes("h1")["manager"]],

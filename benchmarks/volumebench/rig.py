@@ -11,7 +11,8 @@ from support.env import wait_until
 
 MIB = 2**20
 WORKERS = ("h2", "h3")
-#: For a busy machine and the largest volume: it only ends what hangs.
+#: The timeout of every wait. It is only meant to end a hang, so it is long enough for a busy machine and the
+#: largest volume.
 TIMEOUT_S = 1200.0
 PLAIN, BTRFS, XFS = "plain", "btrfs", "xfs"
 _FILES = 8
@@ -21,8 +22,11 @@ _OVERHEAD_BYTES = 320 * MIB
 
 @dataclass(frozen=True)
 class Rig:
-    """``size_bytes`` is how much data a volume gets, ``repeat`` the number of rounds, ``volumes`` that of idle
-    volumes, and ``moved_kinds`` the kinds of volumes whose downtime is measured."""
+    """The cluster and the settings of the volume benchmarks, with helpers to run services that have a volume.
+
+    ``size_bytes`` is how much data a volume gets, ``repeat`` the number of rounds, ``volumes`` the number of idle
+    volumes, and ``moved_kinds`` the kinds of volumes whose downtime is measured.
+    """
 
     cluster: Cluster
     size_bytes: int

@@ -119,7 +119,9 @@ def _up(lab: Lab, arguments: list[str]) -> int:
 
 
 def _option(arguments: list[str], name: str) -> str:
-    """Takes an option with its value out of the arguments. Without it, the machine's own program is used."""
+    """Removes the option ``name`` and its value from ``arguments``, and returns the value. Returns ``own``, which
+    stands for the machine's own program, if the option is absent.
+    """
     for index, argument in enumerate(arguments):
         if argument.startswith(f"{name}="):
             return arguments.pop(index).removeprefix(f"{name}=")

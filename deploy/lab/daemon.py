@@ -15,7 +15,9 @@ CHILDREN = ("gateway", "manager", "etcd")
 
 
 def _command() -> list[str]:
-    """Returns the program to run, which $PYSWARM_LAB_DAEMON replaces."""
+    """Returns the start of the daemon's command line: $PYSWARM_LAB_DAEMON if set, or else the installed
+    pyswarmd.
+    """
     chosen = os.environ.get("PYSWARM_LAB_DAEMON")
     if chosen:
         return shlex.split(chosen)

@@ -13,7 +13,7 @@ from .errors import LabError
 from .names import LabHost
 from .processes import run, wait_until
 
-#: The image is sparse. Managers keep a part of their disk free, and etcd allocates 128 MiB for its log.
+#: The size of the sparse image. Managers keep a part of their disk free, and etcd allocates 128 MiB for its log.
 SIZE_BYTES = 4 * 1024**3
 DETACH_TIMEOUT_S = 30.0
 # Without these, ext4 hides a missing fsync: it commits every 5 s, and flushes a file that replaces another.
@@ -43,7 +43,9 @@ def _format(image: Path) -> None:
 
 
 def _wait_until_detached(host: LabHost) -> None:
-    """Waits until no loop device has the image: `mount` would use that one, with the file system that is down."""
+    """Removes the mount point, and waits until no loop device is attached to the host's disk image. `mount` would
+    reuse such a device, whose file system has been shut down.
+    """
     # Removing the mount point also unmounts the copies in mount namespaces that were made meanwhile.
     with suppress(FileNotFoundError):
         host.data_dir.rmdir()
@@ -56,7 +58,9 @@ def _wait_until_detached(host: LabHost) -> None:
 
 
 def _has_image(device: Path, host: LabHost) -> bool:
-    """Whether a block device, given by its directory in /sys, is a loop device on the host's image."""
+    """Returns whether a block device, given by its directory in /sys, is a loop device on the host's disk
+    image.
+    """
     try:
         backing_file = (device / "loop" / "backing_file").read_text().removesuffix("\n")
     except OSError:

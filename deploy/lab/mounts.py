@@ -57,8 +57,11 @@ def ensure_namespace(host: LabHost) -> None:
 
 
 def hold(link: str, own_srv: str, *needed: str) -> None:
-    """Makes the namespace, links to it, and sleeps. Those of the ``needed`` directories that are below the
-    machine's /srv are at the same place below the host's."""
+    """Makes a mount namespace with ``own_srv`` mounted on /srv, creates the symlink ``link`` to the namespace, and
+    sleeps forever to keep it alive.
+
+    The ``needed`` directories that are below the machine's /srv stay visible at the same paths.
+    """
     srv = _SRV.resolve()
     parent = _mount_point(srv)
     paths = {path for each in needed for path in (Path(each), Path(each).resolve())}
@@ -96,7 +99,9 @@ def _opened(path: Path) -> Iterator[int]:
 
 @contextmanager
 def _private(point: Path, peer: int) -> Iterator[None]:
-    """Keeps what is mounted on a mount during the block in this namespace. Then it joins the group of ``peer``."""
+    """Makes the mount at ``point`` private during the block, so that new mounts on it stay in this namespace.
+    Afterwards the mount joins the peer group of the descriptor ``peer``.
+    """
     with _opened(point) as mount:  # the path may lead to another mount afterwards
         _check(_libc.mount(None, bytes(point), None, ctypes.c_ulong(_MS_PRIVATE), None), f"make {point} private")
         yield

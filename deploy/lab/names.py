@@ -47,7 +47,7 @@ class LabHost:
 
     @property
     def router_file(self) -> Path:
-        """Exists if the host is behind a router, and holds the router's kind."""
+        """The file that holds the kind of the host's router. It exists only if the host is behind a router."""
         return self.folder / "router"
 
     @property
@@ -76,12 +76,12 @@ class LabHost:
 
     @property
     def programs(self) -> Path:
-        """Links to the folders of programs that this host has in another version than the machine."""
+        """The folder with links to the programs that this host has in another version than the machine."""
         return self.folder / "programs"
 
     @property
     def containerd_store_flag(self) -> Path:
-        """Exists if the engine is to use containerd's image store."""
+        """The file whose existence tells the engine to use containerd's image store."""
         return self.folder / "containerd-store"
 
     @property
@@ -99,7 +99,7 @@ class LabHost:
 
     @property
     def disk_image(self) -> Path:
-        """Exists if the data directory is on a disk of its own."""
+        """The image of the host's disk. It exists only if the data directory is on a disk of its own."""
         return self.folder / "disk.img"
 
     @property
@@ -115,7 +115,9 @@ class LabHost:
         return self.folder / f"{program}.log"
 
     def pid_file(self, program: str) -> Path:
-        """Where a process's pid is recorded: by the lab for its own processes, by the daemon for its children."""
+        """Returns the path of a program's pid file. The lab writes the file for its own processes, and the daemon
+        for its children.
+        """
         if program in ("containerd", "dockerd", "mounts", "pyswarmd"):
             return self.folder / f"{program}.pid"
         return self.run_dir / f"{program}.pid"
@@ -123,7 +125,7 @@ class LabHost:
 
 @dataclass(frozen=True)
 class Lab:
-    """A lab by its prefix. Says where its parts are, not whether they exist."""
+    """The names, addresses and paths of the lab with this prefix, whether or not the lab exists."""
 
     prefix: str
     root: Path
@@ -134,7 +136,7 @@ class Lab:
 
     @property
     def marker(self) -> Path:
-        """Shows that the folder belongs to the lab, and records the number of hosts."""
+        """The file that marks the folder as the lab's, and records the number of hosts."""
         return self.datadir / "lab.json"
 
     @property
@@ -170,7 +172,7 @@ class Lab:
 
     @property
     def owned(self) -> re.Pattern[str]:
-        """Matches the kernel names of this lab, and of no other."""
+        """A pattern that matches the names of this lab's namespaces and cgroups, and those of no other lab."""
         return re.compile(rf"{self.prefix}-([hr][0-9]{{1,3}}|sw)")
 
     def host(self, number: int) -> LabHost:

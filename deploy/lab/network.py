@@ -15,7 +15,7 @@ for table in /proc/sys/net/bridge/bridge-nf-call-*; do [ ! -e "$table" ] || echo
 
 
 def is_mounted(path: Path) -> bool:
-    """Whether a namespace is mounted here."""
+    """Returns whether a namespace is bind-mounted at ``path``."""
     try:
         return os.stat(path).st_dev != os.stat(path.parent).st_dev
     except FileNotFoundError:
@@ -43,10 +43,10 @@ def _links(netns: str) -> dict[str, list[str]]:
 
 
 def bridge_filter_off(lab: Lab) -> None:
-    """Turns the filter off.
+    """Stops netfilter from processing bridged frames in the switch's namespace.
 
-    This is repeated once the engines run, as the first one on a machine may load br_netfilter, which is on at
-    first.
+    This is repeated once the engines run, as the first engine on a machine may load br_netfilter, which starts
+    with filtering on.
     """
     run("nsenter", f"--net={lab.switch_netns}", "--", "sh", "-c", _NO_BRIDGE_FILTER)
 
@@ -90,7 +90,9 @@ def put_behind_router(host: LabHost, kind: str) -> None:
 
 
 def _ensure_router(host: LabHost) -> None:
-    """The router has the host's port on the switch, and its address."""
+    """Sets up a masquerading router between the host and the switch. The router takes over the host's switch port
+    and address.
+    """
     name = host.router_netns.name
     _ensure_netns(host.router_netns)
     enter = ("nsenter", f"--net={host.router_netns}", "--")
@@ -135,7 +137,7 @@ def remove_link(host: LabHost) -> None:
 
 
 def link_is_up(host: LabHost) -> bool | None:
-    """Whether the host's port on the switch is up; None without one."""
+    """Returns whether the host's port on the switch is up, or None if the port does not exist."""
     if not is_mounted(host.lab.switch_netns):
         return None
     flags = _links(host.lab.switch_name).get(host.kernel_name)

@@ -10,7 +10,7 @@ _LIMIT_S = 2.0
 
 
 def accepts(path: Path) -> bool:
-    """Whether the socket accepts connections."""
+    """Returns whether the unix socket accepts connections."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
         connection.settimeout(_LIMIT_S)
         try:
@@ -21,7 +21,7 @@ def accepts(path: Path) -> bool:
 
 
 def pings(path: Path) -> bool:
-    """Whether GET /_ping is answered with 200, as the engine and the daemon do."""
+    """Returns whether the unix socket answers GET /_ping with 200, as a running engine or daemon does."""
     try:
         return api.request(str(path), "GET", "/_ping", timeout_s=_LIMIT_S)[0] == 200
     except (OSError, http.client.HTTPException):

@@ -17,12 +17,12 @@ from .names import REPOSITORY, LabHost
 
 POLL_S = 0.02
 TAIL_LINES = 15
-#: Has the programs that deploy/setup.sh could not install without removing a package.
+#: The folder with the programs that deploy/setup.sh could not install without removing a package.
 UNPACKED_BIN = REPOSITORY / ".lab" / "bin"
 
 
 def run(*argv: str, stdin: str | None = None) -> str:
-    """Runs a command and returns its output. What it prints about a failure becomes the error."""
+    """Runs a command and returns its output. Raises LabError, with the command's error message, if it fails."""
     try:
         done = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=60, check=False)
     except FileNotFoundError as exc:
@@ -112,7 +112,7 @@ def _inode(path: str | Path) -> tuple[int, int] | None:
 
 
 def in_host(pid: int, host: LabHost) -> bool:
-    """Whether a live process is in the host's network namespace. A zombie is in none."""
+    """Returns whether a live process is in the host's network namespace. A zombie is in no namespace."""
     there = _inode(host.netns)
     return there is not None and _inode(f"/proc/{pid}/ns/net") == there
 
@@ -191,7 +191,9 @@ def lab_processes(owned: re.Pattern[str], namespaces: Sequence[Path]) -> list[in
 
 
 def _is_entering(pid: str, namespaces: Sequence[Path]) -> bool:
-    """Whether this nsenter is about to enter one of the namespaces, as after an `up` that was just killed."""
+    """Returns whether the process is an nsenter that is about to enter one of the namespaces, as after an `up`
+    that was just killed.
+    """
     try:
         argv = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0", 2)
     except OSError:

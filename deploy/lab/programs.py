@@ -67,7 +67,7 @@ COMPOSE = Program(
     ),
     {"1": "bookworm"},
 )  # fmt: skip
-#: With all its libraries but those that every Debian has.
+#: haproxy, with all its libraries except those that every Debian has.
 HAPROXY = Program(
     "haproxy",
     "haproxy",
@@ -113,7 +113,9 @@ def _folder_of(program: Program, version: str) -> Path | None:
 
 
 def assign(host: LabHost, program: Program, folder: Path | None) -> None:
-    """Lets a new host use the program in ``folder``, until the lab is taken down."""
+    """Makes a new host use the version of the program in ``folder``, until the lab is taken down. None keeps the
+    machine's own version.
+    """
     if folder is not None:
         host.programs.mkdir(exist_ok=True)
         (host.programs / program.name).symlink_to(folder)
@@ -149,7 +151,7 @@ def _version(file: Path) -> str:
 
 @contextmanager
 def _lock() -> Iterator[None]:
-    """Several labs may need the same packages at the same time."""
+    """Holds the lock of the folder of unpacked packages, as several labs may need the same packages at once."""
     _UNPACKED.mkdir(parents=True, exist_ok=True)
     with open(_UNPACKED / ".lock", "w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)

@@ -1,4 +1,4 @@
-"""The rules of a masquerading router, behind which a host is as at home."""
+"""The nftables rules of a masquerading router, which puts a host behind NAT as in a home network."""
 
 from .errors import LabError
 

@@ -32,7 +32,9 @@ def _refuse_foreign(lab: Lab) -> None:
 
 
 def owns_folder(lab: Lab) -> bool:
-    """Whether the lab's folder exists and may be removed."""
+    """Returns whether the lab's folder exists, and so may be removed. Raises LabError if the folder is not the
+    lab's.
+    """
     if not lab.datadir.exists():
         return False
     _refuse_foreign(lab)
@@ -66,7 +68,9 @@ def find_host(lab: Lab, name: str) -> LabHost:
 
 @contextmanager
 def locked(lab: Lab) -> Iterator[None]:
-    """Lets one verb at a time change the lab. The lock's file is removed with the lab."""
+    """Holds the lab's lock, so that only one command at a time changes the lab. The lock's file is removed with
+    the lab.
+    """
     if lab.root.exists() and lab.root.stat().st_uid != 0:
         raise LabError(f"{lab.root} is not owned by root: set PYSWARM_LAB_ROOT to a directory that is")
     while True:

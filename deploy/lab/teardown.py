@@ -86,9 +86,8 @@ def _remove(entry: Path) -> None:
 
 
 def _stop(hosts: Sequence[LabHost], program: str, number: signal.Signals, limit_s: float) -> None:
-    """Signals a program on these hosts, and waits.
-
-    One that SIGSTOP has stopped is continued, so that it can end.
+    """Sends a signal to a program on these hosts, and waits up to ``limit_s`` for it to end. A process that
+    SIGSTOP has stopped is continued, so that it can end.
     """
     for pid in [pid for host in hosts if (pid := recorded_pid(host, program))]:
         send(pid, number)
@@ -117,9 +116,8 @@ def _kill_processes(owned: re.Pattern[str], namespaces: Sequence[Path]) -> None:
 
 
 def _shim_sockets(addresses: Iterable[Path]) -> list[Path]:
-    """Returns the sockets that these shims name.
-
-    They are below /run/containerd, whatever containerd's folders are.
+    """Returns the sockets that the ``address`` files of containerd's shims name. The sockets are below
+    /run/containerd, whatever containerd's folders are.
     """
     found: list[Path] = []
     for address in addresses:
