@@ -76,9 +76,10 @@ class Conversions:
         name = job.request.name
         async with self._store.lock(name):
             plain = await self._plain(name)
-            # The engine keeps a volume as long as it has any container that mounts it.
-            for container in await self._task_containers(plain) if plain is not None else ():
-                await self._engine.remove(container)
+            if plain is not None:
+                # The engine keeps a volume as long as it has any container that mounts it.
+                for container in await self._task_containers(plain):
+                    await self._engine.remove(container)
             await self._store.set_complete(name)
             if plain is not None:
                 await self._engine.remove_volume(name, force=False)

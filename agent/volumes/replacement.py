@@ -186,7 +186,8 @@ class Replacements:
         A running container would continue with the old data. A stopped container is no obstacle, as it gets the
         new data.
         """
-        for volume in [each for name in (swap.name, swap.incoming) for each in await self._volumes.all(name)]:
+        volumes = [*await self._volumes.all(swap.name), *await self._volumes.all(swap.incoming)]
+        for volume in volumes:
             is_elsewhere = volume.driver != "local" or "device" in volume.options
             if is_elsewhere or (volume.usage is not None) != swap.is_sized:
                 raise FailedPrecondition(f"another kind of volume has the name {volume.name}: remove it first")

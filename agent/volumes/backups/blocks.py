@@ -21,7 +21,7 @@ async def update_copy(source: Path, copy: Path, since_s: float) -> None:
 
     Nothing else may write to either file meanwhile, and ``copy`` must have no further hard link.
     """
-    status = _regular(source)
+    status = _regular_file_status(source)
     if status is None:
         await asyncio.to_thread(copy.unlink)
     elif status.st_ctime >= since_s:
@@ -32,7 +32,7 @@ async def update_copy(source: Path, copy: Path, since_s: float) -> None:
         os.utime(copy, ns=(status.st_atime_ns, status.st_mtime_ns))
 
 
-def _regular(path: Path) -> os.stat_result | None:
+def _regular_file_status(path: Path) -> os.stat_result | None:
     """Returns the status of a regular file, and None for anything else. A path that leads through a symbolic link
     also gives None, because a container may have pointed the link at a file of the host.
     """

@@ -174,7 +174,7 @@ async def devices_in(directory: Path) -> list[Path]:
     """Returns the device files below a directory, which no restore could create. Raises FailedPrecondition if
     there are too many.
     """
-    found = await _found(directory, "-type", "b,c")
+    found = await _find_paths(directory, "-type", "b,c")
     if len(found) > _MAX_DEVICES:
         raise FailedPrecondition(f"the volume has more than {_MAX_DEVICES} device files; remove them")
     return found
@@ -184,14 +184,14 @@ async def require_no_subvolumes(snapshot: Path) -> None:
     """Raises FailedPrecondition if a btrfs snapshot lacks data, because a container has made a nested subvolume,
     which a snapshot leaves empty.
     """
-    if found := await _found(snapshot, "-type", "d", "-inum", _NESTED_SUBVOLUME_INODE):
+    if found := await _find_paths(snapshot, "-type", "d", "-inum", _NESTED_SUBVOLUME_INODE):
         raise FailedPrecondition(
             f'"{excerpt(str(found[0].relative_to(snapshot)))}" in the volume is a btrfs subvolume, '
             "which a snapshot leaves empty; replace it by a directory"
         )
 
 
-async def _found(directory: Path, *tests: str) -> list[Path]:
+async def _find_paths(directory: Path, *tests: str) -> list[Path]:
     """Returns the paths in a directory's tree that match these tests of ``find``."""
     output = await output_of(["find", directory, *tests, "-print0"])
     return [Path(os.fsdecode(name)) for name in output.split(b"\0") if name]

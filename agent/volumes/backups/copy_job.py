@@ -55,4 +55,5 @@ class CopyJob:
                     copies = {origin: snapshot_id for snapshot_id, origin in found.items()}
                 except PyswarmError as exc:
                     error = error or str(exc)
-        return CopyResult({each: copies[origin] for each, origin in originals.items() if origin in copies}, error)
+        copy_ids = {source_id: copies[origin] for source_id, origin in originals.items() if origin in copies}
+        return CopyResult(copy_ids, error)

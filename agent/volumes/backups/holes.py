@@ -84,12 +84,12 @@ async def find(restic: Restic, snapshot_id: str) -> Counter[SnapshotFile]:
         rest = b""
         while data := await run.stdout.read(_CHUNK_BYTES):
             *whole, rest = (rest + data).split(b'{"object_type":"blob",')
-            found.update(_chunks(whole))
-        found.update(_chunks([rest]))
+            found.update(_zero_bytes_by_file(whole))
+        found.update(_zero_bytes_by_file([rest]))
     return found
 
 
-def _chunks(hits: Iterable[bytes]) -> Counter[SnapshotFile]:
+def _zero_bytes_by_file(hits: Iterable[bytes]) -> Counter[SnapshotFile]:
     """Returns the bytes of zeros in each file, given fragments of ``restic find --json`` that name one chunk
     each.
     """
@@ -126,7 +126,7 @@ async def write(
     for file in files:
         if file.tree_id not in trees:
             trees[file.tree_id] = await _nodes(restic, file.tree_id)
-        target = _inside(root, file.path)
+        target = _path_in_root(root, file.path)
         if (node := trees[file.tree_id].get(target.name)) is None:
             raise FailedPrecondition(f'the snapshot is damaged: it does not describe "{excerpt(file.path)}"')
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -150,7 +150,7 @@ async def _nodes(restic: Restic, tree_id: str) -> dict[str, _Node]:
         raise FailedPrecondition(f"the snapshot is damaged: {exc}") from exc
 
 
-def _inside(root: Path, path: str) -> Path:
+def _path_in_root(root: Path, path: str) -> Path:
     """Returns where a path of the snapshot belongs below ``root``. Raises FailedPrecondition if the path has a
     symbolic link or leads out of ``root``, as another node may have written the snapshot.
     """

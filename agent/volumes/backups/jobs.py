@@ -107,7 +107,7 @@ class BackupJobs:
             max_sizes_bytes={order.volume: order.max_size_bytes},
         )
         made, _ = await self._back_up(job, alone, errors)
-        for error in errors.values():
+        if (error := errors.get(order.volume)) is not None:
             if not (order.reports_pause and isinstance(error, PauseTooShort)):
                 raise error
             made[order.volume] = BackupResult(error=str(error))

@@ -116,7 +116,7 @@ class VolumeRepository:
                             summary = message
             return summary
 
-        summary = await self._despite_locks(attempt)
+        summary = await self._retry_if_locked(attempt)
         snapshot_id = await self._full_id(summary.snapshot_id)
         return Snapshot(id=snapshot_id, size_bytes=summary.total_bytes_processed, added_bytes=summary.data_added)
 
@@ -134,7 +134,9 @@ class VolumeRepository:
         """
         if len(prefix) == _SNAPSHOT_ID_CHARS:
             return prefix
-        found = [each for each in await self._snapshot_ids() if prefix and each.startswith(prefix)]
+        found = [
+            snapshot_id for snapshot_id in await self._snapshot_ids() if prefix and snapshot_id.startswith(prefix)
+        ]
         if len(found) != 1:
             raise FailedPrecondition("the backup store does not have the snapshot that restic has just written")
         return found[0]
@@ -183,7 +185,8 @@ class VolumeRepository:
         sparse: dict[holes.SnapshotFile, int] = {}
         if excess_bytes > 0 or (not keeps_holes and snapshot.size_bytes >= holes.MIN_HOLE_BYTES):
             found = await holes.find(self._restic, snapshot.id)
-            sparse = holes.worthwhile({f: n for f, n in found.items() if _is_in(f.path, path)}, excess_bytes)
+            selected = {file: hole_bytes for file, hole_bytes in found.items() if _is_in(file.path, path)}
+            sparse = holes.worthwhile(selected, excess_bytes)
         if not path:
             require_room(snapshot.size_bytes - sum(sparse.values()))
         dumped = [] if keeps_holes else list(sparse)
@@ -195,7 +198,8 @@ class VolumeRepository:
 
         def on_bytes(count: int) -> None:
             nonlocal done_bytes
-            progress(done_bytes := done_bytes + count, 0)
+            done_bytes += count
+            progress(done_bytes, 0)
 
         await holes.write(self._restic, snapshot.id, dumped, root / "restored", on_bytes)
         if path and not any(os.path.lexists(top / path) for top in (root / "restored").iterdir()):
@@ -215,7 +219,8 @@ class VolumeRepository:
                     async with asyncio.timeout(_PROGRESS_INTERVAL_S):
                         await restic.stdout.read(PIECE_BYTES)
                 # Release 0.14 prints no progress for a restore.
-                progress(done_bytes := max(restic.written_bytes, done_bytes), 0)
+                done_bytes = max(restic.written_bytes, done_bytes)
+                progress(done_bytes, 0)
         return done_bytes
 
     async def copy_in(self, snapshot_ids: Sequence[str]) -> None:
@@ -227,7 +232,7 @@ class VolumeRepository:
             await self._restic.run("init", "--copy-chunker-params")
         if snapshot_ids:
             # The source needs no lock, for which a full disk would have no room.
-            await self._despite_locks(lambda: self._restic.run("copy", "--no-lock", "--quiet", *snapshot_ids))
+            await self._retry_if_locked(lambda: self._restic.run("copy", "--no-lock", "--quiet", *snapshot_ids))
 
     async def origins(self, snapshot_ids: Sequence[str] = ()) -> dict[str, tuple[str, str]]:
         """Returns the origin of each of these snapshots by its ID, or of all snapshots if no IDs are given. An
@@ -239,8 +244,10 @@ class VolumeRepository:
             listed = msgspec.json.decode(output, type=list[_Listed] | None) or ()
         except msgspec.DecodeError as exc:
             raise FailedPrecondition(f"restic's list of snapshots cannot be read: {exc}") from exc
-        found = {each.id: (each.original or each.id, each.tree) for each in listed}
-        return {each: found[each] for each in snapshot_ids or found if each in found}
+        found = {snapshot.id: (snapshot.original or snapshot.id, snapshot.tree) for snapshot in listed}
+        if not snapshot_ids:
+            return found
+        return {snapshot_id: found[snapshot_id] for snapshot_id in snapshot_ids if snapshot_id in found}
 
     async def forget(self, snapshot_ids: Collection[str]) -> None:
         """Deletes snapshots, and prunes the data that no other snapshot needs. Snapshots that are gone already are
@@ -249,13 +256,13 @@ class VolumeRepository:
         if not await self._exists():
             return
         if present := sorted(await self._snapshot_ids() & set(snapshot_ids)):
-            await self._despite_locks(lambda: self._restic.run("forget", *present))
+            await self._retry_if_locked(lambda: self._restic.run("forget", *present))
             # restic reports success even if the store refused.
             if not (await self._snapshot_ids()).isdisjoint(present):
                 raise FailedPrecondition("the backup store refused to delete a snapshot")
-        await self._despite_locks(lambda: self._restic.run("prune"))
+        await self._retry_if_locked(lambda: self._restic.run("prune"))
 
-    async def _despite_locks(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def _retry_if_locked(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Returns the result of ``attempt``. If the repository is locked, removes all of restic's locks and tries
         once more.
         """
@@ -283,8 +290,8 @@ def _selection(path: str, without: Sequence[str]) -> list[str]:
     and leaves out the files in ``without``. restic does not accept ``--include`` together with ``--exclude``.
     """
     if not path:
-        return [f"--exclude={as_pattern(each)}" for each in without]
-    return [f"--include=/*/{as_pattern(path)}", *(f"--include=!{as_pattern(each)}" for each in without)]
+        return [f"--exclude={as_pattern(excluded)}" for excluded in without]
+    return [f"--include=/*/{as_pattern(path)}", *(f"--include=!{as_pattern(excluded)}" for excluded in without)]
 
 
 def _move_up(root: Path, target: Path) -> None:

@@ -74,10 +74,10 @@ class BackupSources:
             if not self._is_clean:
                 await self._pauses.end_abandoned()
                 if self._scratch.exists():
-                    with _logged():
+                    with _logging_cleanup_errors():
                         await copies.remove_tree(self._scratch)
                 for name in self._store.names():
-                    with _logged():
+                    with _logging_cleanup_errors():
                         # A volume that DRBD has not mounted is cleaned by its next backup.
                         if not self._store.is_replicated(name) or self._store.replicas.is_writable(name):
                             await self._remove_source(name)
@@ -119,7 +119,9 @@ class BackupSources:
 
     async def _survey(self, name: str) -> Survey:
         now_s = self._clock.monotonic()
-        self._oversized = {path: each for path, each in self._oversized.items() if now_s < each[1]}
+        self._oversized = {
+            path: (cached, until_s) for path, (cached, until_s) in self._oversized.items() if now_s < until_s
+        }
         if name in self._oversized:
             return self._oversized[name][0]
         found = await survey(await self._volumes.files(name), MAX_DEFAULT_BACKUP_BYTES if is_path(name) else None)
@@ -146,7 +148,11 @@ class BackupSources:
     async def _unchanged(self, names: Iterable[str], fingerprints: Mapping[str, str]) -> set[str]:
         """Returns the names of the volumes that still have the given fingerprints."""
         found = await self.surveys(names)
-        return {name for name, each in found.items() if each.fingerprint == fingerprints[name] != ""}
+        return {
+            name
+            for name, current in found.items()
+            if current.fingerprint and current.fingerprint == fingerprints[name]
+        }
 
     @asynccontextmanager
     async def _copied(self, names: Set[str], order: BackupSetOrder) -> AsyncIterator[Frozen]:
@@ -160,7 +166,7 @@ class BackupSources:
         @asynccontextmanager
         async def pause(volumes: Set[str]) -> AsyncIterator[None]:
             nonlocal pause_s
-            async with self._pauses.paused({each for name in volumes for each in aliases[name]}, max_pause_s):
+            async with self._pauses.paused({alias for name in volumes for alias in aliases[name]}, max_pause_s):
                 began_s = self._clock.monotonic()
                 yield
             pause_s = self._clock.monotonic() - began_s
@@ -212,7 +218,7 @@ class BackupSources:
 
 
 @contextmanager
-def _logged() -> Iterator[None]:
+def _logging_cleanup_errors() -> Iterator[None]:
     """Logs and suppresses a failure to remove a backup's temporary files."""
     try:
         yield

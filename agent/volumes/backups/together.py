@@ -42,16 +42,16 @@ async def copy_together(copies: Mapping[str, Copy], pause: Pause, errors: Errors
     """
     limit = asyncio.Semaphore(_MAX_AT_ONCE)
 
-    async def for_each(some: Mapping[str, C], work: Callable[[C], Awaitable[None]], done: set[str]) -> None:
-        async def one(name: str) -> None:
+    async def for_each(selected: Mapping[str, C], work: Callable[[C], Awaitable[None]], done: set[str]) -> None:
+        async def run_for_volume(name: str) -> None:
             with noting(errors, name):
                 async with limit:
-                    await work(some[name])
+                    await work(selected[name])
                 done.add(name)
 
         async with asyncio.TaskGroup() as tasks:
-            for name in sorted(some.keys() - errors.keys()):
-                tasks.create_task(one(name))
+            for name in sorted(selected.keys() - errors.keys()):
+                tasks.create_task(run_for_volume(name))
 
     snapshots = {name: copy for name, copy in copies.items() if isinstance(copy, SnapshotCopy)}
     others = {name: copy for name, copy in copies.items() if not isinstance(copy, SnapshotCopy)}
@@ -69,7 +69,9 @@ async def copy_together(copies: Mapping[str, Copy], pause: Pause, errors: Errors
         async with pause(ready):
             await for_each(copies, lambda copy: copy.last_pass(), made)
     except PauseTooShort as exc:
-        late = ready - made - errors.keys() or ready
-        errors |= dict.fromkeys(late - snapshots.keys() or late, exc)
+        unfinished = (ready - made - errors.keys()) or ready
+        # Snapshots get the error only if no other copy is unfinished.
+        too_slow = (unfinished - snapshots.keys()) or unfinished
+        errors |= dict.fromkeys(too_slow, exc)
         return set()
     return made

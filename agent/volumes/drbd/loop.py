@@ -23,7 +23,7 @@ log = get_logger("volumes")
 #: How often the copy is read during a resynchronization, while tasks stop, and otherwise. DRBD has no event for
 #: the progress of a resynchronization, or for the end of a container.
 _PROGRESS_POLL_S, _TASKS_POLL_S, _IDLE_POLL_S = 2.0, 0.5, 30.0
-_REPEAT_FIRST_S, _REPEAT_LONGEST_S = 0.2, 5.0
+_RETRY_FIRST_S, _RETRY_LONGEST_S = 0.2, 5.0
 #: The steps that hang if the device freezes meanwhile. They run in a task of their own.
 _FILE_SYSTEM_STEPS = (DrbdStep.MOUNT, DrbdStep.UNMOUNT, DrbdStep.EVICT, DrbdStep.GROW)
 #: The steps that are taken even while another step hangs, as only they can end the freeze.
@@ -50,7 +50,7 @@ class VolumeLoop:
         self._woken = asyncio.Event()
         self._running: asyncio.Task[None] | None = None
         self._failure: tuple[DrbdStep, str] | None = None
-        self._backoffs = defaultdict[DrbdStep, Backoff](lambda: Backoff(_REPEAT_FIRST_S, _REPEAT_LONGEST_S))
+        self._backoffs = defaultdict[DrbdStep, Backoff](lambda: Backoff(_RETRY_FIRST_S, _RETRY_LONGEST_S))
         self._due_s: dict[DrbdStep, float] = {}
         self._releasing = asyncio.Lock()
         #: Exists during ``released``, and is done once the resource is down.
@@ -101,7 +101,7 @@ class VolumeLoop:
             except (PyswarmError, OSError) as exc:
                 log.warning("a synchronous copy cannot be read", volume=self.files.name, reason=str(exc))
                 self._end_release(str(exc))
-                delay_s = _REPEAT_LONGEST_S
+                delay_s = _RETRY_LONGEST_S
             if delay_s:
                 await wait_at_most(self._woken, self._clock, delay_s)
 

@@ -223,7 +223,8 @@ class SynchronousVolumes(Replicas):
             loops = self._named(name)
             if (left_s := until_s - self._clock.monotonic()) <= 0:
                 raise NotPrimary(
-                    name, "; ".join(e.report.copy.error for e in loops if e.report and e.report.copy.error)
+                    name,
+                    "; ".join(loop.report.copy.error for loop in loops if loop.report and loop.report.copy.error),
                 )
             for loop in loops:
                 loop.wake()  # the volume may just have been created

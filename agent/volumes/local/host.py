@@ -88,7 +88,8 @@ class HostVolumes:
         """Returns all volumes of this host, or only the volume called ``name``. Incomplete copies are left out."""
         found = {volume.name: volume for volume in await self._engine.volumes(name)}
         binds = [volume.name for volume in found.values() if self.is_bind(volume)]
-        for sized in {*binds, *(each for each in self.store.names() if name in ("", each))}:
+        in_store = [stored for stored in self.store.names() if name in ("", stored)]
+        for sized in {*binds, *in_store}:
             if shown := self._shown(found.get(sized) or VolumeInfo(name=sized, driver="local", scope="local")):
                 found[sized] = shown
             elif sized in binds:
@@ -238,7 +239,7 @@ class HostVolumes:
         sizes = await self._sizes()
         gone: list[VolumeInfo] = []
         for volume in await self.all():
-            if not _is_covered(volume, order) or UNSENT_LABEL in volume.labels or self._is_kept(volume.name):
+            if not _matches_prune(volume, order) or UNSENT_LABEL in volume.labels or self._is_kept(volume.name):
                 continue
             try:
                 await self.remove(volume.name)
@@ -272,7 +273,7 @@ class HostVolumes:
             return {}
 
 
-def _is_covered(volume: VolumeInfo, order: VolumePrune) -> bool:
+def _matches_prune(volume: VolumeInfo, order: VolumePrune) -> bool:
     """Returns whether a prune order applies to a volume: no container uses the volume, and it matches the order's
     filters. As with the engine's prune, a volume stays if its driver or its options keep the data elsewhere.
     """

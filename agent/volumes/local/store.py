@@ -227,7 +227,7 @@ class VolumeStore:
         await self.recovered()
         if self.has(name):
             raise AlreadyExists(f"volume {name} exists on {os.uname().nodename}")
-        with _reported(f"volume {name} cannot be created"):
+        with _as_failed_precondition(f"volume {name} cannot be created"):
             new = VolumePaths(self._temporary())
             try:
                 new.mount_point.mkdir(parents=True)
@@ -292,7 +292,7 @@ class VolumeStore:
             self._require_space(name, paths.image, size_bytes)
         elif size_bytes > volume.size_bytes:
             require_program(FILE_SYSTEMS[volume.file_system].grow[0])
-            with _reported(f"volume {name} cannot grow"):
+            with _as_failed_precondition(f"volume {name} cannot grow"):
                 await self.reserve(name, paths.image, size_bytes)
                 await self._expand(replace(volume, size_bytes=size_bytes))
 
@@ -309,12 +309,11 @@ class VolumeStore:
         set.
         """
         async with self._reserving:
-            lacks = (
-                _lacking_bytes(image, size_bytes)
-                if may_use_floor
-                else self._require_space(name, image, size_bytes)
-            )
-            if lacks > 0:
+            if may_use_floor:
+                lacking_bytes = _lacking_bytes(image, size_bytes)
+            else:
+                lacking_bytes = self._require_space(name, image, size_bytes)
+            if lacking_bytes > 0:
                 await asyncio.to_thread(_allocate, image, size_bytes)
 
     def _require_space(self, name: str, image: Path, size_bytes: int) -> int:
@@ -335,14 +334,14 @@ class VolumeStore:
         ``is_complete`` false, it marks the volume as incomplete instead.
         """
         volume, paths = self.get(name), self.paths(name)
-        with _reported(f"volume {name} cannot be changed"):
+        with _as_failed_precondition(f"volume {name} cannot be changed"):
             if is_complete:
                 await run_program("sync", "--file-system", (await self.mount(name)).live)
             await asyncio.to_thread(_write_record, paths, replace(volume, is_complete=is_complete))
 
     async def mark(self, name: str, **fields: int) -> None:
         """Changes flags or the size in the volume's record."""
-        with _reported(f"volume {name} cannot be changed"):
+        with _as_failed_precondition(f"volume {name} cannot be changed"):
             await asyncio.to_thread(_write_record, self.paths(name), replace(self.get(name), **fields))
 
     async def rename(self, name: str, new_name: str, *, is_released: bool = False) -> None:
@@ -356,7 +355,7 @@ class VolumeStore:
                 self._require_ordinary(name)
             if self.has(new_name):
                 raise AlreadyExists(f"volume {new_name} exists on {os.uname().nodename}")
-            with _reported(f"volume {name} cannot be renamed"):
+            with _as_failed_precondition(f"volume {name} cannot be renamed"):
                 rename_durably(self.paths(name).directory, self.paths(new_name).directory)
 
     def _require_ordinary(self, name: str) -> None:
@@ -378,7 +377,7 @@ class VolumeStore:
             await loop.unmount(paths.image, paths.mount_point)
         except ProgramFailed as exc:
             raise VolumeInUse(f"remove {name}: volume is in use ({exc})") from exc
-        with _reported(f"volume {name} cannot be removed"):
+        with _as_failed_precondition(f"volume {name} cannot be removed"):
             gone = VolumePaths(self._temporary())
             rename_durably(paths.directory, gone.directory)
             await _delete(gone)
@@ -388,7 +387,9 @@ class VolumeStore:
         Only the first call has an effect.
         """
         async with self._recovering:
-            for directory in () if self._is_recovered else list(self.directory.glob("tmp/*")):
+            if self._is_recovered:
+                return
+            for directory in list(self.directory.glob("tmp/*")):
                 try:
                     await _delete(VolumePaths(directory))
                 except (OSError, FailedPrecondition) as exc:
@@ -407,7 +408,7 @@ class VolumeStore:
 
 
 @contextmanager
-def _reported(what: str) -> Iterator[None]:
+def _as_failed_precondition(what: str) -> Iterator[None]:
     """Turns an OSError or ProgramFailed of the block into a FailedPrecondition whose message begins with
     ``what``.
     """

@@ -26,7 +26,7 @@ def was_written(directory: str, created_s: float, started_s: float, mount_points
             found = os.lstat(os.path.join(directory, path))
             if stat.S_ISDIR(found.st_mode):
                 inside = (posixpath.join(path, name) for name in os.listdir(os.path.join(directory, path)))
-                waiting += [each for each in inside if each not in mount_points]
+                waiting += [entry for entry in inside if entry not in mount_points]
                 is_changed |= found.st_ctime >= started_s and path not in made_by_engine
                 is_empty &= path == "" or path in made_by_engine
             elif stat.S_ISREG(found.st_mode) or stat.S_ISLNK(found.st_mode):

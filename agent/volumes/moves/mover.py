@@ -76,9 +76,13 @@ class Mover:
     # --- the source ---
 
     async def _measure(self, job: Job[MovedVolumes]) -> MovedVolumes:
-        return tuple(
-            [await (self._measured_path(m) if is_path(m.name) else self._measured(m.name)) for m in job.request]
-        )
+        measured = []
+        for moved in job.request:
+            if is_path(moved.name):
+                measured.append(await self._measured_path(moved))
+            else:
+                measured.append(await self._measured(moved.name))
+        return tuple(measured)
 
     async def _measured_path(self, moved: MovedVolume) -> MovedVolume:
         require_program("rsync")
@@ -95,7 +99,7 @@ class Mover:
         """
         if not is_path(moved.name):
             directory = await self._volumes.directory(moved.name)
-            await self._require_unused(await self._found(moved.name), tasks_may_run=tasks_may_run)
+            await self._require_unused(await self._volume_info(moved.name), tasks_may_run=tasks_may_run)
             return Files(directory)
         files = await self._paths.files(moved.name, moved.mount_point)
         if files.shares:
@@ -109,7 +113,7 @@ class Mover:
         """Returns a volume's size, file system and usage, and takes the initial listing of its files unless btrfs
         will send it.
         """
-        directory, info = await self._volumes.directory(name), await self._found(name)
+        directory, info = await self._volumes.directory(name), await self._volume_info(name)
         await self._require_unused(info, tasks_may_run=True)
         usage = info.usage
         if usage is not None and usage.file_system == BTRFS:
@@ -131,9 +135,9 @@ class Mover:
         if len(self._baselines) > _MAX_BASELINES:
             del self._baselines[next(iter(self._baselines))]
 
-    async def _found(self, name: str) -> VolumeInfo:
-        for info in await self._volumes.all(name):
-            return info
+    async def _volume_info(self, name: str) -> VolumeInfo:
+        if found := await self._volumes.all(name):
+            return found[0]
         raise NotFound(f"get {name}: no such volume")
 
     async def _require_unused(self, info: VolumeInfo, *, tasks_may_run: bool) -> None:
@@ -181,7 +185,7 @@ class Mover:
             if is_path(moved.name):
                 await self._paths.require_writable(moved.name)
             elif await self._volumes.all(moved.name):
-                raise _taken(moved.name)
+                raise _name_taken_error(moved.name)
             require_program("btrfs" if moved.file_system == BTRFS else "rsync")
         await self._discard(job)
         needed_bytes = 0
@@ -201,8 +205,8 @@ class Mover:
 
     async def _copy_directory(self, moved: MovedVolume) -> Path:
         if not moved.size_bytes:
-            for copy in await self._engine.volumes(staging_name(moved.name)):
-                return Path(copy.mountpoint)
+            if copies := await self._engine.volumes(staging_name(moved.name)):
+                return Path(copies[0].mountpoint)
         elif self._is_incomplete(moved.name):
             return await self._volumes.mount(moved.name)
         raise NotFound(f"the copy of volume {moved.name} was removed")
@@ -219,8 +223,11 @@ class Mover:
             else:
                 directory = await self._copy_directory(moved)
             receive = partial(rsync.receive, stream, directory, is_last=order.is_last)
-            # Nothing but the floor limits what a sender writes into a plain volume.
-            await (receive() if moved.size_bytes else self._floor.guard(directory, "the copy", receive))
+            if moved.size_bytes:
+                await receive()
+            else:
+                # Nothing but the floor limits what a sender writes into a plain volume.
+                await self._floor.guard(directory, "the copy", receive)
             await flush(directory)
         # The path is checked in this job, because a failure now still lets the tasks continue at the source.
         if is_path(moved.name) and order.is_last:
@@ -234,14 +241,14 @@ class Mover:
         async with self._store.lock(moved.name):
             if moved.size_bytes:
                 if any(not self._volumes.is_bind(info) for info in await self._engine.volumes(moved.name)):
-                    raise _taken(moved.name)
+                    raise _name_taken_error(moved.name)
                 await self._store.set_complete(moved.name)
                 return
             directory = await self._copy_directory(moved)
             labels = {**moved.labels, VOLUME_LABEL: "", MOVE_LABEL: job.operation_id}
             volume = await self._engine.create_volume(moved.name, moved.options, labels)
             if volume.labels.get(MOVE_LABEL) != job.operation_id or volume.used_by:
-                raise _taken(moved.name)
+                raise _name_taken_error(moved.name)
             # The directory is gone already if a daemon was killed after this step.
             if directory.exists():
                 await asyncio.to_thread(rename_durably, directory, Path(volume.mountpoint))
@@ -257,7 +264,7 @@ class Mover:
                     await self._store.remove(moved.name)
 
 
-def _taken(name: str) -> AlreadyExists:
+def _name_taken_error(name: str) -> AlreadyExists:
     """Returns the error for a target that has a volume of this name already."""
     command = quoted_command("pyswarm volume rm", on_host(os.uname().nodename, name))
     return AlreadyExists(f"a volume {name} exists already: choose another node, or run {command}")

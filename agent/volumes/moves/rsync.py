@@ -103,7 +103,7 @@ async def send(
             await stream.write_eof()
             while await stream.read():
                 pass
-        raise _explained(exit_code, stderr)
+        raise _rsync_error(exit_code, stderr)
 
 
 async def _options(path: Path, *, is_first: bool) -> list[str]:
@@ -134,10 +134,10 @@ async def receive(stream: ByteStream, directory: Path, *, is_last: bool) -> None
     # What this host cannot store would fail the last round too, with the task stopped for nothing.
     is_lasting = any(text in stderr for text in ("Operation not permitted", "not supported", *_NO_ROOM))
     if exit_code and (is_last or is_lasting or exit_code not in _INCOMPLETE):
-        raise _explained(exit_code, stderr)
+        raise _rsync_error(exit_code, stderr)
 
 
-def _explained(exit_code: int, stderr: str) -> PyswarmError:
+def _rsync_error(exit_code: int, stderr: str) -> PyswarmError:
     """Returns the error to raise for a failed rsync, with a message for users."""
     if exit_code < 0:
         return Unavailable(f"rsync was ended by signal {-exit_code}")

@@ -142,7 +142,8 @@ class HostPaths:
             await self.require_unused(volume.name, tasks_may_run=False)
             await self.settle_exchange(str(seen.files.path))
             seen = await self._seen(volume.name)
-        if reason := seen.why_missing(volume.mount_point) if volume.has_data else seen.gap:
+        reason = seen.why_missing(volume.mount_point) if volume.has_data else seen.gap
+        if reason:
             raise FailedPrecondition(
                 f"{volume.name} {reason}: mount its disk or put it back, or see 'pyswarm status'"
             )

@@ -148,11 +148,11 @@ class Inspector:
         It does no I/O.
         """
         real = found.real
-        holder = _holder(real, tables.mounts)
+        holder = _containing_mount(real, tables.mounts)
         inside = [mount for mount in tables.mounts if mount.point != real and is_within(mount.point, real)]
         absent = [e for e in tables.unmounted if is_within(real, e.point) or is_within(e.point, real)]
         left_out = self._why_left_out(found, holder, tables)
-        fixed = _not_mounted(real, absent[0]) if absent else _why_fixed(found, holder, inside)
+        fixed = _not_mounted(real, absent[0]) if absent else _why_irreplaceable(found, holder, inside)
         info = PathInfo(
             state=found.state,
             is_file=stat.S_ISREG(found.mode),
@@ -185,7 +185,7 @@ def guess(path: str, mounts: Sequence[MountEntry]) -> Seen:
     """Returns the result for a path whose file system does not answer. The path is assumed to have data, and may
     be neither copied nor written.
     """
-    holder = _holder(path, mounts)
+    holder = _containing_mount(path, mounts)
     info = PathInfo(
         state=PathState.DATA,
         mount_point=escaped(holder.point),
@@ -218,7 +218,7 @@ def _own_mode(path: Path) -> int:
     return 0
 
 
-def _holder(path: str, mounts: Sequence[MountEntry]) -> MountEntry:
+def _containing_mount(path: str, mounts: Sequence[MountEntry]) -> MountEntry:
     """Returns the mount whose file system has the path. Of several mounts at one point, the latest hides the
     others.
     """
@@ -280,7 +280,7 @@ def _hides_data(entry: MountEntry, path: str, state: PathState) -> bool:
     return not entry.is_network and "noauto" not in entry.options
 
 
-def _why_fixed(found: PathProbe, holder: MountEntry, inside: Sequence[MountEntry]) -> str:
+def _why_irreplaceable(found: PathProbe, holder: MountEntry, inside: Sequence[MountEntry]) -> str:
     """Returns why the path's data cannot be replaced, such as a mount inside it or a read-only file system. The
     result is a phrase that follows "it", or empty if the data can be replaced.
     """

@@ -77,12 +77,12 @@ async def receive(stream: AsyncIterable[bytes], directory: Path, name: str) -> N
                 if end != END_COMMAND:
                     raise Unavailable("the stream of the volume ended early")
     except ProgramFailed as exc:
-        raise _explained(exc) from exc
+        raise _receive_error(exc) from exc
     if not is_subvolume(directory / name):
         raise FailedPrecondition("the stream does not contain the volume's snapshot")
 
 
-def _explained(error: ProgramFailed) -> Exception:
+def _receive_error(error: ProgramFailed) -> Exception:
     """Returns the error to raise for a failed ``btrfs receive``, with a message for users."""
     if "cannot find parent subvolume" in error.stderr:
         return ParentMissing("the copy lacks the parent snapshot; the next round sends the whole volume")

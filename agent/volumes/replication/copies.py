@@ -44,8 +44,8 @@ class Copies:
     async def prepare(self, order: ReplicaOrder) -> None:
         """Makes sure that this host can take a copy, and reserves its space."""
         await self._require_acceptable(order)
-        if self._newest(order.uid) is None:
-            await self._empty(order)
+        if self._newest_accepted(order.uid) is None:
+            await self._empty_file_system(order)
 
     async def parent(self, order: ReplicaOrder) -> str:
         """Returns the name of the received snapshot on which the sender may base an incremental stream, or an
@@ -54,7 +54,7 @@ class Copies:
         await self._require_acceptable(order)
         async with self._settling:
             await self._settle(order.uid)
-        copy = self._latest(order.uid)
+        copy = self._last_arrived(order.uid)
         if copy is None or not (latest := copy.record.snapshots[0]).is_parent:
             return ""
         try:
@@ -80,10 +80,10 @@ class Copies:
     async def _receive(
         self, order: ReplicaOrder, stream: AsyncIterable[bytes], snapshot: str, *, is_incremental: bool
     ) -> None:
-        copy = self._latest(order.uid) if is_incremental else None
+        copy = self._last_arrived(order.uid) if is_incremental else None
         if copy is None:
             await self._discard_pending(order.uid)
-            copy = await self._empty(order)
+            copy = await self._empty_file_system(order)
         await self._volumes.grow(copy.key, order.size_bytes)
         directory, record = await self._trim(copy), copy.record
         try:
@@ -94,7 +94,7 @@ class Copies:
             await self._records.write(copy.key, replace(record, pending=None))
             raise
         await run_program("sync", "--file-system", directory)
-        newest = self._newest(order.uid)
+        newest = self._newest_accepted(order.uid)
         former = newest.record.received if newest is not None else None
         received = Received(
             snapshot=snapshot,
@@ -121,12 +121,12 @@ class Copies:
         """Accepts the pending snapshots of the volume's latest set, if all of them have arrived. A set is the
         snapshots of several volumes from one moment.
         """
-        if (own := self._latest(uid)) is None:
+        if (own := self._last_arrived(uid)) is None:
             return
         last = own.record.snapshots[0]
         members = [
             copy
-            for copy in map(self._latest, last.set_uids)
+            for copy in map(self._last_arrived, last.set_uids)
             if copy is not None and copy.record.snapshots[0].set_id == last.set_id
         ]
         if len(members) == len(last.set_uids) and self._receiving.isdisjoint(last.set_uids):
@@ -139,14 +139,14 @@ class Copies:
             if copy.record.pending is not None:
                 await self._records.write(copy.key, replace(copy.record, pending=None))
 
-    async def _final(self, uid: str) -> RecordedFileSystem | None:
+    async def _copy_to_promote(self, uid: str) -> RecordedFileSystem | None:
         """Returns the copy that a promotion would use, or None. It first accepts the volume's pending snapshot if
         its set is complete, and otherwise discards it, so that no snapshot that arrives later completes that set.
         """
         async with self._settling:
             await self._settle(uid)
             await self._discard_pending(uid)
-        return self._newest(uid)
+        return self._newest_accepted(uid)
 
     async def promote(self, order: ReplicaOrder) -> int:
         """Makes the newest copy the volume that tasks mount, and returns its new epoch, which is above the
@@ -156,7 +156,7 @@ class Copies:
         live = self._records.live(order.uid, order.name)
         if live is None or live.epoch <= order.epoch:
             await self._require_free(order)
-            copy = await self._final(order.uid)
+            copy = await self._copy_to_promote(order.uid)
             if copy is None:
                 raise NotFound(f"there is no complete copy of volume {order.name}")
             await self._make_writable(copy)
@@ -182,7 +182,7 @@ class Copies:
         copies. Returns the new volume's name, or an empty string if there is no complete copy.
         """
         name = ""
-        if (copy := await self._final(uid)) is not None:
+        if (copy := await self._copy_to_promote(uid)) is not None:
             name = await self._volumes.free_name(copy.record.name, "standby")
             await self._make_writable(copy)
             await self._store.mark(copy.key, is_salvaged=True)
@@ -201,20 +201,20 @@ class Copies:
             async with self._store.lock(key):
                 await self._store.remove(key)
 
-    def _newest(self, uid: str) -> RecordedFileSystem | None:
+    def _newest_accepted(self, uid: str) -> RecordedFileSystem | None:
         """Returns the volume's copy with the newest accepted snapshot, or None."""
         return next((copy for copy in self._records.copies(uid) if copy.record.received is not None), None)
 
-    def _latest(self, uid: str) -> RecordedFileSystem | None:
+    def _last_arrived(self, uid: str) -> RecordedFileSystem | None:
         """Returns the volume's copy with the last snapshot that has arrived, even if that is still pending, or
         None.
         """
         pending = (copy for copy in self._records.copies(uid) if copy.record.pending is not None)
-        return next(pending, None) or self._newest(uid)
+        return next(pending, None) or self._newest_accepted(uid)
 
     async def _require_acceptable(self, order: ReplicaOrder) -> None:
         """Raises an error if this host has newer data than the sender, or has a volume of that name."""
-        own = (self._records.live(order.uid, order.name), self._newest(order.uid))
+        own = (self._records.live(order.uid, order.name), self._newest_accepted(order.uid))
         if any(held is not None and held.epoch > order.epoch for held in own):
             raise FailedPrecondition(
                 f"this host's copy of volume {order.name} is newer than the sender's: use it with "
@@ -234,16 +234,17 @@ class Copies:
                 f"{quoted_command('pyswarm volume rm', on_host(hostname, name))}"
             )
 
-    async def _empty(self, order: ReplicaOrder) -> RecordedFileSystem:
+    async def _empty_file_system(self, order: ReplicaOrder) -> RecordedFileSystem:
         """Returns a file system without an accepted snapshot, which can receive a full stream of the volume. If
         there is none, it is created beside the newest copy.
         """
         for copy in self._records.copies(order.uid):
             if copy.record.received is None:
                 return copy
-        newest = self._newest(order.uid)
+        newest = self._newest_accepted(order.uid)
         await self.drop(order.uid, keep=newest.key if newest is not None else "")
-        key = next(key for side in "ab" if not self._store.has(key := _prefix(order.uid) + side))
+        keys = (_prefix(order.uid) + side for side in "ab")
+        key = next(key for key in keys if not self._store.has(key))
         try:
             await self._store.create(key, order.size_bytes, BTRFS, order.labels, is_complete=False)
         except FailedPrecondition as exc:
@@ -274,7 +275,7 @@ class Copies:
         """
         directory = await self._directory(copy.key)
         for path in list(directory.iterdir()):
-            if all(path.name != each.snapshot for each in copy.record.snapshots):
+            if all(path.name != received.snapshot for received in copy.record.snapshots):
                 await btrfs.delete(path)
         return directory
 

@@ -71,20 +71,20 @@ class VolumeReplicator:
         async def snapshot(job: Job[list[ReplicaOrder]]) -> None:
             async with AsyncExitStack() as stack:
                 for order in job.request:
-                    await stack.enter_async_context(self._alone(order))
+                    await stack.enter_async_context(self._exclusive(order))
                 await self._source.snapshot_set(job.request, pauses)
 
         jobs.register(actions.SNAPSHOT_REPLICAS, snapshot)
 
     def _handler(self, work: Callable[[ReplicaOrder], Awaitable[T]]) -> Handler[ReplicaOrder, T]:
         async def handle(job: Job[ReplicaOrder]) -> T:
-            async with self._alone(job.request):
+            async with self._exclusive(job.request):
                 return await work(job.request)
 
         return handle
 
     @asynccontextmanager
-    async def _alone(self, order: ReplicaOrder) -> AsyncIterator[None]:
+    async def _exclusive(self, order: ReplicaOrder) -> AsyncIterator[None]:
         """Runs the block as the only job for the order's volume and target. An earlier job is interrupted and
         raises Unavailable, because a promotion must not wait for a stream from a dead host.
         """
@@ -111,7 +111,11 @@ class VolumeReplicator:
         ``name``. A volume that has a replication record is left out, because the record is more recent.
         """
         found = (restored_replica(volume.name, volume.labels) for volume in await self._volumes.all(name))
-        return [each for each in found if each is not None and self._records.live(each.uid, each.name) is None]
+        return [
+            replica
+            for replica in found
+            if replica is not None and self._records.live(replica.uid, replica.name) is None
+        ]
 
     async def _promote(self, order: ReplicaOrder) -> int:
         for replica in await self._restored(order.name):
@@ -139,7 +143,7 @@ class VolumeReplicator:
         sent.
         """
         order = job.request
-        async with self._alone(order), job.stream() as stream:
+        async with self._exclusive(order), job.stream() as stream:
             offered, _ = await _read_names(stream)
             async with self._source.snapshot(order, offered[0] if offered else "") as (snapshot, parent):
                 await stream.write(f"{snapshot.name} {parent.name if parent else ''}\n".encode())
@@ -151,7 +155,7 @@ class VolumeReplicator:
 
     async def _receive(self, job: Job[ReplicaOrder]) -> None:
         order = job.request
-        async with self._alone(order), job.stream() as stream:
+        async with self._exclusive(order), job.stream() as stream:
             parent = await self._copies.parent(order)
             await stream.write(f"{parent}\n".encode())
             names, start = await _read_names(stream)

@@ -65,9 +65,13 @@ class Outdated:
         is_sized = self._volumes.store.has(order.name)
         if not is_sized and (existing is None or existing.driver != "local" or "device" in existing.options):
             return ""  # the engine has none of its files
-        for container_id in existing.used_by if existing is not None else ():
-            await self._remove_task_container(container_id, order.name)
-        name = await (self._rename_sized(order.name) if is_sized or not existing else self._move(existing, order))
+        if existing is not None:
+            for container_id in existing.used_by:
+                await self._remove_task_container(container_id, order.name)
+        if is_sized or not existing:
+            name = await self._rename_sized(order.name)
+        else:
+            name = await self._move(existing, order)
         log.warning(
             "a volume is in use on another host now; its data here is kept", volume=order.name, kept_as=name
         )

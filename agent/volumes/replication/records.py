@@ -48,7 +48,7 @@ class ReplicaRecord(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def snapshots(self) -> list[Received]:
         """The pending and the accepted snapshot, in that order, as far as they exist."""
-        return [each for each in (self.pending, self.received) if each is not None]
+        return [snapshot for snapshot in (self.pending, self.received) if snapshot is not None]
 
 
 class RecordedFileSystem(NamedTuple):
@@ -65,8 +65,10 @@ class RecordedFileSystem(NamedTuple):
         """The epoch of the data: the record's for a live volume, and the accepted snapshot's for a copy. It is 0
         for a copy without an accepted snapshot.
         """
+        if self.is_live:
+            return self.record.epoch
         received = self.record.received
-        return self.record.epoch if self.is_live else received.epoch if received is not None else 0
+        return received.epoch if received is not None else 0
 
 
 class Records:

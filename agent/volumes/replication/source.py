@@ -43,14 +43,14 @@ class ReplicationSource:
         name = order.name
         await self._require_current(order)
         await btrfs.require_no_subvolumes(await self._volumes.mount(name))
-        await self._delete(order, keep=(parent, _of_set(order)))
+        await self._delete(order, keep=(parent, _set_snapshot_name(order)))
         async with self._snapshots.held(name):
             common = self._snapshots.path(name, parent) if parent in self._names(order) else None
             path = self._snapshots.path(name, f"{_PREFIX}{order.target_id}-{new_id()}")
             if not order.set_id:
                 await self._take(order, path.name)
-            elif _of_set(order) in self._names(order):
-                self._snapshots.path(name, _of_set(order)).rename(path)
+            elif _set_snapshot_name(order) in self._names(order):
+                self._snapshots.path(name, _set_snapshot_name(order)).rename(path)
             else:
                 raise Unavailable(f"the snapshot of volume {name} was deleted before it was sent")
             yield path, common
@@ -65,8 +65,8 @@ class ReplicationSource:
             await self._delete_unsent(order)
         quiet = await self._unchanged(orders)
         if len(orders) - len(quiet) <= 1:
-            for order in sorted(orders, key=lambda each: each not in quiet):
-                await self._take(order, _of_set(order))
+            for order in sorted(orders, key=lambda order: order not in quiet):
+                await self._take(order, _set_snapshot_name(order))
             # If the quiet volumes are still unchanged, their snapshots also show the moment of the last snapshot.
             if await self._unchanged(quiet) == quiet:
                 return
@@ -74,9 +74,10 @@ class ReplicationSource:
                 await self._delete_unsent(order)
         try:
             async with pauses.paused({order.name for order in orders}, MAX_PAUSE_S):
-                takes = (self._take(order, _of_set(order)) for order in orders)
-                for error in filter(None, await asyncio.gather(*takes, return_exceptions=True)):
-                    raise error
+                takes = (self._take(order, _set_snapshot_name(order)) for order in orders)
+                for error in await asyncio.gather(*takes, return_exceptions=True):
+                    if error:
+                        raise error
         except PauseTooShort as exc:
             names = " and ".join(order.name for order in orders)
             raise FailedPrecondition(
@@ -90,12 +91,13 @@ class ReplicationSource:
         """
         lives = [await self._volumes.mount(order.name) for order in orders]
         await asyncio.gather(*(run_program("sync", "--file-system", live) for live in lives))
-        return [
-            order
-            for order, live in zip(orders, lives, strict=True)
-            if btrfs.last_change(live)
-            in (btrfs.last_change(self._snapshots.path(order.name, each)) for each in self._names(order))
-        ]
+        return [order for order, live in zip(orders, lives, strict=True) if self._equals_a_snapshot(order, live)]
+
+    def _equals_a_snapshot(self, order: ReplicaOrder, live: Path) -> bool:
+        """Returns whether the subvolume ``live`` is unchanged since any of its snapshots for the target."""
+        last_change = btrfs.last_change(live)
+        snapshots = (self._snapshots.path(order.name, name) for name in self._names(order))
+        return any(btrfs.last_change(snapshot) == last_change for snapshot in snapshots)
 
     async def _take(self, order: ReplicaOrder, snapshot: str) -> None:
         async with self._volumes.store.lock(order.name):
@@ -103,12 +105,12 @@ class ReplicationSource:
 
     async def _delete_unsent(self, order: ReplicaOrder) -> None:
         await self._volumes.mount(order.name)
-        await self._delete(order, keep=[each for each in self._names(order) if _UNSENT not in each])
+        await self._delete(order, keep=[snapshot for snapshot in self._names(order) if _UNSENT not in snapshot])
 
     def target_ids(self, name: str) -> tuple[str, ...]:
         """Returns the IDs of the target nodes for which the volume has snapshots."""
-        sent = (each for each in self._snapshots.names(name) if each.startswith(_PREFIX))
-        return tuple(sorted({each.split("-")[1] for each in sent}))
+        sent = (snapshot for snapshot in self._snapshots.names(name) if snapshot.startswith(_PREFIX))
+        return tuple(sorted({snapshot.split("-")[1] for snapshot in sent}))
 
     async def forget(self, order: ReplicaOrder) -> None:
         """Deletes the volume's snapshots for the order's target, which no longer gets the volume."""
@@ -137,7 +139,7 @@ class ReplicationSource:
     def _names(self, order: ReplicaOrder) -> list[str]:
         """Returns the names of the volume's snapshots for the order's target."""
         prefix = f"{_PREFIX}{order.target_id}-"
-        return [each for each in self._snapshots.names(order.name) if each.startswith(prefix)]
+        return [snapshot for snapshot in self._snapshots.names(order.name) if snapshot.startswith(prefix)]
 
     async def _delete(self, order: ReplicaOrder, keep: Container[str] = ()) -> None:
         for snapshot in self._names(order):
@@ -145,6 +147,6 @@ class ReplicationSource:
                 await self._snapshots.delete(order.name, snapshot)
 
 
-def _of_set(order: ReplicaOrder) -> str:
+def _set_snapshot_name(order: ReplicaOrder) -> str:
     """Returns the name that the snapshot of the order's set has until it is sent."""
     return f"{_PREFIX}{order.target_id}{_UNSENT}{order.set_id}"

@@ -168,7 +168,9 @@ def _compare_and_write_file(name: bytes, expected: Expected, received: int | Non
     digests = {name: expected.digests[b""]} if expected.digests else {}
     of_file = Expected(digests, [name] if expected.sent else [], expected.since_s)
     found = _compare_and_write(of_file, received, keeps_modes=True)
-    return Differences({b"": found.digests[name]} if found.digests else {}, {b""} if found.modified else set())
+    differing = {b"": found.digests[name]} if found.digests else {}
+    modified = {b""} if found.modified else set()
+    return Differences(differing, modified)
 
 
 def main(kind: str, volume: str, received: str = "") -> str | None:

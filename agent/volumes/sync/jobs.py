@@ -65,8 +65,8 @@ class SyncJobs:
         order = job.request
         directory = self._received(order)
         await self._discard(job)
-        for each in (self._volumes.store.directory, directory.parent, directory):
-            each.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for path in (self._volumes.store.directory, directory.parent, directory):
+            path.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
             async with job.stream(order.archive) as stream:
                 await self._floor.guard(directory, "the changed files", lambda: unpack(stream, directory))

@@ -61,7 +61,11 @@ def attachment(view: View, node_id: str, task_id: str, request: AttachmentReques
         require_capable(node, network)
     for name in request.spec.names:
         require_no_service(view, network, name)
-    addr = _asked(view, network, request.addr) if request.addr else _free(view, network, task_id)
+    addr = (
+        _requested_address(view, network, request.addr)
+        if request.addr
+        else _free_attachment_address(view, network, task_id)
+    )
     status = TaskStatus(timestamp=now, state=TaskState.ASSIGNED, message="attached to a network")
     spec = TaskSpec(runtime="attachment", network_attachment_spec=request.spec)
     if request.hostname:
@@ -75,7 +79,7 @@ def attachment(view: View, node_id: str, task_id: str, request: AttachmentReques
     )
 
 
-def _asked(view: View, network: Network, text: str) -> str:
+def _requested_address(view: View, network: Network, text: str) -> str:
     """Returns the address that a user has asked for, with its mask. Raises InvalidArgument if it cannot be used,
     and AlreadyExists if it is taken.
     """
@@ -98,7 +102,7 @@ def _asked(view: View, network: Network, text: str) -> str:
     return addr
 
 
-def _free(view: View, network: Network, task_id: str) -> str:
+def _free_attachment_address(view: View, network: Network, task_id: str) -> str:
     """Returns a free address of the network, with its mask. Raises FailedPrecondition if none is left."""
     prefix, reserved = IPv4Network(network.subnet).prefixlen, reserved_numbers(network)
     for number in _candidates(network, task_id):

@@ -45,9 +45,11 @@ def allocate_domains(view: View, service: Service, visible: View) -> Service:
         require_format(view.nodes.values(), features.DOMAIN_OPTIONS, "this option of a domain")
     if _has_wildcard(endpoint) and not _has_wildcard(before):
         require_format(view.nodes.values(), features.WILDCARD_DOMAINS, "a wildcard domain")
-    for domain, other in taken_domains(view, service):
+    if (taken := next(iter(taken_domains(view, service)), None)) is not None:
+        domain, other = taken
         raise AlreadyExists(f"domain {domain} is already in use by {_named(other, visible)}")
-    for port, publisher, routed in port_conflicts(view, service, "ingress"):
+    if (conflict := next(iter(port_conflicts(view, service, "ingress")), None)) is not None:
+        port, publisher, routed = conflict
         raise port_refusal(port, publisher, routed, service, visible)
     _require_one_certificate(view, service, before, visible)
     return service

@@ -37,7 +37,9 @@ def refuse_host_that_opens_ports(view: View, reads: int) -> None:
     """Raises FailedPrecondition if a service restricts who may reach its ports, and a joining host is too old to
     enforce that. ``reads`` is the newest format version that the host understands.
     """
-    if reads < features.RESTRICTED_PORTS and any(each.endpoint.ports_allow for each in view.services.values()):
+    if reads < features.RESTRICTED_PORTS and any(
+        service.endpoint.ports_allow for service in view.services.values()
+    ):
         raise FailedPrecondition(
             f"this swarm has services with the label {PORTS_ALLOW_LABEL}, which the release of pyswarm on this "
             "host ignores: upgrade it, then join"

@@ -44,7 +44,9 @@ def require_no_container(
     networks by id. The service may keep the names that it had ``before``. The error names only a container
     in ``visible``, if that is given."""
     for task in view.tasks.by_service(""):
-        for attached in task.networks if not task.status.state.ended else ():
+        if task.status.state.ended:
+            continue
+        for attached in task.networks:
             for name in task.own_names:
                 if not answers_to(spec, attached.network_id, name):
                     continue

@@ -56,15 +56,14 @@ def allocate_ports(view: View, service: Service, visible: View) -> tuple[PortCon
     # A host that is away does not count as listening on anything.
     nodes = [node for node in view.nodes.values() if not node.status.is_away]
     own = own_ports(view)
-    if new := [
-        port for port in spec.ports if port.published_port and (_key(port), port.publish_mode) not in known
-    ]:
+    new = [port for port in spec.ports if port.published_port and (_key(port), port.publish_mode) not in known]
+    if new:
         # The ports in use are indexed first, as there may be a thousand new ports.
-        holders, lent = _holders(others), _lent(view, others)
+        holders, engine_chosen = _holders(others), _engine_chosen_ports(view, others)
         listeners = {text: node for node in reversed(nodes) for text in node.description.listening}
         for port in new:
             _check_free(port, holders.get(_key(port), ()), listeners, own, visible)
-            _check_not_lent(port, lent, visible)
+            _check_not_engine_chosen(port, engine_chosen, visible)
     taken = {_key(port) for other in others for port in other.endpoint.ports} | own.keys()
     return _choose(spec.ports, held, taken, nodes)
 
@@ -77,7 +76,7 @@ def _holders(services: Iterable[Service]) -> dict[PortKey, list[tuple[Service, P
     return found
 
 
-def _lent(view: View, services: Iterable[Service]) -> dict[PortKey, tuple[Service, Task]]:
+def _engine_chosen_ports(view: View, services: Iterable[Service]) -> dict[PortKey, tuple[Service, Task]]:
     """Returns the ports of the tasks of services that let the engines choose a port in ``host`` mode, each with
     its service and task. Only the tasks know these numbers.
     """
@@ -86,7 +85,9 @@ def _lent(view: View, services: Iterable[Service]) -> dict[PortKey, tuple[Servic
         if not any(p.publish_mode == "host" and not p.published_port for p in service.endpoint.ports):
             continue
         for task in view.tasks.by_service(service.id):
-            for port in () if task.status.state.ended else task.status.port_status:
+            if task.status.state.ended:
+                continue
+            for port in task.status.port_status:
                 found.setdefault(_key(port), (service, task))
     return found
 
@@ -122,13 +123,15 @@ def _check_free(
         )
 
 
-def _check_not_lent(port: PortConfig, lent: Mapping[PortKey, tuple[Service, Task]], visible: View) -> None:
+def _check_not_engine_chosen(
+    port: PortConfig, engine_chosen: Mapping[PortKey, tuple[Service, Task]], visible: View
+) -> None:
     """Raises InvalidArgument if an ingress port has a number that an engine has chosen for another service's
     task.
     """
-    if port.publish_mode == "host" or _key(port) not in lent:
+    if port.publish_mode == "host" or _key(port) not in engine_chosen:
         return
-    other, task = lent[_key(port)]
+    other, task = engine_chosen[_key(port)]
     _refuse_if_hidden(port, other, visible)
     raise _refused(
         f"port '{port.published_port}' is already in use by service '{other.spec.name}' ({other.id}) "

@@ -272,18 +272,22 @@ def _spans(networks: Iterable[IPv4Network]) -> list[tuple[int, int]]:
     return sorted((int(network.network_address), int(network.broadcast_address)) for network in networks)
 
 
+def _taken_ranges(view: View) -> list[IPv4Network]:
+    """Returns what no new subnet may overlap: the networks' subnets, and the hosts' addresses and routes."""
+    taken = [network_of(network.subnet) for network in view.networks.values() if network.subnet]
+    for node in view.nodes.values():
+        addrs = _addresses_of(node.underlay_addr, node.status.addr, node.data_path_addr)
+        taken += [network_of(str(addr)) for addr in addrs]
+        taken += [network_of(route.subnet) for route in node.description.routes]
+    return taken
+
+
 def _free_subnet(view: View, *, ingress: bool) -> IPv4Network:
     """Returns the first free subnet of the address pools. A subnet in the private network of the hosts' provider
     is taken only if the pools have no other. Raises FailedPrecondition if none is free.
     """
     pools, prefix = _pools(view.cluster)
-    taken = [network_of(n.subnet) for n in view.networks.values() if n.subnet]
-    for node in view.nodes.values():
-        taken += [
-            network_of(str(addr))
-            for addr in _addresses_of(node.underlay_addr, node.status.addr, node.data_path_addr)
-        ]
-        taken += [network_of(route.subnet) for route in node.description.routes]
+    taken = _taken_ranges(view)
     providers = _provider_networks(view.nodes.values())
     preferred = pools
     if pools == _pools(None)[0] and any(network.subnet_of(IPv4Network(pools[0])) for network in providers):
@@ -293,8 +297,8 @@ def _free_subnet(view: View, *, ingress: bool) -> IPv4Network:
     if (pools, prefix) == _pools(None) and not ingress:
         prefixes.insert(0, min(prefix, _prefix_for(len(view.nodes))))
     for candidates, avoided in ((preferred, [*taken, *providers]), (pools, taken)):
-        for each in prefixes:
-            found = _free_in(candidates, each, _spans(avoided), skip_first=skip_first)
+        for length in prefixes:
+            found = _free_in(candidates, length, _spans(avoided), skip_first=skip_first)
             if found is not None:
                 return found
     in_the_way = next(filter(None, (_route_into(view, IPv4Network(text)) for text in pools)), "")

@@ -179,7 +179,10 @@ class AcmeClient:
             (url,) = messages.Order.from_json(self._post(order.url).json()).authorizations
         with self._step(AcmeStep.VALIDATION):
             authorization = messages.Authorization.from_json(self._post(url).json())
-            if any(each.status != messages.STATUS_PENDING for each in (authorization, *authorization.challenges)):
+            if any(
+                resource.status != messages.STATUS_PENDING
+                for resource in (authorization, *authorization.challenges)
+            ):
                 return ""
             offered = (c.chall for c in authorization.challenges if isinstance(c.chall, challenges.DNS01))
             return next((challenge.validation(self._key) for challenge in offered), "")

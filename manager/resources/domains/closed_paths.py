@@ -24,7 +24,7 @@ def closed_paths(view: View, user: User | None = None) -> list[ClosedPath]:
     is a protected path of a domain that has lost its service.
     """
     closed = view.cluster.closed_paths if view.cluster is not None else ()
-    return [each for each in closed if user is None or not user.stacks or each.stack in user.stacks]
+    return [path for path in closed if user is None or not user.stacks or path.stack in user.stacks]
 
 
 def site_of(service: Service, name: str = "") -> Site:
@@ -44,23 +44,25 @@ def update_closed_paths(tx: Transaction, before: Service | None, after: Service 
     paths.
     """
     cluster, service = tx.view.cluster, before or after
-    had, has = (each.endpoint.domains if each is not None else () for each in (before, after))
+    had = before.endpoint.domains if before is not None else ()
+    has = after.endpoint.domains if after is not None else ()
     if had == has or service is None or cluster is None or not tx.can_store(features.CLOSED_PATHS):
         return
-    sites = [site_of(each) for each in tx.view.services.values() if each.id != service.id]
+    sites = [site_of(other) for other in tx.view.services.values() if other.id != service.id]
     of_others = {domain for site in sites for domain in site.domains}
     # Two removals at the same time may have left the paths of a name that is only now used again.
     names = set(names_of((*of_others, *had))).intersection(names_of((*of_others, *has)))
     closed = [
-        each
-        for each in cluster.closed_paths
-        if names & {each.domain.name, wildcard_of(each.domain.name)} and each.domain not in has
+        path
+        for path in cluster.closed_paths
+        if names & {path.domain.name, wildcard_of(path.domain.name)} and path.domain not in has
     ]
-    sites += [site_of(after)] if after is not None else []
+    if after is not None:
+        sites.append(site_of(after))
     if before is not None and (domains := paths_to_close(site_of(before), sites)):
         stack = before.spec.labels.get(STACK_LABEL, "")
         closed += [ClosedPath(domain, before.spec.name, stack) for domain in domains]
-        if sum(each.stack == stack for each in closed) > MAX_PER_STACK:
+        if sum(path.stack == stack for path in closed) > MAX_PER_STACK:
             raise FailedPrecondition(
                 f"this would close {domains[0]}, but a stack may have {MAX_PER_STACK} closed paths: "
                 "release some of those in 'pyswarm domain ls' with 'pyswarm domain release'"
@@ -73,6 +75,6 @@ def release_path(tx: Transaction, domain: Domain, user: User | None) -> None:
     getting 403. Raises NotFound unless it is a closed path that the user may see.
     """
     cluster = tx.view.cluster
-    if cluster is None or all(each.domain != domain for each in closed_paths(tx.view, user)):
+    if cluster is None or all(path.domain != domain for path in closed_paths(tx.view, user)):
         raise NotFound(f"{domain} is not a closed path: 'pyswarm domain ls' shows those")
-    tx.update(replace(cluster, closed_paths=tuple(each for each in cluster.closed_paths if each.domain != domain)))
+    tx.update(replace(cluster, closed_paths=tuple(path for path in cluster.closed_paths if path.domain != domain)))

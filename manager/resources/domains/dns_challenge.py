@@ -87,4 +87,4 @@ def _has_value(host: str, port: int, name: str, value: str) -> bool | None:
         return None
     if not answer.header.aa:
         return None
-    return any(each.rtype == QTYPE.TXT and b"".join(each.rdata.data) == value.encode() for each in answer.rr)
+    return any(rr.rtype == QTYPE.TXT and b"".join(rr.rdata.data) == value.encode() for rr in answer.rr)

@@ -127,9 +127,10 @@ class CertificateLoop(StoreLoop):
 
     async def _work(self, record: DomainCertificate, action: CertificateAction, server: AcmeServer) -> None:
         try:
-            await (self._orders.order if action is CertificateAction.ORDER else self._orders.ask_renewal_info)(
-                record, server
-            )
+            if action is CertificateAction.ORDER:
+                await self._orders.order(record, server)
+            else:
+                await self._orders.ask_renewal_info(record, server)
         except Exception:
             # No backoff was stored, and repeating at once would use up the CA's rate limits.
             log.exception("certificate order failed", domain=record.name)
@@ -164,7 +165,10 @@ def _change(all_wanted: dict[str, WantedCertificate], tx: Transaction, name: str
         record = with_secret(record, secret)
     if is_due(CertificateAction.SIGN):
         record = plan.with_issued(record, local_ca.sign(keys, name, tx.now), tx.now)
-    (tx.create if stored is None else tx.update)(record)
+    if stored is None:
+        tx.create(record)
+    else:
+        tx.update(record)
     return True
 
 

@@ -9,7 +9,7 @@ from prometheus_client.registry import Collector
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import timestamp
-from pyswarm.common.types.domain_status import DomainState
+from pyswarm.common.types.domain_status import DomainState, DomainStatus
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.resources.domains.availability import Availability
 from pyswarm.manager.resources.domains.status import DomainStatuses
@@ -47,9 +47,10 @@ def domain_metrics(
     certificate expires.
     """
     statuses = DomainStatuses(view, timestamp(now_s), availability)
-    found = [
-        each for service in view.services.values() if service.endpoint.domains for each in statuses.of(service)
-    ]
+    found: list[DomainStatus] = []
+    for service in view.services.values():
+        if service.endpoint.domains:
+            found.extend(statuses.of(service))
     states = GaugeMetricFamily("pyswarm_domains", "Domains by their state in 'domain ls'", labels=("state",))
     counts: Counter[str] = Counter()
     for status in found:
@@ -63,7 +64,7 @@ def domain_metrics(
         labels=("service", "domain", "issuer"),
     )
     # Several paths of a service can share a name.
-    ends = {(each.service_name, each.name, each.issuer.value): each.not_after for each in found}
+    ends = {(status.service_name, status.name, status.issuer.value): status.not_after for status in found}
     for labels, not_after in ends.items():
         if not_after is not None:
             expiry.add_metric(labels, not_after.timestamp())

@@ -15,13 +15,11 @@ from pyswarm.manager.resources.domains.closed_paths import closed_paths, site_of
 
 def names_with_protected_path(view: View) -> frozenset[str]:
     """Returns the host names that have a path which is protected by ``auth`` or ``allow``, or which is closed."""
-    return frozenset(each.domain.name for each in closed_paths(view)).union(
-        domain.name
-        for service in view.services.values()
-        if service.endpoint.domain_options.is_protected
-        for domain in service.endpoint.domains
-        if domain.path
-    )
+    names = {closed.domain.name for closed in closed_paths(view)}
+    for service in view.services.values():
+        if service.endpoint.domain_options.is_protected:
+            names.update(domain.name for domain in service.endpoint.domains if domain.path)
+    return frozenset(names)
 
 
 def has_name_among(service: Service, names: Set[str]) -> bool:
@@ -38,13 +36,14 @@ def loss_warnings(view: View, visible: View, before: Service) -> Iterator[str]:
         return
     if after := view.services.get(before.id):
         yield from dropped_labels(before.spec, after.spec)
-    names = {each for name in names_of(before.endpoint.domains) for each in (name, wildcard_of(name))}
+    own_names = set(names_of(before.endpoint.domains))
+    names = own_names | {wildcard_of(name) for name in own_names}
     sites = [
-        site_of(each, "" if each.id in visible.services else "another stack")
-        for each in view.services.values()
-        if has_name_among(each, names)
+        site_of(service, "" if service.id in visible.services else "another stack")
+        for service in view.services.values()
+        if has_name_among(service, names)
     ]
-    closed = [each.domain for each in closed_paths(view) if each.domain in before.endpoint.domains]
+    closed = [path.domain for path in closed_paths(view) if path.domain in before.endpoint.domains]
     yield from closed_warnings(closed)
     # Paths are closed only once all managers can remember them.
     yield from exposed_paths(site_of(before).without(closed), sites)
@@ -55,11 +54,14 @@ def wildcard_warnings(view: View, service: Service) -> Iterator[str]:
     domain. Only the wildcards that the service has, or that cover one of its names, are checked.
     """
     own = {wildcard_of(name) or name for name in names_of(service.endpoint.domains)}
-    others = [each for each in view.services.values() if each.id != service.id] if own else []
-    for protected in (each for each in (service, *others) if each.endpoint.domain_options.is_protected):
-        if any(is_wildcard(name) and name in own for name in names_of(protected.endpoint.domains)):
-            sites = [site_of(each) for each in (service, *others)]
-            yield from shadowed_paths(site_of(protected), sites)
+    if not own:
+        return
+    services = [service, *(other for other in view.services.values() if other.id != service.id)]
+    for candidate in services:
+        if not candidate.endpoint.domain_options.is_protected:
+            continue
+        if any(is_wildcard(name) and name in own for name in names_of(candidate.endpoint.domains)):
+            yield from shadowed_paths(site_of(candidate), [site_of(other) for other in services])
 
 
 def password_warnings(view: View, secret: Secret | Config) -> Iterator[str]:

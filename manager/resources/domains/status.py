@@ -86,7 +86,7 @@ class DomainStatuses:
         """
         record = self._view.domain_certificates.get(domain.name)
         own = why_certificate(record, acme_server(self._settings, domain.name), self._nodes, self._now)
-        problems = sorted([own, *found] if own else found, key=lambda each: -_SEVERITY[each.state])
+        problems = sorted([own, *found] if own else found, key=lambda problem: -_SEVERITY[problem.state])
         served = record.served if record is not None else None
         return DomainStatus(
             name=domain.name,

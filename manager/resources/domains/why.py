@@ -77,15 +77,15 @@ def _why_acme(
     pending. Returns None if it has a valid certificate and no renewal has failed or is requested.
     """
     issued, failure = record.issued, record.failure
-    has_one = issued is not None and issued.directory == server.directory and _is_valid(issued, now)
+    has_certificate = issued is not None and issued.directory == server.directory and _is_valid(issued, now)
     is_waiting = failure is not None and (not record.is_renewal_requested or now < failure.blocked_until)
     if failure is not None and is_waiting and failure.settings_digest == server.digest:
         text, hint = _cause(failure, record.name, server, nodes)
         due = failure.blocked_until if record.is_renewal_requested else failure.retry_at
-        if has_one:
+        if has_certificate:
             return DomainProblem(DomainState.WARNING, f"renewal failed: {text}", failure.detail, hint, due)
         return DomainProblem(DomainState.FAILED, text, failure.detail, hint, due)
-    if has_one and not record.is_renewal_requested:
+    if has_certificate and not record.is_renewal_requested:
         return None
     return DomainProblem(DomainState.PENDING, f"a certificate is being ordered from {server.directory}")
 
@@ -95,7 +95,7 @@ def _cause(failure: AcmeFailure, name: str, server: AcmeServer, nodes: Sequence[
     if failure.step is AcmeStep.PROXY:
         return "no proxy answers the challenge, so the CA was not asked", "run 'pyswarm doctor' on the hosts"
     if failure.problem == UNTRUSTED_SERVER:
-        return "the TLS certificate of the CA's server is not trusted", _trust(server)
+        return "the TLS certificate of the CA's server is not trusted", _trust_hint(server)
     if failure.problem == NO_DIRECTORY:
         return (
             f"{server.directory} is not an ACME directory",
@@ -116,7 +116,7 @@ def _cause(failure: AcmeFailure, name: str, server: AcmeServer, nodes: Sequence[
         hint = "check that the domain is delegated to the servers of the zone's provider"
         return "the CA does not find the TXT record of the DNS challenge", hint
     if failure.problem == "dns":
-        return "the name does not resolve", _point_at(name, nodes)
+        return "the name does not resolve", _dns_hint(name, nodes)
     if failure.step is AcmeStep.VALIDATION and failure.problem in _NOT_ANSWERED | _WRONG_ANSWER:
         return _unanswered(failure, name, nodes)
     if failure.problem == "serverInternal" or not failure.problem:
@@ -125,7 +125,7 @@ def _cause(failure: AcmeFailure, name: str, server: AcmeServer, nodes: Sequence[
     return f"the CA refused: {failure.problem}", _REFUSAL_HINTS.get(failure.problem, "")
 
 
-def _trust(server: AcmeServer) -> str:
+def _trust_hint(server: AcmeServer) -> str:
     if server.directory == LETS_ENCRYPT and not server.roots:
         return "update the package ca-certificates on the managers, and check their clocks"
     return "give its root with 'pyswarm swarm update --acme-ca FILE', and check the host name in --acme-directory"
@@ -139,20 +139,20 @@ def _unanswered(failure: AcmeFailure, name: str, nodes: Sequence[Node]) -> tuple
     host = next((node for node in nodes if address and address in known_addrs(node)), None)
     if host is not None and not may_run_proxy(host):
         text = f"the name resolves to {host.description.hostname}, which has the label {PROXY_LABEL}=false"
-        return text, _point_at(name, nodes)
+        return text, _dns_hint(name, nodes)
     if host is None and address:
         outcome = "its port 80 is closed" if is_closed else "another server answers there"
         text = f"the name resolves to {address}, which is no known address of a host, and {outcome}"
-        return text, f"{_point_at(name, nodes)}, or forward port 80 of {address} to them"
+        return text, f"{_dns_hint(name, nodes)}, or forward port 80 of {address} to them"
     where = f"{host.description.hostname} ({address})" if host is not None else "the name's address"
     if is_closed:
         hint = "open port 80 in all firewalls on the way"
-        return f"port 80 of {where} is closed to the CA", hint if host else f"{_point_at(name, nodes)}, and {hint}"
-    hint = "remove what redirects port 80 away from the proxy" if host else _point_at(name, nodes)
+        return f"port 80 of {where} is closed to the CA", hint if host else f"{_dns_hint(name, nodes)}, and {hint}"
+    hint = "remove what redirects port 80 away from the proxy" if host else _dns_hint(name, nodes)
     return f"another server answers on port 80 of {where}", hint
 
 
-def _point_at(name: str, nodes: Sequence[Node]) -> str:
+def _dns_hint(name: str, nodes: Sequence[Node]) -> str:
     """Returns the advice to point the name's DNS records at the hosts, with their public addresses."""
     known = {address for node in nodes if may_run_proxy(node) for address in known_addrs(node)}
     public = sorted(address for address in known if is_public(address))

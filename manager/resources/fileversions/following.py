@@ -41,7 +41,9 @@ def with_versions(template: TaskSpec, versions: Versions) -> TaskSpec:
 
 def _container(spec: ContainerSpec, versions: Versions) -> ContainerSpec:
     def chosen(key: FileKey, name: str) -> str:
-        return key[1] if split_name(name)[1] else versions.get((key[0], file_of(key[1])), key[1])
+        kind, version_id = key
+        is_pinned = bool(split_name(name)[1])
+        return version_id if is_pinned else versions.get((kind, file_of(version_id)), version_id)
 
     return replace(
         spec,

@@ -28,22 +28,22 @@ def leave(
     it gives up none.
     """
     before = followed(template)
-    said = []
+    messages = []
     for (kind, file_id), version in followed(service.spec.task_template).items():
         kept = before.get((kind, file_id), version)
         file = file_content(tx.view, kind, version)
         if file is None or number_of(version) <= number_of(kept):
             continue
         if only is None or (kind, file_id) in only:
-            others = tuple(one for one in file.left if one.service != service.id)
+            others = tuple(left for left in file.left if left.service != service.id)
             reason = why if len(others) < MAX_REASONS else ""
             tx.update(replace(file, left=(*others, LeftBy(service=service.id, why=reason))))
         name = split_name(file.spec.name)[0]
         because = f": with {versioned(name, number_of(version))}, {why}" if why else ""
-        said.append(f"{versioned(name, number_of(kept))}{because}")
-    return f"{STAYS}{'; '.join(said)}" if said else ""
+        messages.append(f"{versioned(name, number_of(kept))}{because}")
+    return f"{STAYS}{'; '.join(messages)}" if messages else ""
 
 
 def has_left(version: Secret | Config, service_id: str) -> bool:
     """Returns whether the service has rolled back from this version of a secret or config."""
-    return any(one.service == service_id for one in version.left)
+    return any(left.service == service_id for left in version.left)

@@ -28,9 +28,10 @@ def find_file(view: View, kind: FileKind, ref: str) -> Secret | Config:
     if not number:
         return shown(view, table.find(ref))
     named = table.by_name(name)
-    for version in file_versions(view, kind, named.id) if named is not None else ():
-        if version.number == number:
-            return _by_version(version)
+    if named is not None:
+        for version in file_versions(view, kind, named.id):
+            if version.number == number:
+                return _by_version(version)
     found: Secret | Config = table.find(ref)
     return found
 
@@ -94,8 +95,11 @@ def _left(view: View, version: Secret | Config) -> tuple[LeftBy, ...]:
     were removed or have the version again are left out.
     """
     present = {service.id for service in users_of_version(view, version)}
-    found = ((view.services.get(one.service), one.why) for one in version.left if one.service not in present)
-    return tuple(LeftBy(service=service.spec.name, why=why) for service, why in found if service is not None)
+    by_name = []
+    for left in version.left:
+        if left.service not in present and (service := view.services.get(left.service)) is not None:
+            by_name.append(LeftBy(service=service.spec.name, why=left.why))
+    return tuple(by_name)
 
 
 def with_newest(view: View, spec: ServiceSpec, kept: Versions | None = None, follower: str = "") -> ServiceSpec:

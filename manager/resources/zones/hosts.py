@@ -71,7 +71,8 @@ def chosen_addrs(
     kept = [host for host in hosts if hosts[host] in published and broken_for_s.get(host, 0) < DROP_AFTER_S]
     wait_s = ADD_AFTER_S if any(host not in broken_for_s for host in kept) else 0
     added = [host for host in hosts if host in healthy_for_s and healthy_for_s[host] >= wait_s]
-    return tuple(sorted(list(dict.fromkeys(hosts[host] for host in (*kept, *added)))[:MAX_ADDRS]))
+    distinct_addrs = list(dict.fromkeys(hosts[host] for host in (*kept, *added)))
+    return tuple(sorted(distinct_addrs[:MAX_ADDRS]))
 
 
 def is_last(node: Node, zone: str, nodes: Collection[Node]) -> bool:

@@ -102,9 +102,8 @@ class ZoneLoop(StoreLoop):
         for name in self._jobs.keys() - self._progress.keys():
             self._jobs[name].cancel()
         nodes = tuple(view.nodes.values()) if self._progress else ()
-        healthy, broken = (
-            [node.id for node in nodes if test(node)] for test in (hosts.is_healthy, hosts.is_broken)
-        )
+        healthy = [node.id for node in nodes if hosts.is_healthy(node)]
+        broken = [node.id for node in nodes if hosts.is_broken(node)]
         healthy_for_s = self._ages(self._healthy_since_s, healthy, hosts.ADD_AFTER_S, now_s)
         broken_for_s = self._ages(self._broken_since_s, broken, hosts.DROP_AFTER_S, now_s)
         used = names_by_zone(view)
@@ -132,7 +131,9 @@ class ZoneLoop(StoreLoop):
         since_s.clear()
         since_s.update(present)
         ages_s = {key: now_s - at_s for key, at_s in present.items()}
-        self._check_at_s = min([self._check_at_s, *(now_s + limit_s - s for s in ages_s.values() if s < limit_s)])
+        for age_s in ages_s.values():
+            if age_s < limit_s:
+                self._check_at_s = min(self._check_at_s, now_s + limit_s - age_s)
         return ages_s
 
     def _job_ended(self, name: str, _task: asyncio.Task[None]) -> None:

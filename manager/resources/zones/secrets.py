@@ -14,13 +14,16 @@ from pyswarm.manager.resources.zones.credentials import read_credentials
 
 def require_no_service(view: View, secret: Secret) -> None:
     """Raises InUse if a service has the secret, or would get it by a rollback."""
-    for service in users_of(view, secret, previous=True):
+    service = next(iter(users_of(view, secret, previous=True)), None)
+    if service is not None:
         raise InUse(f"service {service.spec.name} has the secret {secret.spec.name}: give the zone one of its own")
 
 
 def require_no_zone_secret(view: View, service: Service) -> None:
     """Raises InvalidArgument if the service would get the credentials of a zone."""
-    for kind, version in keys_in(service.spec) if len(view.zones) else ():
+    if not len(view.zones):
+        return
+    for kind, version in keys_in(service.spec):
         if kind == "secret" and _zones_of(view, version) and (secret := view.secrets.get(version)):
             raise InvalidArgument(
                 f"secret {secret.spec.name} has the credentials of a DNS zone: give the service one of its own"
@@ -29,8 +32,8 @@ def require_no_zone_secret(view: View, service: Service) -> None:
 
 def require_no_zone(view: View, file: Secret | Config) -> None:
     """Raises InUse if a zone needs the secret."""
-    for zone in _zones_of(view, file.id):
-        raise InUse(f"secret '{file.spec.name}' is in use by the DNS zone {zone.name}")
+    if zones := _zones_of(view, file.id):
+        raise InUse(f"secret '{file.spec.name}' is in use by the DNS zone {zones[0].name}")
 
 
 def check_new_credentials(view: View, file: Secret | Config, data: bytes, caller: User | None) -> None:
