@@ -18,11 +18,8 @@ from pyswarm.common.services.port_families import FAMILY_LABELS
 from pyswarm.common.services.published_ports import kept_by_rollback
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
-    ENGINE_NETWORKS,
-    ClusterSpec,
     GivenAuth,
     JobStatus,
-    NetworkAttachmentConfig,
     Service,
     ServiceSpec,
     timestamp,
@@ -36,9 +33,9 @@ from pyswarm.manager.control.nodes import require_version
 from pyswarm.manager.control.order import in_order_of
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
-from pyswarm.manager.control.secrets_configs import require_files
 from pyswarm.manager.control.service_credentials import auth_in_request, callers_auth, kept_auth
 from pyswarm.manager.control.service_names import new_name
+from pyswarm.manager.control.service_specs import changed_spec, require_allowed_by_policy, stored_spec
 from pyswarm.manager.control.validate import cluster as cluster_checks
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.domains import (
@@ -48,7 +45,6 @@ from pyswarm.manager.control.validate.domains import (
     require_proxy_ports,
 )
 from pyswarm.manager.control.validate.labels import service_label_warnings
-from pyswarm.manager.control.validate.mode import check_same_mode, with_numbers
 from pyswarm.manager.control.validate.ports_allow import port_warnings
 from pyswarm.manager.control.validate.sidecars import require_no_sidecar_gains_network
 from pyswarm.manager.control.validate.thread import run_check
@@ -61,7 +57,6 @@ from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.allocator.names import ContainerNameConflict, require_no_container
 from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
 from pyswarm.manager.resources.domains.protection import loss_warnings
-from pyswarm.manager.resources.fileversions.following import followed
 from pyswarm.manager.resources.fileversions.leaving import leave
 from pyswarm.manager.resources.fileversions.present import with_newest
 from pyswarm.manager.resources.volume_records import release_service
@@ -71,7 +66,7 @@ from pyswarm.manager.resources.volume_records.pins import only_unpins
 from pyswarm.manager.resources.volume_records.settings import check_mounts
 from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
 from pyswarm.manager.tasks.images import ImageCopies
-from pyswarm.manager.tasks.orchestrator.plan_rollback import is_aside, replaced_spec, rolling_back, updated
+from pyswarm.manager.tasks.orchestrator.plan_rollback import replaced_spec, rolling_back, updated
 from pyswarm.manager.tasks.orchestrator.plan_stopped import started
 from pyswarm.manager.tasks.orchestrator.schedule import first_status, next_iteration, not_started, updated_status
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
@@ -228,10 +223,10 @@ class ServiceChanges:
         def change(view: View, service: Service) -> ServiceSpec:
             if service.previous_spec is None:
                 raise FailedPrecondition(f"service {service.spec.name} does not have a previous spec")
-            _require_allowed(view, service.previous_spec)
+            require_allowed_by_policy(view, service.previous_spec)
             cluster_checks.require_dependencies(view, service.previous_spec)
             # This also checks that the networks of the previous spec still exist.
-            spec = in_order_of(service.spec, _stored_spec(view, service.previous_spec))
+            spec = in_order_of(service.spec, stored_spec(view, service.previous_spec))
             if kept := kept_by_rollback(service.spec, spec):
                 update = quoted_command("pyswarm service update", *_removing_options(kept), service.spec.name)
                 why = f"a rollback never removes {' and '.join(kept)}: {update} does"
@@ -384,11 +379,11 @@ def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
             "rpc error: code = AlreadyExists desc = name conflicts with an existing object: "
             f"service {spec.name} already exists"
         )
-    _require_allowed(tx.view, spec)
+    require_allowed_by_policy(tx.view, spec)
     visible = callers_view(tx.view)
     cluster_checks.require_dependencies(visible, spec)
     ensure_ingress(tx, spec, new.ingress_id)
-    stored = _stored_spec(visible, with_newest(visible, spec))
+    stored = stored_spec(visible, with_newest(visible, spec))
     require_free_names(tx.view, stored)
     require_no_sidecar_gains_network(tx.view, stored, None)
     service = Service(
@@ -430,26 +425,6 @@ def require_free_names(view: View, spec: ServiceSpec, before: ServiceSpec | None
         require_no_adoption(view, spec, before)
 
 
-def changed_spec(spec: ServiceSpec, view: View, service: Service) -> ServiceSpec:
-    """Returns the spec to store when a user updates ``service`` to ``spec``. Raises an error if that update is not
-    allowed, such as a change of name or mode.
-
-    The result has the newest versions of the secrets and configs that the service follows. But if the update only
-    scales or relabels the service, it does not bring back a version from which the service was rolled back.
-    """
-    if spec.name != service.spec.name:
-        raise InvalidArgument("renaming services is not supported")
-    check_same_mode(service.spec.mode, spec.mode)
-    as_present = with_newest(view, spec, followed(service.spec.task_template))
-    stored = in_order_of(service.spec, _stored_spec(view, as_present))
-    stored = with_newest(view, stored, follower=service.id if is_aside(stored, service.spec) else "")
-    # A service that a newer policy would refuse may still be scaled and relabelled.
-    if stored.task_template != service.spec.task_template:
-        _require_allowed(view, spec)
-    cluster_checks.require_dependencies(view, spec)
-    return stored
-
-
 def _removing_options(labels: Iterable[str]) -> list[Option]:
     """Returns the options of ``service update`` that remove the labels."""
     options = []
@@ -461,12 +436,6 @@ def _removing_options(labels: Iterable[str]) -> list[Option]:
         else:
             options.append(option(f"--domain-{label.rpartition('.')[2]}", ""))
     return options
-
-
-def _require_allowed(view: View, spec: ServiceSpec) -> None:
-    """Raises PermissionDenied if the spec needs a permission that the swarm's policy does not allow."""
-    cluster = view.cluster
-    specs.check_policy(spec, (cluster.spec if cluster is not None else ClusterSpec()).pyswarm.policy)
 
 
 def _next_run(service: Service, spec: ServiceSpec, now: datetime, is_rollback: bool) -> JobStatus:
@@ -482,31 +451,6 @@ def _next_run(service: Service, spec: ServiceSpec, now: datetime, is_rollback: b
     if only_unpins(spec, service.spec):
         return former
     return next_iteration(former, now)
-
-
-def _stored_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """Returns the spec as it is stored, with the IDs of networks and the mode's numbers filled in. Raises
-    PyswarmError if a secret, config or network does not exist.
-    """
-    require_files(view, spec)
-    targets: dict[str, NetworkAttachmentConfig] = {}
-    for attachment in spec.task_template.networks:
-        if attachment.target in ENGINE_NETWORKS:
-            targets[attachment.target] = attachment
-            continue
-        network = view.networks.find(attachment.target)
-        if network.spec.ingress:
-            raise InvalidArgument(
-                f'Service cannot be explicitly attached to the ingress network "{network.spec.name}"'
-            )
-        if network.id in targets:
-            raise InvalidArgument(f"network {network.spec.name} is given more than once")
-        targets[network.id] = replace(attachment, target=network.id)
-    return replace(
-        spec,
-        task_template=replace(spec.task_template, networks=tuple(targets.values())),
-        mode=with_numbers(spec),
-    )
 
 
 def _reply(stored: StoredService, warnings: Sequence[str] = ()) -> pb.ObjectReply:

@@ -36,10 +36,10 @@ from pyswarm.manager.consensus.state.references import missing_files
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.networks import add_network
 from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.control.service_specs import changed_spec
 from pyswarm.manager.control.services import (
     NewService,
     add_service,
-    changed_spec,
     require_free_names,
     with_endpoint,
 )

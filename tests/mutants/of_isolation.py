@@ -54,8 +54,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "others-secrets",
         "an operator's services refer only to secrets, configs and networks that the operator sees",
         "add_service",
-        "_stored_spec(visible, with_newest(visible, spec))",
-        "_stored_spec(tx.view, with_newest(tx.view, spec))",
+        "stored_spec(visible, with_newest(visible, spec))",
+        "stored_spec(tx.view, with_newest(tx.view, spec))",
         _PROPERTY,
     ),
     safeguard(
