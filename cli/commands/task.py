@@ -12,6 +12,7 @@ from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.output import emit_lines
 from pyswarm.cli.shared.output import inspect as print_inspected
 from pyswarm.cli.shared.units import ago
+from pyswarm.cli.tasks.running import node_names
 from pyswarm.cli.tasks.states import extras_of, slot_of
 from pyswarm.cli.tasks.table import history_lines
 
@@ -35,7 +36,7 @@ def inspect(client: Client, tasks: tuple[str, ...], form: str | None, pretty: bo
         return
     found = [client.one("tasks", ref) for ref in tasks]
     services = {s["ID"]: s["Spec"]["Name"] for s in client.listed("services")}
-    nodes = {n["ID"]: n["Spec"].get("Name") or n["Description"]["Hostname"] for n in client.listed("nodes")}
+    nodes = node_names(client)
     for task in found:
         emit_lines(pretty_task(task, services, nodes, datetime.now(UTC)))
 

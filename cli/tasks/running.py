@@ -9,6 +9,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.node_names import node_display_name
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import natural
 from pyswarm.cli.tasks.states import has_process, name_of
@@ -81,7 +82,7 @@ def all_running_tasks(client: Client) -> list[RunningTask]:
 
 def node_names(client: Client) -> dict[str, str]:
     """Returns the names of all nodes, by id."""
-    return {n["ID"]: n["Spec"].get("Name") or n["Description"]["Hostname"] for n in client.listed("nodes")}
+    return {node["ID"]: node_display_name(node) for node in client.listed("nodes")}
 
 
 def ask_each(

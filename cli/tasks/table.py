@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.node_names import node_display_name
 from pyswarm.cli.parsing.base import together
 from pyswarm.cli.shared.output import Row, emit, list_rows, natural, truncated_id
 from pyswarm.cli.shared.units import ago, parse_time
@@ -97,7 +98,7 @@ def print_tasks(
     if not no_resolve and found:
         names = {s["ID"]: s["Spec"]["Name"] for s in client.listed("services")}
         listed = client.listed("nodes")
-        nodes = {n["ID"]: n["Spec"].get("Name") or n["Description"]["Hostname"] for n in listed}
+        nodes = {node["ID"]: node_display_name(node) for node in listed}
         silent = {n["ID"] for n in listed if engine_down(n)}
 
     def name(task: Task) -> str:

@@ -9,6 +9,7 @@ from urllib.parse import quote
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.node_names import node_display_name
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import truncated_id, write_bytes
@@ -119,7 +120,7 @@ class _Names:
         that no longer exists.
         """
         service = self._name("services", service_id, lambda s: s["Spec"]["Name"])
-        node = self._name("nodes", node_id, lambda n: n["Spec"].get("Name") or n["Description"]["Hostname"])
+        node = self._name("nodes", node_id, node_display_name)
         slot = self._slot(task_id)
         task = f"{service}.{slot}" + (f".{truncated_id(task_id, not self._trunc)}" if self._task_ids else "")
         return escaped(f"{task}@{node}") + " " * (self._width - len(slot))

@@ -6,6 +6,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.node_names import node_display_name
 from pyswarm.cli.api.outages import asked_again
 from pyswarm.cli.api.stack_objects import filters_of
 from pyswarm.cli.shared.output import natural, note
@@ -78,7 +79,7 @@ class ProjectSnapshot(NamedTuple):
     def hostname(self, task: Task) -> str:
         """Returns the name of the task's node; empty if the task has no node."""
         node = self.nodes.get(task.get("NodeID", ""))
-        return "" if node is None else node["Spec"].get("Name") or node["Description"]["Hostname"]
+        return "" if node is None else node_display_name(node)
 
 
 def take_snapshot(client: Client, stack: str) -> ProjectSnapshot:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
+from pyswarm.cli.api.node_names import node_display_name
 from pyswarm.cli.specs.mode import completions_of, concurrent_of, mode_of
 from pyswarm.cli.tasks.states import (
     has_ended,
@@ -58,7 +59,7 @@ class ServiceSnapshot:
         self.active: set[str] = set()
         self.names: dict[str, str] = {}
         for node in nodes:
-            self.names[node["ID"]] = node["Spec"].get("Name") or node["Description"]["Hostname"]
+            self.names[node["ID"]] = node_display_name(node)
             if node["Status"]["State"] != "down":
                 self.active.add(node["ID"])
 
