@@ -252,14 +252,7 @@ for _name, _text, _example, _entries in (
 
 def main() -> int:
     """Runs the command line, and returns the exit code. Errors are printed to stderr, without a traceback."""
-    if sys.stdout is not None and isinstance(getattr(sys.stdout, "buffer", None), RawIOBase):
-        # With PYTHONUNBUFFERED, a write that a full disk or a signal cuts short would lose the rest of the text
-        # without an error. So stdout is opened again with a buffer.
-        sys.stdout = open(sys.stdout.fileno(), "w", closefd=False)  # noqa: SIM115 - open to the end
-    for stream in (sys.stdout, sys.stderr):
-        if isinstance(stream, TextIOWrapper):
-            # Names may have any letters, whatever the locale. As with docker, the output is UTF-8.
-            stream.reconfigure(encoding="utf-8")
+    _prepare_streams()
     try:
         root.main(standalone_mode=False)
         if sys.stdout is not None:
@@ -280,8 +273,8 @@ def main() -> int:
         _complain(f"Error: {exc.format_message()}")
         return 1
     except (click.Abort, KeyboardInterrupt):
-        if said := CHANGES.left_behind(sys.argv[1:]):
-            _complain(said)
+        if message := CHANGES.left_behind(sys.argv[1:]):
+            _complain(message)
         return 130
     except Detached:
         return 130
@@ -293,6 +286,18 @@ def main() -> int:
         _complain(f"Error: internal error of this command: {type(exc).__name__}: {exc}"[:400])
         return 1
     return 0
+
+
+def _prepare_streams() -> None:
+    """Makes sure that stdout is buffered, and that stdout and stderr are UTF-8."""
+    if sys.stdout is not None and isinstance(getattr(sys.stdout, "buffer", None), RawIOBase):
+        # With PYTHONUNBUFFERED, a write that a full disk or a signal cuts short would lose the rest of the text
+        # without an error. So stdout is opened again with a buffer.
+        sys.stdout = open(sys.stdout.fileno(), "w", closefd=False)  # noqa: SIM115 - open to the end
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, TextIOWrapper):
+            # Names may have any letters, whatever the locale. As with docker, the output is UTF-8.
+            stream.reconfigure(encoding="utf-8")
 
 
 def _complain(text: str) -> None:

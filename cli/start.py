@@ -29,7 +29,7 @@ def run() -> int:
     process with at most one line instead of a traceback.
     """
     # While modules are imported, the command has begun nothing that would have to be ended properly.
-    signal.signal(signal.SIGINT, _end)
+    signal.signal(signal.SIGINT, _exit_on_ctrl_c)
     gc.set_threshold(_GARBAGE_AFTER)
     _open_closed_streams()
     from pyswarm.cli.main import main as run_line
@@ -55,10 +55,10 @@ def _open_closed_streams() -> None:
             setattr(sys, name, open(descriptor, mode, closefd=False))  # noqa: SIM115 - open to the end
 
 
-def _end(_signal: int, _frame: FrameType | None) -> None:
+def _exit_on_ctrl_c(_signal: int, _frame: FrameType | None) -> None:
     """Handles Ctrl-C during the imports: prints that nothing was changed, unless the command only reads, and exits
     with 130.
     """
-    if said := CHANGES.left_behind(sys.argv[1:]):
-        os.write(2, f"{said}\n".encode())
+    if message := CHANGES.left_behind(sys.argv[1:]):
+        os.write(2, f"{message}\n".encode())
     os._exit(130)

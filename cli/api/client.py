@@ -42,14 +42,14 @@ Filters = dict[str, list[str]]
 _TIMEOUT_S = 200.0
 #: Paths whose requests do not change the swarm, so the client does not announce which swarm it uses. The output of
 #: ``service exec`` must be that of its process alone.
-_NOT_THE_SWARMS = ("/containers/", "/exec/", "/pyswarm/exec/", "/pyswarm/containers/")
+_UNANNOUNCED_PATHS = ("/containers/", "/exec/", "/pyswarm/exec/", "/pyswarm/containers/")
 _TAR = "application/x-tar"
 #: A ``POST`` below this path only asks about a stack, and does not count as a change.
-_QUESTIONS = "/pyswarm/stacks/"
+_STACK_QUERIES = "/pyswarm/stacks/"
 #: Taking or releasing a project's lock below this path does not count as a change in the message after Ctrl-C.
 _PROJECTS = "/pyswarm/projects/"
 #: Paths whose requests make a host the only manager of a swarm.
-_NEW_SWARM = ("/swarm/init", "/pyswarm/swarm/restore")
+_NEW_SWARM_PATHS = ("/swarm/init", "/pyswarm/swarm/restore")
 #: The error codes after which another manager may be able to answer.
 _NOT_SERVING = (Leaderless.code, NotAManager.code, SwarmLocked.code)
 #: After this time without an answer, the manager of a context is pinged before it is sent a change.
@@ -77,7 +77,7 @@ class Client:
         self._timeout_s = timeout_s
         self._connection = HttpConnection(self._open, timeout_s)
         #: The socket of the last answer that came from pyswarm.
-        self._known: object = None
+        self._verified_socket: object = None
         self._answered_at_s = 0.0
         #: The last connection that was opened through a context. It knows which manager it leads to.
         self._link: FailoverConnection | None = None
@@ -88,7 +88,7 @@ class Client:
         ``check_of`` supplies, for each change, the check that finds out whether an earlier attempt was stored.
         """
         if self._resender is None:
-            self._resender = Resender(check_of, has_answered=self._known is not None)
+            self._resender = Resender(check_of, has_answered=self._verified_socket is not None)
 
     def another(self, timeout_s: float = _TIMEOUT_S) -> Client:
         """Returns a second client of the same daemon, with its own connection. It retries requests if this client
@@ -161,10 +161,10 @@ class Client:
 
     def _send_change(self, path: str, exchange: Callable[[], tuple[HttpReply, bytes]]) -> Any:
         """Sends a request other than a ``GET`` once, and returns the answer's decoded JSON."""
-        self._make_sure()
-        if not path.startswith(_NOT_THE_SWARMS):
+        self._verify_server()
+        if not path.startswith(_UNANNOUNCED_PATHS):
             self.host.announce()
-        if path.startswith(_QUESTIONS) or (path.startswith(_PROJECTS) and path.endswith("/lock")):
+        if path.startswith(_STACK_QUERIES) or (path.startswith(_PROJECTS) and path.endswith("/lock")):
             return self._decoded(*exchange())
         CHANGES.began()
         try:
@@ -178,7 +178,7 @@ class Client:
         if self._resender is None or answer[0].status != _UNAVAILABLE:
             CHANGES.ended()
         value = self._decoded(*answer)
-        if path.startswith(_NEW_SWARM):
+        if path.startswith(_NEW_SWARM_PATHS):
             self.host.forget_swarm()
         elif path.startswith("/nodes/") and self.host.failover is not None:
             with suppress(CliError):  # the change was made, and the next command learns it too
@@ -217,7 +217,7 @@ class Client:
         """
         return self._link is not None and self._link.fail_over()
 
-    def _make_sure(self) -> None:
+    def _verify_server(self) -> None:
         """Pings the daemon, unless an answer on this connection has already shown that it is pyswarm. Raises
         NotPyswarm if another server answers.
 
@@ -225,7 +225,7 @@ class Client:
         connection after each answer is pinged before every change.
         """
         is_idle = self.host.failover is not None and time.monotonic() - self._answered_at_s > _IDLE_S
-        if self._known is None or self._connection.sock is not self._known or is_idle:
+        if self._verified_socket is None or self._connection.sock is not self._verified_socket or is_idle:
             # An answer to a ping does not end an outage of the managers, so the resender does not see it.
             self._read_from_any_manager(lambda: self._decoded(*self._exchange("HEAD", f"/v{API_VERSION}/_ping")))
 
@@ -242,10 +242,10 @@ class Client:
         except (BrokenPipeError, ConnectionResetError) as exc:
             self._connection.close()
             if not (reused and method in ("GET", "HEAD")):
-                raise self._hung_up() from exc
+                raise self._closed_error() from exc
         except OSError as exc:
             self._connection.close()
-            raise self._unreachable(exc) from exc
+            raise self._connection_error(exc) from exc
         # The daemon closes connections that were idle for a while; in that case, try once with a new one.
         return self._exchange(method, url, data, headers)
 
@@ -255,8 +255,8 @@ class Client:
         """
         server = reply.headers.get("server", "")
         if not server.startswith("pyswarm/"):
-            raise self._somebody_else(server)
-        self._known, self._answered_at_s = self._connection.sock, time.monotonic()
+            raise self._not_pyswarm_error(server)
+        self._verified_socket, self._answered_at_s = self._connection.sock, time.monotonic()
         if self._resender is not None:
             self._resender.has_answered = True
         try:
@@ -284,7 +284,7 @@ class Client:
             message = f"the swarm is locked at {self.host}: run 'pyswarm swarm unlock' on that manager"
         return DaemonError(reply.status, message, code)
 
-    def _somebody_else(self, name: str) -> NotPyswarm:
+    def _not_pyswarm_error(self, name: str) -> NotPyswarm:
         """Returns the error which says that the server ``name`` answers instead of pyswarm, with a remedy."""
         remedy = "set PYSWARM_HOST to the socket of pyswarmd, or unset DOCKER_HOST"
         if self.host.endpoint.context != DEFAULT_CONTEXT:
@@ -293,21 +293,23 @@ class Client:
             remedy = "name the socket of pyswarmd, or the port of its api-addr"
         return NotPyswarm(f"{self.host} is not pyswarm but {name or 'something else'}: {remedy}")
 
-    def _hung_up(self) -> NoDaemon:
+    def _closed_error(self) -> NoDaemon:
         """Returns the error which says that the daemon has closed the connection."""
         text = f"the pyswarm daemon at {self.host} closed the connection"
         url, tls, _ = self.host.endpoint
-        if url.startswith("tcp://") and tls is None and self._known is None:
+        if url.startswith("tcp://") and tls is None and self._verified_socket is None:
             text += ". It may expect TLS: set DOCKER_TLS_VERIFY=1 and DOCKER_CERT_PATH"
         return NoDaemon(text)
 
-    def _unreachable(self, exc: OSError) -> CliError:
+    def _connection_error(self, exc: OSError) -> CliError:
         """Returns the error to show to the user for a failure of the connection."""
         if isinstance(exc, NotHTTP):
             if exc.first_line and self.host.endpoint.url.startswith("ssh://"):
-                said = one_line(exc.first_line, 200)
-                return NotPyswarm(f"Cannot connect to the pyswarm daemon at {self.host}: the host says '{said}'")
-            return self._somebody_else("")
+                first_line = one_line(exc.first_line, 200)
+                return NotPyswarm(
+                    f"Cannot connect to the pyswarm daemon at {self.host}: the host says '{first_line}'"
+                )
+            return self._not_pyswarm_error("")
         if isinstance(exc, NoManager):
             return NoDaemon(str(exc))
         if isinstance(exc, ReplyTooLarge):
@@ -338,7 +340,7 @@ class Client:
         except OSError as exc:
             self._connection.close()
             is_closed = isinstance(exc, BrokenPipeError | ConnectionResetError)
-            raise self._hung_up() if is_closed else self._unreachable(exc) from exc
+            raise self._closed_error() if is_closed else self._connection_error(exc) from exc
 
     def upload_and_stream(
         self, path: str, query: list[tuple[str, str]], headers: dict[str, str], write_body: WriteBody
@@ -346,12 +348,12 @@ class Client:
         """Sends a ``POST`` with the tar archive that ``write_body`` produces, and returns the reply with its body
         unread. Reading that body has no timeout. Raises the same errors as ``request``.
         """
-        self._make_sure()
+        self._verify_server()
         url, headers = f"/v{API_VERSION}{path}?{urlencode(query)}", {**headers, "Content-Type": _TAR}
         try:
             return self._streaming(self._connection.upload("POST", url, headers, write_body))
         except OSError as exc:
-            raise self._unreachable(exc) from exc
+            raise self._connection_error(exc) from exc
 
     def _streaming(self, reply: HttpReply) -> HttpReply:
         """Removes the connection's timeout, and returns the reply for its body to be streamed. Raises instead if
@@ -367,13 +369,13 @@ class Client:
         """Sends a ``PUT`` with the tar archive that ``write_body`` produces, and returns the answer's decoded
         JSON. Raises the same errors as ``request``.
         """
-        self._make_sure()
+        self._verify_server()
         url = f"/v{API_VERSION}{path}?{urlencode(query)}"
         try:
             reply = self._connection.upload("PUT", url, {"Content-Type": _TAR}, write_body)
             return self._decoded(reply, reply.read())
         except OSError as exc:
-            raise self._unreachable(exc) from exc
+            raise self._connection_error(exc) from exc
 
     def head(self, path: str, query: dict[str, str]) -> dict[str, str]:
         """Sends a ``HEAD`` request, and returns the answer's headers by their lower-case names. Raises the same
@@ -392,13 +394,13 @@ class Client:
         """Sends a ``POST`` that upgrades the connection to raw data in both directions. Returns the reply to read
         from, and the socket to send on. Raises the same errors as ``request``.
         """
-        self._make_sure()
+        self._verify_server()
         headers = {"Content-Type": "application/json", "Connection": "Upgrade", "Upgrade": "tcp"}
         data = b"" if body is None else json.dumps(body).encode()
         try:
             reply = self._connection.request("POST", f"/v{API_VERSION}{path}", headers, data)
         except OSError as exc:
-            raise self._unreachable(exc) from exc
+            raise self._connection_error(exc) from exc
         if reply.status != SWITCHED or self._connection.sock is None:
             self._decoded(reply, reply.read())
             raise DaemonError(reply.status, "the connection was not taken over")
@@ -412,9 +414,9 @@ class Client:
         try:
             return read()
         except ReplyTooLarge as exc:
-            raise self._unreachable(exc) from exc
+            raise self._connection_error(exc) from exc
         except OSError as exc:
-            raise self._hung_up() from exc
+            raise self._closed_error() from exc
 
     @overload
     def get(self, path: Literal["/swarm"], **query: str) -> Swarm: ...

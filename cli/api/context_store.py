@@ -70,7 +70,7 @@ def load_context(name: str) -> StoredContext:
     """Reads the context of this name from disk. Raises CliError if there is no such context, or if its file is
     damaged.
     """
-    return _parse(_existing(name))
+    return _parse(_existing_meta_path(name))
 
 
 def all_contexts() -> tuple[list[StoredContext], list[str]]:
@@ -111,7 +111,7 @@ def create_context(context: StoredContext) -> None:
     copies = _directory("tls", name) / "docker"
     try:
         _delete(name)  # An interrupted attempt may have left files.
-        for source, target in zip(tls[:3], _TLS_NAMES, strict=True):
+        for source, target in zip((tls.ca, tls.cert, tls.key), _TLS_NAMES, strict=True):
             if source:
                 copies.mkdir(mode=0o700, parents=True, exist_ok=True)
                 write_durably(copies / target, read_file(source, MAX_CREDENTIAL_BYTES))
@@ -129,7 +129,7 @@ def store_swarm(endpoint: DaemonEndpoint, swarm: KnownSwarm) -> None:
     """
     from pyswarm.common.system.durable import write_durably
 
-    path = _existing(endpoint.context)
+    path = _existing_meta_path(endpoint.context)
     try:
         directory = os.open(path.parent, os.O_RDONLY)
         try:
@@ -148,7 +148,7 @@ def store_swarm(endpoint: DaemonEndpoint, swarm: KnownSwarm) -> None:
 
 def remove_context(name: str) -> None:
     """Removes a context with its TLS files."""
-    _existing(name)
+    _existing_meta_path(name)
     try:
         _delete(name)
     except OSError as exc:
@@ -165,7 +165,7 @@ def _directory(kind: str, name: str) -> Path:
     return Path(docker_directory(), "contexts", kind, hashlib.sha256(os.fsencode(name)).hexdigest())
 
 
-def _existing(name: str) -> Path:
+def _existing_meta_path(name: str) -> Path:
     """Returns the path of a context's ``meta.json``. Raises CliError if the context does not exist."""
     path = _directory("meta", name) / "meta.json"
     if not os.path.exists(path):
@@ -176,8 +176,8 @@ def _existing(name: str) -> Path:
 def _parse(path: Path) -> StoredContext:
     match meta := _read(path):
         case {"Name": str(name), "Endpoints": {"docker": {"Host": str(url)} as docker}}:
-            paths = [_directory("tls", name) / "docker" / each for each in _TLS_NAMES]
-            ca, cert, key = (str(each) if os.path.exists(each) else "" for each in paths)
+            paths = [_directory("tls", name) / "docker" / file_name for file_name in _TLS_NAMES]
+            ca, cert, key = (str(file) if os.path.exists(file) else "" for file in paths)
             tls = TlsFiles(ca, cert, key, verify=docker.get("SkipTLSVerify") is not True)
             about = _metadata(meta)
             endpoint = DaemonEndpoint(url, None if tls == TlsFiles() else tls, name)
@@ -198,16 +198,28 @@ def _known_swarm(stored: Any, own_url: str) -> KnownSwarm:
     again.
     """
     match stored:
-        case {"SwarmID": str(swarm_id), "OwnHost": str(own), "OwnNodeID": str(own_id), "CurrentHost": str(now)}:
-            managers = []
-            for entry in listed if isinstance(listed := stored.get("Managers"), list) else ():
-                match entry:
-                    case {"Host": str(url), "NodeID": str(node_id), "Hostname": str(hostname)}:
-                        managers.append(KnownManager(url, node_id, hostname))
+        case {
+            "SwarmID": str(swarm_id),
+            "OwnHost": str(url),
+            "OwnNodeID": str(own_id),
+            "CurrentHost": str(current),
+        }:
             # The two URLs differ after 'docker context update', which may have named another swarm.
-            if own == own_url:
-                return KnownSwarm(swarm_id, own_id, now, tuple(managers))
+            if url == own_url:
+                return KnownSwarm(swarm_id, own_id, current, _known_managers(stored.get("Managers")))
     return KnownSwarm()
+
+
+def _known_managers(entries: Any) -> tuple[KnownManager, ...]:
+    """Parses the managers that a context has stored, and skips the unreadable entries."""
+    if not isinstance(entries, list):
+        return ()
+    managers = []
+    for entry in entries:
+        match entry:
+            case {"Host": str(url), "NodeID": str(node_id), "Hostname": str(hostname)}:
+                managers.append(KnownManager(url, node_id, hostname))
+    return tuple(managers)
 
 
 def _read(path: Path) -> dict[str, Any]:

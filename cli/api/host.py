@@ -152,19 +152,21 @@ def connect_when_started(sock: socket.socket, path: str) -> None:
             sock.connect(path)
             return
         except (FileNotFoundError, ConnectionRefusedError):
-            if not a_daemon_starts():
+            if not is_daemon_starting():
                 raise
             time.sleep(_POLL_S)
 
 
-def a_daemon_starts() -> bool:
+def is_daemon_starting() -> bool:
     """Returns whether a ``pyswarmd`` process has started on this host within the last ``STARTING_S``. A process in
     another network namespace counts as belonging to another host.
     """
-    return sys.platform == "linux" and any(_starts(name) for name in os.listdir("/proc") if name.isdecimal())
+    return sys.platform == "linux" and any(
+        _is_starting_daemon(name) for name in os.listdir("/proc") if name.isdecimal()
+    )
 
 
-def _starts(pid: str) -> bool:
+def _is_starting_daemon(pid: str) -> bool:
     """Returns whether the process is a ``pyswarmd`` of this host that has started within the last
     ``STARTING_S``.
     """

@@ -159,21 +159,21 @@ class HttpReply:
         version, self.status = "", 0
         while self.status < 200 and self.status != SWITCHED:  # an interim answer; the final one follows
             version, self.status = self._status()
-            self.headers = self._header()
+            self.headers = self._read_headers()
         self._chunked = self.headers.get("transfer-encoding", "").lower() == "chunked"
         #: The bytes that are left of the body or, if the body is chunked, of the current chunk. None means that
         #: the body lasts until the server closes the connection.
-        self._left: int | None = None
+        self._left_bytes: int | None = None
         length = self.headers.get("content-length", "")
         self._ended = method == "HEAD" or self.status in (204, 304)
         if self._chunked:
-            self._left = 0
+            self._left_bytes = 0
         elif length.isdecimal():
-            self._left = int(length)
-            self._ended = self._ended or not self._left
+            self._left_bytes = int(length)
+            self._ended = self._ended or not self._left_bytes
         kept = self.headers.get("connection", "").lower()
         self._closes = kept == "close" or (version == "HTTP/1.0" and kept != "keep-alive")
-        self._closes = self._closes or (self._left is None and not self._ended)
+        self._closes = self._closes or (self._left_bytes is None and not self._ended)
         self._lines = b""
         if self._ended:
             self._end()
@@ -185,7 +185,7 @@ class HttpReply:
             raise NotHTTP(line)
         return version, int(rest[:3])
 
-    def _header(self) -> dict[str, str]:
+    def _read_headers(self) -> dict[str, str]:
         found: dict[str, str] = {}
         for _ in range(_MAX_HEADER_LINES):
             if not (line := self._line()):
@@ -205,7 +205,7 @@ class HttpReply:
     def read(self, limit_bytes: int = MAX_BODY_BYTES) -> bytes:
         """Reads the rest of the body. Raises ReplyTooLarge if it exceeds ``limit_bytes``."""
         body = BytesIO()
-        while body.tell() + (self._left or 0) <= limit_bytes:
+        while body.tell() + (self._left_bytes or 0) <= limit_bytes:
             if not body.write(self.read_some()):
                 return body.getvalue()
         raise ReplyTooLarge(limit_bytes)
@@ -220,20 +220,20 @@ class HttpReply:
         """Reads what has arrived of the body, waiting if there is nothing yet; empty at its end."""
         if self._ended:
             return b""
-        if self._chunked and not self._left:
-            self._left = self._next_chunk()
-            if not self._left:
+        if self._chunked and not self._left_bytes:
+            self._left_bytes = self._next_chunk()
+            if not self._left_bytes:
                 self._end()
                 return b""
-        data = self._answers.read1(most_bytes if self._left is None else min(most_bytes, self._left))
-        if self._left is None:
+        data = self._answers.read1(most_bytes if self._left_bytes is None else min(most_bytes, self._left_bytes))
+        if self._left_bytes is None:
             if not data:
                 self._end()
             return data
         if not data:
             raise ConnectionClosed
-        self._left -= len(data)
-        if not self._left:
+        self._left_bytes -= len(data)
+        if not self._left_bytes:
             self._after_piece()
         return data
 
@@ -256,7 +256,7 @@ class HttpReply:
         if length < 0:
             raise NotHTTP
         if not length:
-            self._header()  # headers may follow the last chunk
+            self._read_headers()  # headers may follow the last chunk
         return length
 
     def _after_piece(self) -> None:

@@ -1,4 +1,4 @@
-"""The name by which the client shows a node. Pure."""
+"""The name by which the client shows a node."""
 
 from __future__ import annotations
 

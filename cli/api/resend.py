@@ -148,21 +148,30 @@ class Resender:
                 if check is None:
                     raise failure
                 outage.unknown = outage.unknown or failure
-            verdict: Stored | ChangeRequest | None
-            if self._wait_after(failure, outage):
-                verdict = check.before_resend() if check is not None else None
-            elif outages.is_unanswered(failure):
-                raise failure
-            elif check is not None and isinstance(failure, DaemonError) and amendments < _MAX_AMENDMENTS:
-                verdict = check.after_refusal(failure, was_resent=outage.began_s is not None)
-                if verdict is None:
-                    raise failure
-            else:
-                raise failure
+            verdict = self._verdict_after(failure, check, outage, may_amend=amendments < _MAX_AMENDMENTS)
             if isinstance(verdict, Stored):
                 return verdict.answer
             if verdict is not None:
                 change, amendments = verdict, amendments + 1
+
+    def _verdict_after(
+        self, failure: CliError, check: ResendCheck | None, outage: _Outage, *, may_amend: bool
+    ) -> Stored | ChangeRequest | None:
+        """Decides how to go on after a failed attempt of a change, and sleeps first during an outage.
+
+        Returns Stored if an earlier attempt was stored, a change to send instead, or None to send the same change
+        again. Raises ``failure`` if it is final.
+        """
+        if self._wait_after(failure, outage):
+            return check.before_resend() if check is not None else None
+        if outages.is_unanswered(failure):
+            raise failure
+        if check is None or not isinstance(failure, DaemonError) or not may_amend:
+            raise failure
+        verdict = check.after_refusal(failure, was_resent=outage.began_s is not None)
+        if verdict is None:
+            raise failure
+        return verdict
 
     def _wait_after(self, error: CliError, outage: _Outage) -> bool:
         """Returns whether the request is to be retried after this error, and if so first sleeps for a moment. Also

@@ -139,14 +139,14 @@ class SshHost:
                 on_line(line)
 
         # The shell reads to the closing parenthesis first, so a script that arrives in part does not run.
-        body = f"set -e\n{_ENVIRONMENT}\ncd /\n{_unpacking(files or {})}{script}"
+        body = f"set -e\n{_ENVIRONMENT}\ncd /\n{_unpack_commands(files or {})}{script}"
         text = f'echo {_BEGIN}\n(\n{body}\n) </dev/null 2>&1\nprintf "\\n{_END}%s\\n" $?\n'
         try:
             self._exchange("sh", text.encode(), receive)
         except OSError as exc:
-            said = f". The host says '{one_line(lines[-1], 200)}'" if lines and _BEGIN not in lines else ""
-            raise CliError(f"SSH failed: {exc}{said}") from exc
-        if lines[:1] not in ([], [_BEGIN]):
+            last_output = f". The host says '{one_line(lines[-1], 200)}'" if lines and _BEGIN not in lines else ""
+            raise CliError(f"SSH failed: {exc}{last_output}") from exc
+        if lines and lines[0] != _BEGIN:
             raise CliError(f'the login prints "{one_line(lines[0], 80)}": it must be silent without a terminal')
         if not lines or not lines[-1].startswith(_END):
             raise CliError("the SSH session ended early: the user needs a shell")
@@ -181,7 +181,7 @@ class SshHost:
         return session
 
 
-def _unpacking(files: Mapping[str, bytes]) -> str:
+def _unpack_commands(files: Mapping[str, bytes]) -> str:
     """Returns the shell commands that write the files into a new temporary directory and change to it; empty if
     there are no files.
     """

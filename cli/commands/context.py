@@ -91,20 +91,24 @@ def ls(form: str | None, quiet: bool) -> None:
     """List contexts. A star marks the one that pyswarm uses."""
     current = chosen_context(_flags())
     stored, errors = all_contexts()
-    rows: list[Row] = [
-        {
-            "Name": name + (" *" if name == current and not (form or quiet) else ""),
-            "Current": name == current,
-            "Description": context.description,
-            "DockerEndpoint": context.endpoint.url,
-            "Managers": ", ".join({each.node_id: each.hostname for each in context.swarm.managers}.values()),
-        }
-        for context in (_default(), *stored)
-        for name in [context.endpoint.context]
-    ]
+    rows = [_row(context, current, with_star=not (form or quiet)) for context in (_default(), *stored)]
     shown = ("Name", "Description", "DockerEndpoint", "Managers")
     list_rows(rows, _COLUMNS, "{{.Name}}" if quiet else form, shown)
     warn(None, errors)
+
+
+def _row(context: StoredContext, current: str, *, with_star: bool) -> Row:
+    """Returns a context's row for ``context ls``. ``with_star`` marks its name if that is ``current``."""
+    name = context.endpoint.context
+    # A manager has an entry for each of its URLs.
+    hostnames = {manager.node_id: manager.hostname for manager in context.swarm.managers}
+    return {
+        "Name": f"{name} *" if with_star and name == current else name,
+        "Current": name == current,
+        "Description": context.description,
+        "DockerEndpoint": context.endpoint.url,
+        "Managers": ", ".join(hostnames.values()),
+    }
 
 
 @command("inspect", "pyswarm context inspect")

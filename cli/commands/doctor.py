@@ -43,5 +43,5 @@ def _run_dir() -> str:
     endpoint = chosen_endpoint(flags) if is_named else default_endpoint(flags)
     if is_named and endpoint.is_remote:
         raise CliError(f"doctor examines the host on which it runs: log in to {endpoint}, and run it there")
-    chosen, usual = (Path(each.removeprefix("unix://")).parent for each in (endpoint.url, DEFAULT_HOST))
+    chosen, usual = (Path(url.removeprefix("unix://")).parent for url in (endpoint.url, DEFAULT_HOST))
     return str(chosen if (chosen / "pyswarmd.pid").exists() else usual)

@@ -55,7 +55,8 @@ def events(
     query = {name: value for name, value in (("since", since), ("until", until)) if value}
     if wanted := parse_filters(filters):
         query["filters"] = json.dumps({name: dict.fromkeys(values, True) for name, values in wanted.items()})
-    for line in _lines(client, client.stream("/pyswarm/audit", query)) if audit else follow_events(client, query):
+    lines = _lines(client, client.stream("/pyswarm/audit", query)) if audit else follow_events(client, query)
+    for line in lines:
         if template is not None:
             emit(template.render_row(_fields(json.loads(line))))
         else:
@@ -80,7 +81,8 @@ def follow_events(client: Client, query: dict[str, str]) -> Iterator[str]:
             if "until" in query or not client.fail_over():
                 return
         if last:
-            query = {**query, "since": "{}.{:09d}".format(*divmod(json.loads(last)["timeNano"] + 1, 10**9))}
+            seconds, nanoseconds = divmod(json.loads(last)["timeNano"] + 1, 10**9)
+            query = {**query, "since": f"{seconds}.{nanoseconds:09d}"}
         elif "since" not in query:
             query = {**query, "since": _server_time(reply)}
 

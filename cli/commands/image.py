@@ -99,8 +99,10 @@ def rows_of(images: list[Any], now: datetime, *, no_trunc: bool = False) -> list
             row["Nodes"].append(extras["Hostname"])
     for row in rows.values():
         hosts = sorted(set(row["Nodes"]), key=natural)
-        more = [] if no_trunc or len(hosts) <= _MOST_NODES else [f"{len(hosts) - _MOST_NODES + 1} more"]
-        row["Nodes"] = ", ".join([*hosts[: _MOST_NODES - 1], *more] if more else hosts)
+        if not no_trunc and len(hosts) > _MOST_NODES:
+            named = hosts[: _MOST_NODES - 1]
+            hosts = [*named, f"{len(hosts) - len(named)} more"]
+        row["Nodes"] = ", ".join(hosts)
     return list(rows.values())
 
 
@@ -135,9 +137,9 @@ def push(client: Client, name: str, node: str, quiet: bool) -> None:
     warn(pushed)
     try:
         while True:
-            for one in pushed["Nodes"]:
-                display.set(one["Hostname"], arrival_state(one))
-            if all(one["State"] != "coming" for one in pushed["Nodes"]):
+            for arrival in pushed["Nodes"]:
+                display.set(arrival["Hostname"], arrival_state(arrival))
+            if all(arrival["State"] != "coming" for arrival in pushed["Nodes"]):
                 break
             time.sleep(_POLL_S)
             pushed = client.post(
@@ -146,7 +148,8 @@ def push(client: Client, name: str, node: str, quiet: bool) -> None:
     except KeyboardInterrupt:
         display.say("Operation continuing in background.")
         return
-    fail_with([f"{one['Hostname']}: {one['Error']}" for one in pushed["Nodes"] if one["State"] == "failed"])
+    failed = [arrival for arrival in pushed["Nodes"] if arrival["State"] == "failed"]
+    fail_with([f"{arrival['Hostname']}: {arrival['Error']}" for arrival in failed])
 
 
 @command(

@@ -90,11 +90,10 @@ def info(client: Client, form: str | None) -> None:
             emit(f"{title}: {found[key]}")
     for title, values in engine_settings(found).items():
         # As with docker, names of registries are on lines of their own.
-        emit(
-            "\n ".join([f"{title}:", *values])
-            if title.startswith(("Registry", "Insecure"))
-            else f"{title}: {values[0]}"
-        )
+        if title.startswith(("Registry", "Insecure")):
+            emit("\n ".join([f"{title}:", *values]))
+        else:
+            emit(f"{title}: {values[0]}")
     for warning in found.get("Warnings") or []:
         click.echo(escaped(warning), err=True)
 

@@ -64,5 +64,6 @@ def pretty_task(task: Task, services: dict[str, str], nodes: dict[str, str], now
     ]
     lines = [f"{title + ':':<15} {value}" for title, value in rows if value]
     events = [event.get("At", "") for event in extras.get("History") or ()]
-    lines += ["History:"] if events else []
+    if events:
+        lines.append("History:")
     return lines + [f" {at[:19]}  {text}" for at, text in zip(events, history_lines(task), strict=True)]

@@ -60,7 +60,7 @@ def create(
 
     Anyone who has these files can act as the user, and the swarm keeps no copy. They are valid for a year.
     """
-    folder = _prepared(output or name)
+    folder = _create_directory(output or name)
     body = {"Name": name, "Role": role, "Stacks": stack, "Allowed": allow, **_allowance(volume_allowance)}
     if domains := [text for text in domain if text]:
         body["Domains"] = domains
@@ -96,7 +96,7 @@ def update(
             body[field] = [text for text in given if text]
     path = f"/pyswarm/users/{quote(name, safe='')}/update"
     if renew:
-        folder = _prepared(output or name)
+        folder = _create_directory(output or name)
         _save(client, client.post(path, body, renew="1"), folder)
     else:
         client.post(path, body)
@@ -162,7 +162,7 @@ def ca(client: Client, rotate: bool) -> None:
             emit(f"    {command_line('pyswarm user update', user['Name'], option('--renew'))}")
 
 
-def _prepared(path: str) -> Path:
+def _create_directory(path: str) -> Path:
     """Creates the directory for a user's certificate files, and returns it. Call it before the certificate is
     issued, because the files cannot be fetched again.
     """

@@ -54,7 +54,7 @@ def add(client: Client, name: str, provider: str, secret: str, server: str) -> N
 
     require_release(client, _FIRST_RELEASE, "keep no DNS records")
     client.post(_PATH, {"Name": name, "Provider": provider, "Secret": secret, "Server": server})
-    added = _when_checked(client, parse_name(name))
+    added = _wait_until_checked(client, parse_name(name))
     if added["Error"]:
         raise CliError(
             f"zone {name} was added, but not all of its records can be updated: {added['Error']}; "
@@ -64,7 +64,7 @@ def add(client: Client, name: str, provider: str, secret: str, server: str) -> N
     emit(added["Name"])
 
 
-def _when_checked(client: Client, name: str) -> Any:
+def _wait_until_checked(client: Client, name: str) -> Any:
     """Waits until the leader has checked a zone's records, and returns the zone. Raises CliError after a timeout,
     or if the zone was removed.
     """

@@ -32,7 +32,7 @@ EARLIER_LINES = 5000
 MAX_LINE_BYTES = 4096
 
 
-class _Source(NamedTuple):
+class _LogSource(NamedTuple):
     """Describes which logs to follow: the API's ``path``, the services' names by id, and their present tasks. If
     ``task_id`` is set, the lines of other tasks are left out.
     """
@@ -54,17 +54,17 @@ def follow(request: PageRequest) -> None:
     ]
     with request.swarm.stream_client() as client:
         data = received(client, client.stream(source.path, query))
-        request.stream(_encoded(data, source, _Names(request.swarm, source, nodes)), client.interrupt)
+        request.stream(_encoded(data, source, _TaskNames(request.swarm, source, nodes)), client.interrupt)
 
 
-def _source(client: Client, query: dict[str, str]) -> _Source:
+def _source(client: Client, query: dict[str, str]) -> _LogSource:
     """Looks up the task, service or stack that the query names, and returns which logs to follow for it."""
     if "task" in query:
         task = client.one("tasks", query["task"])
         service = client.one("services", task["ServiceID"])
         # With a terminal, a task's own endpoint sends no frames.
         path = "/pyswarm/logs" if task["Spec"]["ContainerSpec"].get("TTY") else f"/tasks/{task['ID']}/logs"
-        return _Source(path, {service["ID"]: service["Spec"]["Name"]}, [task], task["ID"])
+        return _LogSource(path, {service["ID"]: service["Spec"]["Name"]}, [task], task["ID"])
     if "service" in query:
         found = [client.one("services", query["service"])]
     elif "stack" in query:
@@ -74,13 +74,13 @@ def _source(client: Client, query: dict[str, str]) -> _Source:
     else:
         raise UsageError("name a task, a service or a stack")
     services = {service["ID"]: service["Spec"]["Name"] for service in found}
-    return _Source("/pyswarm/logs", services, client.listed("tasks", {"service": list(services)}))
+    return _LogSource("/pyswarm/logs", services, client.listed("tasks", {"service": list(services)}))
 
 
-class _Names:
+class _TaskNames:
     """Looks up the display names of the tasks and nodes in a log stream, including tasks that start later."""
 
-    def __init__(self, swarm: ClientPool, source: _Source, nodes: dict[str, str]) -> None:
+    def __init__(self, swarm: ClientPool, source: _LogSource, nodes: dict[str, str]) -> None:
         self._swarm = swarm
         self._services = source.services
         self._slots = {task["ID"]: slot_of(task) for task in source.tasks}
@@ -103,7 +103,7 @@ class _Names:
         return {"Task": task_id, "Name": name, "Node": node, "NodeID": node_id}
 
 
-def _encoded(data: Iterator[bytes], source: _Source, names: _Names) -> Iterator[bytes]:
+def _encoded(data: Iterator[bytes], source: _LogSource, names: _TaskNames) -> Iterator[bytes]:
     """Converts the daemon's log stream into the JSON lines that the page reads."""
     splitter = LogLines(None, timestamps=True)
     task_ids: dict[bytes, str] = {}

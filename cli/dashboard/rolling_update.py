@@ -64,13 +64,17 @@ def _slot(tasks: list[Task], up_to_date: Set[str], started_at: str | None) -> di
     old = _current(outdated)
     # An earlier update may have had the same spec, and left its tasks in the history.
     since = tasks.index(outdated[-1]) if outdated else 0
-    attempts = [t for i, t in enumerate(tasks) if t["ID"] in up_to_date and (i >= since or is_wanted_running(t))]
+    attempts = []
+    for index, task in enumerate(tasks):
+        if task["ID"] in up_to_date and (index >= since or is_wanted_running(task)):
+            attempts.append(task)
     new = _current(attempts)
     if not (any(map(is_wanted_running, tasks)) or (new and has_failed(new))):
         return None
     if old and new and started_at and not is_wanted_running(old):
         is_history = _created_at(old) < _created_at(new) < datetime.fromisoformat(started_at)
-        old = None if is_history else old
+        if is_history:
+            old = None
     return {
         "Slot": tasks[0].get("Slot"),
         "Old": _shown(old, outdated[-2:]) if old else None,
@@ -80,14 +84,15 @@ def _slot(tasks: list[Task], up_to_date: Set[str], started_at: str | None) -> di
 
 def _current(tasks: list[Task]) -> Task | None:
     """Returns the last of the tasks that is meant to run, or else the last task; None if there are no tasks."""
-    return next(reversed([task for task in tasks if is_wanted_running(task)] or tasks), None)
+    candidates = [task for task in tasks if is_wanted_running(task)] or tasks
+    return candidates[-1] if candidates else None
 
 
 def _shown(task: Task, attempts: list[Task]) -> dict[str, Any]:
     """Returns the fields of a task that the page shows. Until the task runs, its ``Error`` is its own or else the
     last error of ``attempts``, so that a restarted task shows why its predecessor has failed.
     """
-    errors = [each["Status"]["Err"] for each in (*attempts, task) if each["Status"].get("Err")]
+    errors = [attempt["Status"]["Err"] for attempt in (*attempts, task) if attempt["Status"].get("Err")]
     return {
         "ID": task["ID"],
         "Name": task["Pyswarm"]["Name"],

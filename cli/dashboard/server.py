@@ -75,7 +75,7 @@ class DashboardServer(ThreadingTCPServer):
             if path.suffix in _CONTENT_TYPES
         } | {"/": STATIC / "index.html"}
         self._open, self._open_lock = ConnectionLimit(MAX_CONNECTIONS), threading.Lock()
-        super().__init__(("127.0.0.1", port), _Handler)
+        super().__init__(("127.0.0.1", port), _DashboardHandler)
         # This starts before any page asks, because ssh ends a connection that has no session, and the user would
         # have to log in again.
         self.changes.start()
@@ -123,7 +123,7 @@ class _Refused(Exception):
         self.status = status
 
 
-class _Handler(BaseHTTPRequestHandler):
+class _DashboardHandler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
     timeout = _IDLE_TIMEOUT_S

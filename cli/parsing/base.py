@@ -59,22 +59,28 @@ class _WithSwitchValues(click.Command):
             name, separator, value = arg.partition("=")
             option = options.get(name)
             if separator and option is not None and option.is_flag and option.name is not None:
-                if value.lower() not in ("true", "false", "1", "0", "t", "f"):
-                    raise UsageError(
-                        f'invalid argument "{value}" for "{flag_names(option)}" flag: '
-                        f'strconv.ParseBool: parsing "{value}": invalid syntax'
-                    )
-                switches[option.name] = value.lower() in ("true", "1", "t")
+                switches[option.name] = _parse_switch_value(option, value)
                 if switches[option.name]:
                     kept.append(name)
                 continue
             kept.append(arg)
-            last = options.get(arg if arg.startswith("--") else f"-{arg[-1]}") if arg.startswith("-") else None
-            clustered = arg.startswith("-") and not arg.startswith("--") and self._takes_rest(options, arg)
-            if last is not None and not last.is_flag and not separator and not clustered and position < len(args):
+            if self._takes_next_word(options, arg) and position < len(args):
                 kept.append(args[position])
                 position += 1
         return kept + args[position:], switches
+
+    @classmethod
+    def _takes_next_word(cls, options: dict[str, click.Option], arg: str) -> bool:
+        """Returns whether ``arg`` ends with an option whose value is the next word, as in ``--env`` or ``-te``."""
+        if not arg.startswith("-") or "=" in arg:
+            return False
+        if arg.startswith("--"):
+            option = options.get(arg)
+        elif cls._takes_rest(options, arg):
+            return False
+        else:
+            option = options.get(f"-{arg[-1]}")
+        return option is not None and not option.is_flag
 
     @staticmethod
     def _takes_rest(options: dict[str, click.Option], arg: str) -> bool:
@@ -82,6 +88,16 @@ class _WithSwitchValues(click.Command):
         return any(
             (option := options.get(f"-{letter}")) is not None and not option.is_flag for letter in arg[1:-1]
         )
+
+
+def _parse_switch_value(option: click.Option, value: str) -> bool:
+    """Parses the value of ``--flag=VALUE`` as a boolean. Raises UsageError with Docker's message."""
+    if value.lower() not in ("true", "false", "1", "0", "t", "f"):
+        raise UsageError(
+            f'invalid argument "{value}" for "{flag_names(option)}" flag: '
+            f'strconv.ParseBool: parsing "{value}": invalid syntax'
+        )
+    return value.lower() in ("true", "1", "t")
 
 
 class LazyGroup(_WithSwitchValues, click.Group):

@@ -16,10 +16,10 @@ _KIND = re.compile(r"\b(SERVICE|NODE|NETWORK|SECRET|CONFIG|STACK|USER)\b")
 #: The API path that lists a kind, where it is not the kind's plural, such as ``/services``.
 _API_PATHS = {"stack": "/services", "user": "/pyswarm/users"}
 #: The timeout of the request. It is short, as the user is waiting at the prompt.
-_LIMIT_S = 2.0
+_TIMEOUT_S = 2.0
 
 
-class Name(click.types.StringParamType):
+class ObjectNameType(click.types.StringParamType):
     """A click parameter type that accepts any text, and completes the names of existing objects of ``kind``, such
     as ``service``.
     """
@@ -42,13 +42,13 @@ class Name(click.types.StringParamType):
 
         try:
             with closing(DaemonHost(chosen_endpoint(ctx.find_root().params), any_manager=True)) as host:
-                listed = Client(host, _LIMIT_S).get(_API_PATHS.get(self._kind, f"/{self._kind}s"))
+                listed = Client(host, _TIMEOUT_S).get(_API_PATHS.get(self._kind, f"/{self._kind}s"))
         except CliError:
             return []
-        names = {self._of(each) for each in listed} - {""}
+        names = {self._name_of(obj) for obj in listed} - {""}
         return [CompletionItem(name) for name in sorted(names) if name.startswith(incomplete)]
 
-    def _of(self, listed: dict[str, Any]) -> str:
+    def _name_of(self, listed: dict[str, Any]) -> str:
         """Returns the name to offer for an object that the API has listed. For stacks, that is a service's stack
         label.
         """
@@ -68,4 +68,4 @@ def complete_names(command: click.Command) -> None:
     for param in command.params:
         found = _KIND.search(param.metavar or "") if isinstance(param, click.Argument) else None
         if found and param.type is click.STRING:
-            param.type = Name(found[0].lower())
+            param.type = ObjectNameType(found[0].lower())

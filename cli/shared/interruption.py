@@ -53,15 +53,15 @@ class ChangeCounter:
         if self._made:
             changes = "1 change" if self._made == 1 else f"{self._made} changes"
             return f"Interrupted after {changes}: the rest was not requested"
-        return "" if _reads(argv) else "Interrupted: nothing was changed"
+        return "" if _only_reads(argv) else "Interrupted: nothing was changed"
 
 
-def _reads(argv: list[str]) -> bool:
+def _only_reads(argv: list[str]) -> bool:
     """Returns whether the command line is that of a command which only reads, or asks for help."""
     while argv and argv[0].startswith("-"):  # the flags of pyswarm itself
         argv = argv[2:] if argv[0] in _FLAGS_WITH_VALUE else argv[1:]
     group, verb = (*argv, "", "")[:2]
-    return not group or group in _READING_ALONE or verb in _READING or {"--help", "-h"} & {*argv} != set()
+    return not group or group in _READING_ALONE or verb in _READING or "--help" in argv or "-h" in argv
 
 
 CHANGES = ChangeCounter()

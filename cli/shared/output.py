@@ -163,11 +163,11 @@ def each(refs: Sequence[str], act: Callable[[str], Any]) -> None:
         try:
             if not ref:
                 raise CliError("invalid empty name")
-            said = act(ref)
+            result = act(ref)
         except NotPyswarm:
             raise
         except CliError as exc:
             errors.append(f"{exc.prefix}{exc}")
         else:
-            emit(said if isinstance(said, str) else ref)
+            emit(result if isinstance(result, str) else ref)
     fail_with(errors)

@@ -13,7 +13,7 @@ def signals_as_ctrl_c() -> Iterator[None]:
     """Makes SIGTERM and SIGHUP raise KeyboardInterrupt during the block. A signal that is ignored, as under nohup,
     stays ignored.
     """
-    earlier = {each: signal.getsignal(each) for each in _END_SIGNALS}
+    earlier = {number: signal.getsignal(number) for number in _END_SIGNALS}
     for number, handler in earlier.items():
         if handler is not signal.SIG_IGN:
             signal.signal(number, _interrupt)

@@ -83,7 +83,7 @@ def human_duration(seconds: float) -> str:
     minutes, hours = whole // 60, int(seconds / 3600 + 0.5)
     if whole < 1:
         return "Less than a second"
-    for limit, text in (
+    for applies, text in (
         (whole == 1, "1 second"),
         (whole < 60, f"{whole} seconds"),
         (minutes == 1, "About a minute"),
@@ -94,7 +94,7 @@ def human_duration(seconds: float) -> str:
         (hours < 24 * 60, f"{hours // 24 // 7} weeks"),
         (hours < 24 * 365 * 2, f"{hours // 24 // 30} months"),
     ):
-        if limit:
+        if applies:
             return text
     return f"{int(seconds / 3600) // 24 // 365} years"
 

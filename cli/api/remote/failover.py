@@ -178,17 +178,17 @@ class Failover:
         self._checker = None
 
     def _manager_at(self, url: str) -> KnownManager:
-        return next((each for each in self._known.managers if each.url == url), KnownManager(url))
+        return next((manager for manager in self._known.managers if manager.url == url), KnownManager(url))
 
     def _candidates(self) -> list[KnownManager]:
         """Returns the managers to try, each URL once: the current manager, the known managers, and the context's
         own host.
         """
-        urls = (self.url, *(each.url for each in self._known.managers), self._endpoint.url)
+        urls = (self.url, *(manager.url for manager in self._known.managers), self._endpoint.url)
         return [self._manager_at(url) for url in dict.fromkeys(urls)]
 
     def _new_transport(self, url: str) -> Remote:
-        has_others = any(each.url != url for each in self._known.managers)
+        has_others = any(manager.url != url for manager in self._known.managers)
         limit = {"connect_timeout_s": _CONNECT_TIMEOUT_S} if has_others else {}
         if url.startswith("ssh://"):
             return SshTransport(url, like=self._endpoint.url, **limit)
@@ -225,7 +225,7 @@ class Failover:
             for attempt in race.attempts:
                 if unused := attempt.take():
                     unused.close()
-            self._use(best or self._own_host(race.attempts), race.attempts[0])
+            self._use(best or self._fall_back_to_own_host(race.attempts), race.attempts[0])
         except OSError as exc:
             self._failure = exc
             raise
@@ -236,7 +236,7 @@ class Failover:
             probe.stream.settimeout(timeout_s)
         return probe
 
-    def _own_host(self, attempts: list[Attempt]) -> Attempt:
+    def _fall_back_to_own_host(self, attempts: list[Attempt]) -> Attempt:
         """Returns the attempt on the context's own host, as the fallback when no attempt has found a manager of
         the swarm. Raises OSError if that host cannot stand in, for example because it is unreachable too.
 
@@ -247,17 +247,17 @@ class Failover:
         own = latest[self._endpoint.url]
         if len(latest) == 1 and isinstance(own.error, OSError):
             raise own.error
-        is_complete = all(each.outcome is not AttemptOutcome.UNREACHABLE for each in latest.values())
+        is_complete = all(attempt.outcome is not AttemptOutcome.UNREACHABLE for attempt in latest.values())
         if own.outcome is AttemptOutcome.NO_MANAGER and (is_complete or own.manager.url == self.url):
             return own
         is_gone = all(
-            each.outcome is AttemptOutcome.OTHER_SWARM or isinstance(each.error, NoLongerManager)
-            for each in latest.values()
+            attempt.outcome is AttemptOutcome.OTHER_SWARM or isinstance(attempt.error, NoLongerManager)
+            for attempt in latest.values()
         )
         if own.outcome is AttemptOutcome.OTHER_SWARM and is_gone:
             self._store(KnownSwarm())
             return own
-        reasons = "; ".join(f"{_named(url)}: {_reason(each)}" for url, each in latest.items())
+        reasons = "; ".join(f"{_short_url(url)}: {_reason(attempt)}" for url, attempt in latest.items())
         remedy = ". For that swarm, create a new context" if own.outcome is AttemptOutcome.OTHER_SWARM else ""
         raise NoManager(f"Cannot connect to any manager of context {self._endpoint.context}: {reasons}{remedy}")
 
@@ -266,7 +266,7 @@ class Failover:
         If the manager changes, warns with the reason why the ``first`` attempt has failed.
         """
         if chosen.manager.url != self.url:
-            old, new = _named(self.url), _named(chosen.manager.url)
+            old, new = _short_url(self.url), _short_url(chosen.manager.url)
             text = f"WARNING: cannot use {old}: {_reason(first)}. Switching to {new}"
             print(escaped(text), file=sys.stderr, flush=True)
         self.url, self._transport, self._is_chosen = chosen.manager.url, chosen.transport, True
@@ -277,7 +277,7 @@ class Failover:
             self._store(self._known._replace(current=self.url))
 
 
-def _named(url: str) -> str:
+def _short_url(url: str) -> str:
     """Returns a manager's URL for messages, without the socket's path, which is the same for all managers."""
     return "/".join(url.split("/")[:3])
 
@@ -322,12 +322,14 @@ class FailoverConnection(RawIOBase):
     def readinto(self, buffer: Any) -> int:
         if self._probe is None:
             raise ConnectionClosed
-        is_watched = self._is_reading() and self._failover.has_alternatives
-        data = self._watched(self._probe, len(buffer)) if is_watched else self._probe.answers.read1(len(buffer))
+        if self._is_reading() and self._failover.has_alternatives:
+            data = self._read_watching_manager(self._probe, len(buffer))
+        else:
+            data = self._probe.answers.read1(len(buffer))
         buffer[: len(data)] = data
         return len(data)
 
-    def _watched(self, probe: ManagerProbe, size: int) -> bytes:
+    def _read_watching_manager(self, probe: ManagerProbe, size: int) -> bytes:
         """Reads up to ``size`` bytes, and checks the manager whenever no data comes for a while. Raises
         ConnectionFailed if the check has replaced the manager.
 

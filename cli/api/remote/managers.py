@@ -34,10 +34,13 @@ def managers_of(
     entries so far.
     """
     model = next((node for node in nodes if node["ID"] == reached.node_id), None)
+    kept = [own, reached]
+    if not model:
+        # A manager that was just demoted no longer shows which kind of address works, so the known URLs stay.
+        kept += known
     found: dict[str, KnownManager] = {}
     for node in sorted(nodes, key=_hostname):
-        # A manager that was just demoted no longer shows which kind of address works.
-        urls = [each.url for each in (own, reached, *(() if model else known)) if each.node_id == node["ID"]]
+        urls = [entry.url for entry in kept if entry.node_id == node["ID"]]
         for url in urls or _urls(node, reached.url, resolved, model):
             with suppress(CliError):  # labels and hostnames can be any text
                 parse_address(url)
@@ -51,11 +54,11 @@ def _urls(node: Node, model_url: str, resolved: Address, model: Node | None) -> 
     """
     scheme, _, rest = model_url.partition("://")
     destination, slash, path = rest.partition("/")
-    if scheme == "ssh" and _label(node):
-        yield f"ssh://{_label(node)}{slash}{path}"
+    if scheme == "ssh" and _ssh_label(node):
+        yield f"ssh://{_ssh_label(node)}{slash}{path}"
         # The label suffices if the model's label is the destination that works. Otherwise somebody else wrote the
         # labels, with other aliases or another user.
-        if model is not None and _label(model) == destination:
+        if model is not None and _ssh_label(model) == destination:
             return
 
     def url(like: Address, host: str) -> str:
@@ -69,7 +72,8 @@ def _urls(node: Node, model_url: str, resolved: Address, model: Node | None) -> 
     is_inside = model is not None and resolved.host == _addr(model) and not is_public
     public = [] if is_inside else _public_addrs(node)[:1]
     # A name does not tell whether it leads to a public address or into the hosts' network.
-    for addr in public if is_public and public else (*public, _addr(node)):
+    addrs = public if is_public and public else [*public, _addr(node)]
+    for addr in addrs:
         yield url(resolved, addr)
 
 
@@ -77,7 +81,7 @@ def _hostname(node: Node) -> str:
     return str(node["Description"]["Hostname"])
 
 
-def _label(node: Node) -> str:
+def _ssh_label(node: Node) -> str:
     """Returns the SSH destination with which the node was added; empty if it has no such label."""
     return str((node["Spec"].get("Labels") or {}).get(SSH_LABEL, ""))
 

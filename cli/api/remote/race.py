@@ -80,7 +80,8 @@ class Attempt:
 
     def _examine(self) -> AttemptOutcome:
         # Node IDs are random, so a list that has the known one is from the same swarm.
-        if not (self.manager.node_id and self._connect(with_ids=False)) and not self._connect(with_ids=True):
+        is_recognized = bool(self.manager.node_id) and self._connect(with_ids=False)
+        if not is_recognized and not self._connect(with_ids=True):
             self.error = Refused("it is in another swarm")
             return AttemptOutcome.OTHER_SWARM
         return AttemptOutcome.READY if self.report.has_leader else AttemptOutcome.LEADERLESS
@@ -145,7 +146,8 @@ class Race:
             return ready
         if prompts is Prompts.NEVER or (prompts is Prompts.FIRST and first in self._pending):
             return self._leaderless
-        for failed in self.attempts[prompts is Prompts.FIRST :]:
+        unprompted = self.attempts[1:] if prompts is Prompts.FIRST else self.attempts[:]
+        for failed in unprompted:
             if isinstance(failed.error, LoginFailed):
                 self._pending.clear()
                 self._start(failed.manager, may_prompt=True)

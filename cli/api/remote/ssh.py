@@ -92,7 +92,7 @@ class SshTransport:
         #: The temporary directory with the shared connection's control socket; empty if the user's configuration
         #: has its own.
         self._directory = ""
-        self._sessions: list[_Session] = []
+        self._sessions: list[_SshSession] = []
         self._open.add(self)
         self._replace_handlers(signal.SIG_DFL, self._die)
 
@@ -133,7 +133,7 @@ class SshTransport:
                 self._sessions.remove(ended)
             try:
                 self._options = self._options or self._choose_options()
-                session = _Session([*self._options, *self._destination, command], may_prompt=self.may_prompt)
+                session = _SshSession([*self._options, *self._destination, command], may_prompt=self.may_prompt)
             except OSError as exc:
                 raise ConnectionFailed(f"cannot run ssh: {exc.strerror}. Is OpenSSH's client installed?") from exc
             self._sessions.append(session)
@@ -193,7 +193,7 @@ class SshTransport:
             shutil.rmtree(self._directory, ignore_errors=True)
 
 
-class _Session(RawIOBase):
+class _SshSession(RawIOBase):
     """One ``ssh`` process, used like a socket through its standard input and output. Both are socket pairs instead
     of pipes, because sockets have timeouts.
     """
@@ -266,8 +266,8 @@ class _Session(RawIOBase):
         """Closes the session's sockets and its file of errors. ssh then exits by itself, unless the remote side
         hangs.
         """
-        for each in (self._input, self._output, self._errors):
-            each.close()
+        for stream in (self._input, self._output, self._errors):
+            stream.close()
         super().close()
 
     def stop(self, grace_s: float) -> None:

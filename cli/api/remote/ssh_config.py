@@ -12,7 +12,12 @@ from pyswarm.cli.api.remote.address import Address, parse_address
 def destination_arguments(address: Address) -> list[str]:
     """Returns the arguments that give ssh the user, port and host. They come last before the remote command."""
     user, host, port, _ = address
-    return [*(["-l", user] if user else []), *(["-p", str(port)] if port else []), "--", host]
+    arguments = []
+    if user:
+        arguments += ["-l", user]
+    if port:
+        arguments += ["-p", str(port)]
+    return [*arguments, "--", host]
 
 
 def run_ssh(*arguments: str) -> str:

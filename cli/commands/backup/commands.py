@@ -98,25 +98,39 @@ def restore(client: Client, source: str, name: str, node: str, replace: bool, de
     elif detach:
         raise UsageError("--detach needs a backup: an archive is sent by this command")
     else:
-        with transfer.archive_reader(source) as read:
-            if not (start := read(HEADER_BYTES)):
-                raise CliError(f"{source} is empty")
-            archived = read_header(start)
-            if archived is not None and archived.size_bytes and not replace:
-                settings = {"size": str(archived.size_bytes), "fs": archived.filesystem, **settings}
-            finished = transfer.upload(client, client.post(path, settings, **query), start, read)
+        finished = _restore_archive(client, source, path, settings, query, replace=replace)
     if finished is None or not (result := finished["Result"]):
         return
     if finished["Kind"] == "replacement":
-        way_back = command_line("pyswarm volume restore --replace", result, finished["Name"])
-        removal = "delete it on that host" if is_path(name) else command_line("pyswarm volume rm", result)
-        notice = (
-            f"The replaced data is kept as volume {result}.",
-            f"  Bring it back: {way_back}",
-            f"  Remove it:     {removal}",
-        )
-        print(*map(escaped, notice), sep="\n", file=sys.stderr)
+        _print_kept_data(result, finished["Name"], is_host_path=is_path(name))
     emit(result)
+
+
+def _restore_archive(
+    client: Client, source: str, path: str, settings: dict[str, Any], query: dict[str, str], *, replace: bool
+) -> Any:
+    """Starts a restore at the API's ``path``, uploads the tar archive ``source`` to it, and returns the finished
+    operation. A new volume gets the size and file system in the archive's header, unless ``settings`` has others.
+    """
+    with transfer.archive_reader(source) as read:
+        if not (start := read(HEADER_BYTES)):
+            raise CliError(f"{source} is empty")
+        archived = read_header(start)
+        if archived is not None and archived.size_bytes and not replace:
+            settings = {"size": str(archived.size_bytes), "fs": archived.filesystem, **settings}
+        return transfer.upload(client, client.post(path, settings, **query), start, read)
+
+
+def _print_kept_data(kept: str, volume: str, *, is_host_path: bool) -> None:
+    """Tells the user that the replaced data of ``volume`` is kept as ``kept``, and how to restore or remove it."""
+    way_back = command_line("pyswarm volume restore --replace", kept, volume)
+    removal = "delete it on that host" if is_host_path else command_line("pyswarm volume rm", kept)
+    notice = (
+        f"The replaced data is kept as volume {kept}.",
+        f"  Bring it back: {way_back}",
+        f"  Remove it:     {removal}",
+    )
+    print(*map(escaped, notice), sep="\n", file=sys.stderr)
 
 
 def _confirm_if_in_set(client: Client, node: str, name: str, *, force: bool) -> None:
@@ -178,14 +192,17 @@ def _row(backup: Any, now: datetime) -> Row:
         "Created": ago(backup["CreatedAt"], now),
         "Size": human_bytes(backup["SizeBytes"]),
         "Added": human_bytes(backup["AddedBytes"]),
-        "Trigger": "schedule"
-        if backup["Scheduled"]
-        else "deployment"
-        if backup.get("ForDeployment")
-        else "manual",
+        "Trigger": _trigger(backup),
         "State": backup.get("State", "good"),
         "Verified": ago(backup["VerifiedAt"], now) if backup["VerifiedAt"] else "",
     }
+
+
+def _trigger(backup: Any) -> str:
+    """Returns what has caused a backup: ``schedule``, ``deployment`` or ``manual``."""
+    if backup["Scheduled"]:
+        return "schedule"
+    return "deployment" if backup.get("ForDeployment") else "manual"
 
 
 @command("verify", "pyswarm backup verify 3mfq0c8kx1ab")

@@ -28,7 +28,9 @@ def recover(client: Client, lost: tuple[str, ...], node: str, consistent: bool, 
     What was written after a volume's backup is lost. Volumes that one task writes are restored from their newest
     common backup set.
     """
-    query = [("node", node), *(("lost", ref) for ref in lost), *([("consistent", "1")] if consistent else [])]
+    query = [("node", node), *(("lost", ref) for ref in lost)]
+    if consistent:
+        query.append(("consistent", "1"))
     plan = client.request("GET", "/pyswarm/swarm/recovery", query)
     if not plan["Nodes"]:
         emit("No node is lost.")
@@ -58,12 +60,12 @@ def _show(plan: dict[str, Any]) -> None:
     if not plan["Volumes"]:
         return
     now = datetime.now(UTC)
-    rows = [
-        (volume["Name"], "", f"none: {volume['Problem']}")
-        if volume["Problem"]
-        else (volume["Name"], ago(volume["BackupAt"], now), volume["Hostname"])
-        for volume in plan["Volumes"]
-    ]
+    rows = []
+    for volume in plan["Volumes"]:
+        if volume["Problem"]:
+            rows.append((volume["Name"], "", f"none: {volume['Problem']}"))
+        else:
+            rows.append((volume["Name"], ago(volume["BackupAt"], now), volume["Hostname"]))
     emit(table([("VOLUME", "BACKUP", "NEW HOST"), *rows]))
     emit("What was written after these backups is lost.")
     if mixed := [volume["Name"] for volume in plan["Volumes"] if volume.get("IsMixed")]:

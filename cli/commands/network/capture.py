@@ -40,7 +40,7 @@ _BUFFER_BYTES = 8 << 20
 #: The longest single wait for a frame, as a socket's timeout cannot exceed some weeks.
 _LONGEST_WAIT_S = 3600.0
 #: The least time between two reads of the names. They are read again when a frame has an unknown address.
-_NAMES_AGAIN_S = 2.0
+_NAMES_REFRESH_S = 2.0
 _PIP = command_line("", sys.executable, option("-m", "pip"))
 _INSTALL = f"decoding frames needs scapy, which is not installed here: {_PIP} install scapy"
 
@@ -88,7 +88,7 @@ def capture(client: Client, network: str, count: int | None, timeout_s: float | 
         )
     started = time.monotonic()
     taking = contextlib.nullcontext(names.show) if path is None else _pcap(path)
-    with _listening(names) as sock, taking as take:
+    with _open_capture_socket(names) as sock, taking as take:
         where = names.device or "any device"
         _say(f"listening on {where} for VNI {names.vni} ({names.name}), end with Ctrl-C")
         if not names.here:
@@ -138,7 +138,7 @@ def _pcap(path: str) -> Iterator[Callable[[bytes, int], bool]]:
         raise CliError(f"cannot write {path}: {exc.strerror}") from exc
 
 
-def _listening(names: "NetworkNames") -> socket.socket:
+def _open_capture_socket(names: "NetworkNames") -> socket.socket:
     """Returns a raw socket that receives the network's frames. The socket receives nothing before its filter is
     attached.
     """
@@ -177,21 +177,21 @@ def frames(sock: socket.socket, until: float | None) -> Iterator[tuple[int, byte
     while until is None or time.monotonic() < until:
         sock.settimeout(None if until is None else min(max(0.001, until - time.monotonic()), _LONGEST_WAIT_S))
         try:
-            frame, beside, _, _ = sock.recvmsg(MAX_FRAME_BYTES, socket.CMSG_SPACE(_TIMESPEC.size))
+            frame, ancillary, _, _ = sock.recvmsg(MAX_FRAME_BYTES, socket.CMSG_SPACE(_TIMESPEC.size))
         except TimeoutError:
             continue
         except OSError as exc:
             raise CliError(f"cannot listen any more: {exc.strerror}") from exc
         # Processors that handle frames at the same time may deliver them slightly out of order.
-        latest_ns = max(latest_ns, seen_at_ns(beside))
+        latest_ns = max(latest_ns, seen_at_ns(ancillary))
         yield latest_ns, frame
 
 
-def seen_at_ns(beside: Iterable[tuple[int, int, bytes]]) -> int:
+def seen_at_ns(ancillary: Iterable[tuple[int, int, bytes]]) -> int:
     """Returns when the kernel received a frame, in nanoseconds since 1970, from the ancillary data of ``recvmsg``.
     Returns the present time if the data has no timestamp.
     """
-    for level, kind, data in beside:
+    for level, kind, data in ancillary:
         if (level, kind) == (socket.SOL_SOCKET, _SO_TIMESTAMPNS) and len(data) >= _TIMESPEC.size:
             seconds, nanoseconds = _TIMESPEC.unpack_from(data)
             return int(seconds * 10**9 + nanoseconds)
@@ -241,7 +241,7 @@ class NetworkNames:
         unknown = not all(
             decoded[side] in self._by_addr or decoded[f"{side}_mac"] in self._by_mac for side in ("src", "dst")
         )
-        if unknown and time.monotonic() - self._read_at > _NAMES_AGAIN_S:
+        if unknown and time.monotonic() - self._read_at > _NAMES_REFRESH_S:
             with contextlib.suppress(CliError):  # without the daemon, the known names are still used
                 self._read()
         for end, side in (("from", "src"), ("to", "dst")):

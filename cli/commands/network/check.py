@@ -52,11 +52,12 @@ def _transports(probe: Any) -> list[str]:
     """Returns the names of the transports that worked in a probe of another host, each with the path's MTU if that
     is too small. Managers before release 0.3 report no transports.
     """
-    return [
-        each["Name"] + (f" (MTU {each['PathMtu']})" if each["PathMtu"] < each["Mtu"] else "")
-        for each in probe.get("Transports", ())
-        if each["Ok"]
-    ]
+    working = []
+    for transport in probe.get("Transports", ()):
+        if transport["Ok"]:
+            mtu = f" (MTU {transport['PathMtu']})" if transport["PathMtu"] < transport["Mtu"] else ""
+            working.append(transport["Name"] + mtu)
+    return working
 
 
 def matrix(found: Any) -> list[list[str]]:
@@ -92,7 +93,8 @@ def _summaries(found: Any) -> list[list[str]]:
     rows = [["FROM", "REACHES", "SLOWEST", "NOT"]]
     for node in nodes:
         good = [probe for probe in node["Reached"] if probe["Ok"]]
-        bad = [f"{names.get(w['NodeID'], w['NodeID'])} ({w['Error']})" for w in node["Reached"] if not w["Ok"]]
+        failed = [probe for probe in node["Reached"] if not probe["Ok"]]
+        bad = [f"{names.get(probe['NodeID'], probe['NodeID'])} ({probe['Error']})" for probe in failed]
         slowest = max(good, key=lambda probe: probe["RttMs"], default=None)
         rows.append(
             [
@@ -147,26 +149,26 @@ def report_lines(found: Any) -> list[str]:
     # In a large swarm, one narrow path gives all other hosts the same finding.
     groups: dict[tuple[str, tuple[str, ...]], list[str]] = {}
     for node in nodes:
-        if said := tuple(_findings_of(node)):
-            groups.setdefault((node["NodeID"] if is_small else "", said), []).append(node["Hostname"])
-    for (_, said), hostnames in groups.items():
-        lines += ["", f"{abridged(hostnames)}:", *(f"  {text}" for text in said)]
+        if findings := tuple(_findings_of(node)):
+            groups.setdefault((node["NodeID"] if is_small else "", findings), []).append(node["Hostname"])
+    for (_, findings), hostnames in groups.items():
+        lines += ["", f"{abridged(hostnames)}:", *(f"  {text}" for text in findings)]
     return lines
 
 
 def _findings_of(node: Any) -> list[str]:
     if node["Error"]:
         return [f"did not answer: {node['Error']}"]
-    said = []
+    lines = []
     for finding in node["Findings"]:
         network = f" ({finding['Network']})" if finding["Network"] else ""
         text = f"{finding['Kind']} {finding['What']}{network}: {finding['Text']}"
-        said.append(
+        lines.append(
             f"repaired {_ago(finding['AgeSeconds'])}: {text}" if finding["Repaired"] else f"BROKEN: {text}"
         )
     if node["More"]:
-        said.append(f"and {node['More']} more")
-    return said
+        lines.append(f"and {node['More']} more")
+    return lines
 
 
 def _ago(age_s: float) -> str:

@@ -99,10 +99,10 @@ def _wait(client: Client, plan: Any, operation: Any) -> None:
     ended = wait_ended(client, operation)
     if ended["State"] == "cancelled":
         raise CliError(f"the failover of {plan['Hostname']} was cancelled: run it again to do the rest")
-    stuck = {each["Name"] for each in plan["Services"] if each["Outcome"] == "blocked"}
+    stuck = {service["Name"] for service in plan["Services"] if service["Outcome"] == "blocked"}
     if ended["State"] == "failed":
         # The services whose volumes are still to be moved would be waited for in vain.
-        stuck |= {each["Name"] for each in _plan(client, plan["NodeID"])["Services"] if each["Volumes"]}
+        stuck |= {service["Name"] for service in _plan(client, plan["NodeID"])["Services"] if service["Volumes"]}
     errors = wait_until_settled(client, [name for name in ended.get("Result", "").split() if name not in stuck])
     if ended["State"] == "failed":
         errors.append(f"Error: the failover of {plan['Hostname']} is incomplete: {ended['Error']}")

@@ -44,19 +44,19 @@ def change_node(client: Client, ref: str, change: Callable[[NodeSpec], bool]) ->
 
 def _change_role(client: Client, refs: Sequence[str], role: str, done: str) -> None:
     def change(ref: str) -> str:
-        said = f"Node {ref} is already a {role}."
+        message = f"Node {ref} is already a {role}."
 
         def put(spec: NodeSpec) -> bool:
-            nonlocal said
+            nonlocal message
             if spec["Role"] == role:
                 return False
-            spec["Role"], said = role, done.format(ref)
+            spec["Role"], message = role, done.format(ref)
             return True
 
         before = change_node(client, ref, put)
         if role == "manager":
             wait_until_manager(client, before, ref)
-        return said
+        return message
 
     each(refs, change)
 

@@ -136,9 +136,11 @@ def _version_lines(obj: SecretOrConfig) -> list[str]:
     """
     versions = (obj.get("Pyswarm") or {}).get("Versions") or ()
     lines = ["Versions:"] if versions else []
-    for one in versions:
-        lines.append(f" {one['Number']}\t{shown_time(one['CreatedAt'])}\t{' '.join(one['Services']) or '-'}")
-        lines += [f"  {left['Service']} went back: {left['Why'] or 'by request'}" for left in one["Left"]]
+    for version in versions:
+        lines.append(
+            f" {version['Number']}\t{shown_time(version['CreatedAt'])}\t{' '.join(version['Services']) or '-'}"
+        )
+        lines += [f"  {left['Service']} went back: {left['Why'] or 'by request'}" for left in version["Left"]]
     return lines
 
 

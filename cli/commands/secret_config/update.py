@@ -107,8 +107,11 @@ def _wait_begun(client: Client, service_id: str, kind: str, file_id: str, number
             return
         found: SecretOrConfig = client.one(f"{kind}s", file_id)
         versions = (found.get("Pyswarm") or {}).get("Versions") or ()
-        left = {one["Service"] for version in versions if version["Number"] >= number for one in version["Left"]}
-        if service["Spec"]["Name"] in left:
+        rolled_back: set[str] = set()
+        for version in versions:
+            if version["Number"] >= number:
+                rolled_back.update(left["Service"] for left in version["Left"])
+        if service["Spec"]["Name"] in rolled_back:
             return
         time.sleep(_POLL_S)
     raise CliError(f"the service has not begun to use version {number}")
@@ -121,10 +124,10 @@ def _version_in(service: Service, kind: str, file_id: str) -> int | None:
     container = service["Spec"]["TaskTemplate"]["ContainerSpec"]
     references = {
         "secret": [
-            (one["SecretID"], one["SecretName"], newest_version(one)) for one in container.get("Secrets") or ()
+            (ref["SecretID"], ref["SecretName"], newest_version(ref)) for ref in container.get("Secrets") or ()
         ],
         "config": [
-            (one["ConfigID"], one["ConfigName"], newest_version(one)) for one in container.get("Configs") or ()
+            (ref["ConfigID"], ref["ConfigName"], newest_version(ref)) for ref in container.get("Configs") or ()
         ],
     }
     for referenced_id, name, version in references[kind]:

@@ -120,10 +120,10 @@ def copy_into(
     if source != "-" and not os.path.lexists(source):
         raise CliError(f"no such file or directory: {source}")
 
-    def copy(own: Client, task: RunningTask) -> None:
-        is_folder, mounts = files.there(own, task), files.tmpfs_mounts(own, task)
+    def copy(task_client: Client, task: RunningTask) -> None:
+        is_folder, mounts = files.there(task_client, task), files.tmpfs_mounts(task_client, task)
         # This is checked first, as the engine would report a directory on a tmpfs as missing.
-        mounts.check_write(files.resolved(own, task, target))
+        mounts.check_write(files.resolved(task_client, task, target))
         if source == "-":
             if not is_folder(target):
                 raise CliError(f"an archive needs a directory to be unpacked in: {target}")
@@ -132,7 +132,7 @@ def copy_into(
             _, content_only = files.split_name(source)
             destination = files.target_of(target, is_folder, os.path.isdir(source), content_only)
             destination = destination._replace(name=destination.name or link_name)
-        directory = files.resolved(own, task, destination.folder)
+        directory = files.resolved(task_client, task, destination.folder)
 
         def check(name: str) -> None:
             mounts.check_write(posixpath.join(directory, name))
@@ -144,7 +144,7 @@ def copy_into(
                 files.pack(source, destination, send, keep_owner=keep_owner, check=check)
 
         query = {"path": destination.folder, "noOverwriteDirNonDir": "true"}
-        own.upload(f"/containers/{quote(task.container)}/archive", query, write)
+        task_client.upload(f"/containers/{quote(task.container)}/archive", query, write)
 
     _, errors = ask_each(client, tasks, copy)
     fail_with(errors)

@@ -100,10 +100,10 @@ def execute(
         attach(client, exec_id, with_input=interactive, with_tty=tty)
     except KeyboardInterrupt:
         raise RemoteExit(130) from None
-    _end(client, exec_id, may_detach=interactive and tty)
+    _check_exit(client, exec_id, may_detach=interactive and tty)
 
 
-def _end(client: Client, exec_id: str, *, may_detach: bool) -> None:
+def _check_exit(client: Client, exec_id: str, *, may_detach: bool) -> None:
     """Finds out how the process has ended, once its output has ended, and raises RemoteExit if its exit code is
     not 0.
 

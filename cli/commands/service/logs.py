@@ -69,7 +69,7 @@ def logs(
             write_bytes(sys.stdout, data)
         return
     width = _width(kind, found)
-    names = _Names(
+    names = _PrefixNames(
         Client(client.host), width, resolve=not no_resolve, task_ids=not no_task_ids, trunc=not no_trunc
     )
 
@@ -104,7 +104,7 @@ def _slot(task: Task) -> str:
     return slot if is_number(slot) else "0"
 
 
-class _Names:
+class _PrefixNames:
     """Builds the prefixes of log lines, such as ``web.1.<id>@h2``, and caches the names of services and nodes."""
 
     def __init__(self, client: Client, width: int, *, resolve: bool, task_ids: bool, trunc: bool) -> None:

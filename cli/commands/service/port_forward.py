@@ -41,7 +41,9 @@ class Ports(NamedTuple):
 def parse_ports(text: str) -> Ports:
     """Parses ``5432``, ``15432:5432`` or ``:5432`` into a local and a remote port. Raises ValueError."""
     local, has_local, remote = text.removesuffix("/tcp").rpartition(":")
-    numbers = ((local or "0") if has_local else remote, remote)
+    if not has_local:
+        local = remote
+    numbers = (local or "0", remote)
     if not all(is_number(number) and int(number) < 1 << 16 for number in numbers) or not int(remote):
         raise ValueError("write PORT or LOCAL_PORT:PORT, from 1 to 65535; only TCP on loopback is forwarded")
     return Ports(*map(int, numbers))
@@ -68,7 +70,10 @@ def port_forward(client: Client, target: str, ports: tuple[Ports, ...]) -> None:
     forwarder = Forwarder(client.host, target, task)
     with ExitStack() as stack, suppress(KeyboardInterrupt):
         selector = stack.enter_context(selectors.DefaultSelector())
-        listeners = [(stack.enter_context(sock), each.remote) for each in ports for sock in _listen(each)]
+        listeners: list[tuple[socket.socket, int]] = []
+        for pair in ports:
+            for sock in _listen(pair):
+                listeners.append((stack.enter_context(sock), pair.remote))
         for listener, remote in listeners:
             selector.register(listener, selectors.EVENT_READ, (listener, remote))
             addr, port = listener.getsockname()[:2]

@@ -55,7 +55,8 @@ def pretty_service(service: Service, networks: dict[str, str]) -> list[str]:
     lines += _log_driver(template.get("LogDriver"))
     lines += _resources(template.get("Resources") or {})
     attached = [networks.get(n["Target"], n["Target"]) for n in template.get("Networks") or []]
-    lines += [f"Networks: {' '.join(attached)}"] if attached else []
+    if attached:
+        lines.append(f"Networks: {' '.join(attached)}")
     lines.append(f"Endpoint Mode:\t{(spec.get('EndpointSpec') or {}).get('Mode', 'vip')}")
     lines += pretty_ports(service)
     lines += _healthcheck(container.get("Healthcheck"))
@@ -141,17 +142,27 @@ def _container(container: ContainerSpec) -> list[str]:
         lines.append(f" Init:\t\t{str(container['Init']).lower()}")
     if container.get("User"):
         lines.append(f" User: {container['User']}")
-    added, dropped = container.get("CapabilityAdd"), container.get("CapabilityDrop")
-    lines += ["Capabilities:"] if added or dropped else []
-    lines += [f" Add: {', '.join(added)}"] if added else []
-    lines += [f" Drop: {', '.join(dropped)}"] if dropped else []
+    lines += _capabilities(container)
     if container.get("Sysctls"):
         lines += ["SysCtls:", *_pairs(container["Sysctls"], ": ")]
     if container.get("Ulimits"):
         limits = [f" {u['Name']}: {u.get('Soft', 0)}:{u.get('Hard', 0)}" for u in container["Ulimits"]]
         lines += ["Ulimits:", *limits]
+    return lines + _mounts(container)
+
+
+def _capabilities(container: ContainerSpec) -> list[str]:
+    lines = []
+    if added := container.get("CapabilityAdd"):
+        lines.append(f" Add: {', '.join(added)}")
+    if dropped := container.get("CapabilityDrop"):
+        lines.append(f" Drop: {', '.join(dropped)}")
+    return ["Capabilities:", *lines] if lines else []
+
+
+def _mounts(container: ContainerSpec) -> list[str]:
     mounts = container.get("Mounts") or []
-    lines += ["Mounts:"] if mounts else []
+    lines = ["Mounts:"] if mounts else []
     for mount in mounts:
         lines += [
             f" Target:\t{mount.get('Target', '')}",
@@ -163,8 +174,8 @@ def _container(container: ContainerSpec) -> list[str]:
 
 
 def _files(container: ContainerSpec) -> list[str]:
-    configs = [(one["ConfigName"], one) for one in container.get("Configs") or []]
-    secrets = [(one["SecretName"], one) for one in container.get("Secrets") or []]
+    configs = [(ref["ConfigName"], ref) for ref in container.get("Configs") or []]
+    secrets = [(ref["SecretName"], ref) for ref in container.get("Secrets") or []]
     return _references("Configs", configs) + _references("Secrets", secrets)
 
 
@@ -180,9 +191,12 @@ def _references(title: str, named: Sequence[tuple[str, ConfigReference | SecretR
 def _log_driver(driver: Driver | None) -> list[str]:
     if driver is None:
         return []
-    lines = ["Log Driver:", *([f" Name:\t\t{driver['Name']}"] if driver.get("Name") else [])]
-    options = driver.get("Options") or {}
-    return [*lines, *([" LogOpts:", *(f" {line}" for line in _pairs(options, ":       "))] if options else [])]
+    lines = ["Log Driver:"]
+    if driver.get("Name"):
+        lines.append(f" Name:\t\t{driver['Name']}")
+    if options := driver.get("Options"):
+        lines += [" LogOpts:", *(f" {line}" for line in _pairs(options, ":       "))]
+    return lines
 
 
 def _resources(resources: ResourceRequirements) -> list[str]:
@@ -221,8 +235,9 @@ def _healthcheck(check: HealthConfig | None) -> list[str]:
         f"  StartPeriod =\t{go_duration(check.get('StartPeriod', 0))}",
         f"  Timeout =\t{go_duration(check.get('Timeout', 0))}",
     ]
-    tests = check.get("Test") or []
-    return [*lines, *(["  Tests:", *(f"\t Test = {test}" for test in tests)] if tests else [])]
+    if tests := check.get("Test"):
+        lines += ["  Tests:", *(f"\t Test = {test}" for test in tests)]
+    return lines
 
 
 def _extras(extras: ServiceExtras) -> list[str]:

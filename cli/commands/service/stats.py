@@ -39,7 +39,7 @@ def stats(client: Client, targets: tuple[str, ...], form: str | None, no_stream:
     def show(rows: list[Row]) -> None:
         list_rows(rows, COLUMNS, form, [name for name in COLUMNS if name != "Container"])
 
-    follow_stats(client, lambda: _wanted(client, targets), show, no_stream=no_stream)
+    follow_stats(client, lambda: _tasks_to_sample(client, targets), show, no_stream=no_stream)
 
 
 def follow_stats(
@@ -69,7 +69,7 @@ def follow_stats(
         time.sleep(max(0.0, began_s + _EVERY_S - time.monotonic()))
 
 
-def _wanted(client: Client, targets: tuple[str, ...]) -> list[RunningTask]:
+def _tasks_to_sample(client: Client, targets: tuple[str, ...]) -> list[RunningTask]:
     """Returns the tasks of the named services or tasks that are running now, or all running tasks if ``targets``
     is empty.
     """
@@ -89,7 +89,7 @@ def _row(task: RunningTask, nodes: dict[str, str], before: StatsSample | None, n
     limit = memory.get("limit", 0)
     used = used_memory(memory)
     networks = (now.stats.get("networks") or {}).values()
-    received, sent = (sum(each.get(field, 0) for each in networks) for field in ("rx_bytes", "tx_bytes"))
+    received, sent = (sum(network.get(field, 0) for network in networks) for field in ("rx_bytes", "tx_bytes"))
     read, written = (_block_bytes(now.stats, what) for what in ("read", "write"))
     name, node = task.shown(nodes)
     return {
@@ -129,7 +129,7 @@ def used_memory(memory: Any) -> int:
 
 def _block_bytes(stats: Any, what: str) -> int:
     entries = (stats.get("blkio_stats") or {}).get("io_service_bytes_recursive") or ()
-    return sum(each["value"] for each in entries if each["op"].lower() == what)
+    return sum(entry["value"] for entry in entries if entry["op"].lower() == what)
 
 
 def _decimal(size: float) -> str:

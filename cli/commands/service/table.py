@@ -54,7 +54,8 @@ def print_services(services: list[Service], quiet: bool, form: str | None) -> No
             }
         )
     # Without domains and schedules the table is Docker's, which scripts read.
-    shown = [column for column in _COLUMNS if column not in _OPTIONAL or any(row[column] for row in rows)]
+    unused = {column for column in _OPTIONAL if not any(row[column] for row in rows)}
+    shown = [column for column in _COLUMNS if column not in unused]
     list_rows(rows, _COLUMNS, form, shown)
 
 

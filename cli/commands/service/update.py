@@ -150,7 +150,7 @@ def not_there(spec: Spec, given: dict[str, Any]) -> list[str]:
     with Docker, such an item is not an error, so that scripts can remove a thing twice.
     """
     container = spec["TaskTemplate"]["ContainerSpec"]
-    there = {
+    present = {
         "secret": [reference["SecretName"] for reference in container.get("Secrets") or ()],
         "config": [reference["ConfigName"] for reference in container.get("Configs") or ()],
         "env": [text.partition("=")[0] for text in container.get("Env") or ()],
@@ -161,7 +161,7 @@ def not_there(spec: Spec, given: dict[str, Any]) -> list[str]:
     }
     missing = [
         f"{option} {name}"
-        for option, names in there.items()
+        for option, names in present.items()
         for name in given[f"{option.replace('-', '_')}_rm"]
         if name not in names
     ]

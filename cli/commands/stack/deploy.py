@@ -72,4 +72,4 @@ def deploy(
 
     ids = deployment.apply(deployment.check(wanted, contents, gone), request_of)
     if detach is False:
-        fail_with(wait_all_converged(client, {each: each for each in ids}, quiet))
+        fail_with(wait_all_converged(client, {service_id: service_id for service_id in ids}, quiet))

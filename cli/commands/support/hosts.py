@@ -99,7 +99,9 @@ def _chosen(nodes: list[Any], refs: Sequence[str]) -> list[Any]:
     for ref in refs:
         if not any(is_called(node, ref) for node in nodes):
             raise CliError(f"node {ref} not found")
-    return [node for node in nodes if not refs or any(is_called(node, ref) for ref in refs)]
+    if not refs:
+        return nodes
+    return [node for node in nodes if any(is_called(node, ref) for ref in refs)]
 
 
 def _hostname(node: Any) -> str:

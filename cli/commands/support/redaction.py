@@ -83,10 +83,11 @@ class Redactor:
             if value := _private_part(path, text):
                 return text.removesuffix(value) + REDACTED
             if not _OUTPUT_FIELDS.isdisjoint(path):
-                return text and REDACTED
+                return REDACTED if text else ""
             text = _PATTERNS.sub(REDACTED, text)
-            for value in () if _is_name(path) else quoted:
-                text = text.replace(value, REDACTED)
+            if not _is_name(path):
+                for value in quoted:
+                    text = text.replace(value, REDACTED)
             return text
 
         return _mapped(document, redacted)
@@ -126,17 +127,17 @@ def _texts(value: Any, path: _Path = ()) -> Iterator[tuple[_Path, str]]:
     if isinstance(value, str):
         yield path, value
     elif isinstance(value, dict):
-        for key, each in value.items():
-            yield from _texts(each, (*path, key))
+        for key, item in value.items():
+            yield from _texts(item, (*path, key))
     elif isinstance(value, list):
-        for each in value:
-            yield from _texts(each, path)
+        for item in value:
+            yield from _texts(item, path)
 
 
 def _mapped(value: Any, change: Callable[[_Path, str], str], path: _Path = ()) -> Any:
     """Returns a copy of a JSON value in which each string is replaced by ``change(path, string)``."""
     if isinstance(value, dict):
-        return {key: _mapped(each, change, (*path, key)) for key, each in value.items()}
+        return {key: _mapped(item, change, (*path, key)) for key, item in value.items()}
     if isinstance(value, list):
-        return [_mapped(each, change, path) for each in value]
+        return [_mapped(item, change, path) for item in value]
     return change(path, value) if isinstance(value, str) else value

@@ -71,7 +71,7 @@ def backup(client: Client, path: str, passphrase_file: str | None, keep: int | N
     if path == "-" and sys.stdout.isatty():
         raise UsageError("a backup cannot be written to a terminal: give a file, or use '|'")
     client.host.announce()
-    content = _locked(client, _received(client), passphrase_file)
+    content = _encrypted(client, _received(client), passphrase_file)
     if path == "-":
         try:
             sys.stdout.buffer.write(content)
@@ -86,14 +86,14 @@ def backup(client: Client, path: str, passphrase_file: str | None, keep: int | N
     try:
         write_file(target, content)
         if keep is not None:
-            for name in outdated([each.name for each in target.parent.iterdir()], target.name, keep):
+            for name in outdated([file.name for file in target.parent.iterdir()], target.name, keep):
                 (target.parent / name).unlink()
     except OSError as exc:
         raise CliError(f"cannot write {exc.filename or target}: {exc.strerror}") from exc
     emit(str(target))
 
 
-def _locked(client: Client, content: bytes, passphrase_file: str | None) -> bytes:
+def _encrypted(client: Client, content: bytes, passphrase_file: str | None) -> bytes:
     """Returns the backup encrypted with the passphrase in the file, or else with the swarm's unlock key. Returns
     it unchanged if there is neither.
     """
@@ -110,7 +110,7 @@ def _locked(client: Client, content: bytes, passphrase_file: str | None) -> byte
     return encrypt_backup(content, passphrase, "passphrase" if given else "unlock key", made_at_s)
 
 
-def _opened(content: bytes, name: str, passphrase_file: str | None) -> bytes:
+def _decrypted(content: bytes, name: str, passphrase_file: str | None) -> bytes:
     """Returns the backup decrypted, or unchanged if it is not encrypted. Prompts for the passphrase if no file was
     given. Raises CliError if the passphrase is missing or wrong.
     """
@@ -243,6 +243,6 @@ def _read_backup(path: str, passphrase_file: str | None) -> bytes:
         content = read_input(path, MAX_BACKUP_BYTES)
     except OSError as exc:
         raise CliError(f"cannot read {path}: {exc.strerror}") from exc
-    content = _opened(content, path, passphrase_file)
+    content = _decrypted(content, path, passphrase_file)
     _check(content, path)
     return content

@@ -107,7 +107,7 @@ def ca(client: Client, detach: bool, quiet: bool, rotate: bool, **given: Any) ->
                 raise UsageError(f"`--{name}` flag requires the `--rotate` flag to update the CA")
         _print_root(client.get("/swarm"))
         return
-    cert, key, external = _given(given["ca_cert"]), _given(given["ca_key"]), given["external_ca"]
+    cert, key, external = _pem_of_option(given["ca_cert"]), _pem_of_option(given["ca_key"]), given["external_ca"]
     if external and not cert:
         raise UsageError(
             "rotating to an external CA requires the `--ca-cert` flag to specify the external CA's cert - to add "
@@ -125,7 +125,7 @@ def ca(client: Client, detach: bool, quiet: bool, rotate: bool, **given: Any) ->
     if given["cert_expiry"]:
         config["NodeCertExpiry"] = given["cert_expiry"]
     if external:
-        config["ExternalCAs"] = [{**each, "CACert": cert} for each in external]
+        config["ExternalCAs"] = [{**authority, "CACert": cert} for authority in external]
     if cert or key:
         config |= {"SigningCACert": cert, "SigningCAKey": key}
     else:
@@ -135,7 +135,7 @@ def ca(client: Client, detach: bool, quiet: bool, rotate: bool, **given: Any) ->
         _print_root(client.get("/swarm"))
 
 
-def _given(path: str | None) -> str:
+def _pem_of_option(path: str | None) -> str:
     """Returns the text of the PEM file that an option names, or an empty string if the option was not given.
     Raises UsageError.
     """
@@ -168,9 +168,9 @@ def _wait_rotated(client: Client, display: Display) -> bool:
                     raise
             else:
                 answered_s = time.monotonic()
-                goes_on = bool(swarm.get("RootRotationInProgress"))
-                _show(swarm["TLSInfo"], nodes, goes_on, display)
-                if not goes_on:
+                is_rotating = bool(swarm.get("RootRotationInProgress"))
+                _show(swarm["TLSInfo"], nodes, is_rotating, display)
+                if not is_rotating:
                     return True
             time.sleep(_POLL_S)
     except KeyboardInterrupt:
@@ -179,13 +179,13 @@ def _wait_rotated(client: Client, display: Display) -> bool:
         return False
 
 
-def _show(wanted: TLSInfo, nodes: list[Node], goes_on: bool, display: Display) -> None:
+def _show(wanted: TLSInfo, nodes: list[Node], is_rotating: bool, display: Display) -> None:
     having = [(node, node["Description"].get("TLSInfo") or {}) for node in nodes]
     issuer = "CertIssuerSubject", "CertIssuerPublicKey"
     certified = sum(all(info.get(name) == wanted.get(name) for name in issuer) for _, info in having)
     behind = [node for node, info in having if info != wanted]
     display.set("rotated TLS certificates", f"{certified}/{len(nodes)} nodes")
-    display.set("rotated CA certificates", f"{0 if goes_on else len(nodes) - len(behind)}/{len(nodes)} nodes")
-    if behind and not goes_on:
+    display.set("rotated CA certificates", f"{0 if is_rotating else len(nodes) - len(behind)}/{len(nodes)} nodes")
+    if behind and not is_rotating:
         names = ", ".join(sorted(node["Description"]["Hostname"] for node in behind))
         display.say(f"Nodes that are down follow when they return: {names}")

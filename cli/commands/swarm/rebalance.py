@@ -40,13 +40,18 @@ def even_out(client: Client, *, dry_run: bool = False) -> None:
     moves = client.get("/pyswarm/rebalance")
     if not moves:
         emit("Nothing to move: the hosts are as even as data, placement rules and single workers allow")
-    elif dry_run:
+        return
+    if dry_run:
         rows = [[escaped(move[key]) for key in ("Name", "Source", "Target")] for move in moves]
         emit(table([["TASK", "FROM", "TO"], *rows]))
-    elif failed := [error for number in range(len(moves)) if (error := _try_move(client, moves, number))]:
+        return
+    failed = []
+    for number in range(len(moves)):
+        if error := _try_move(client, moves, number):
+            failed.append(error)
+    if failed:
         raise CliError(f"{len(failed)} of {len(moves)} moves failed; the first: {failed[0]}")
-    else:
-        emit(f"Moved {len(moves)} task{'s' * (len(moves) > 1)}")
+    emit(f"Moved {len(moves)} {'tasks' if len(moves) > 1 else 'task'}")
 
 
 def _try_move(client: Client, moves: list[Any], number: int) -> str:

@@ -39,7 +39,7 @@ _COLUMNS = {
 _DEFAULT = ("Driver", "Name", "Node", "UsedBy", "Size", "LastBackup", "Standby", "Copy")
 
 
-def _found(client: Client, **query: str) -> list[Volume]:
+def _fetch_volumes(client: Client, **query: str) -> list[Volume]:
     """Fetches the volumes that match the query, and prints the answer's warnings, such as those about nodes that
     did not answer.
     """
@@ -60,7 +60,9 @@ def _used_by(volume: Volume) -> str:
     if claims:
         return ", ".join(sorted(claims, key=natural))
     containers = len(extra["UsedBy"])
-    return f"{containers} container{'s' if containers > 1 else ''}" if containers else ""
+    if not containers:
+        return ""
+    return f"{containers} {'containers' if containers > 1 else 'container'}"
 
 
 def _size(volume: Volume) -> str:
@@ -99,7 +101,7 @@ def _standby(volume: Volume) -> str:
     return f"{standby['Hostname']} ({go_duration(standby['Age'] * 10**9)} old)"
 
 
-def _copy(volume: Volume) -> str:
+def _copies_elsewhere(volume: Volume) -> str:
     """Returns the COPY ELSEWHERE cell of a volume: the copies that would survive the loss of its host, or else
     "none" or "pending". It is empty if the swarm reports no protection status for the volume.
     """
@@ -115,7 +117,9 @@ def _note_host_paths(client: Client) -> None:
     with suppress(DaemonError):
         for service in client.listed("services", {}):
             kept = decode_paths((service["Spec"].get("Labels") or {}).get(PATHS_LABEL, ""))
-            for path in (one for one in writable_paths(service["Spec"]) if normalized(one) not in kept):
+            for path in writable_paths(service["Spec"]):
+                if normalized(path) in kept:
+                    continue
                 what = f"the host path {path} of service {service['Spec']['Name']} has no copy on another host"
                 click.echo(escaped(f"NOTICE: {what}"), err=True)
 
@@ -136,7 +140,7 @@ def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) 
     """List the volumes, sorted by node and name."""
     wanted = parse_filters(filters)
     query = {"filters": json.dumps(wanted)} if wanted else {}
-    found = _found(client, **query)
+    found = _fetch_volumes(client, **query)
     found.sort(key=lambda v: (natural(v["Pyswarm"]["Hostname"]), natural(v["Name"])))
     if quiet:
         for volume in found:
@@ -153,7 +157,7 @@ def ls(client: Client, filters: tuple[str, ...], form: str | None, quiet: bool) 
             "LastBackup": _last_backup(volume),
             "UsedBy": _used_by(volume),
             "Standby": _standby(volume),
-            "Copy": _copy(volume),
+            "Copy": _copies_elsewhere(volume),
             "Scope": volume["Scope"],
             "Mountpoint": volume["Mountpoint"],
             "Labels": ",".join(f"{k}={v}" for k, v in sorted((volume["Labels"] or {}).items())),
@@ -178,7 +182,7 @@ def inspect(client: Client, refs: tuple[str, ...], form: str | None) -> None:
     matches: list[tuple[str, Volume | None]] = []
     for ref in refs:
         node, name = split_ref(ref)
-        found = _found(client, node=node, name=name) if name else []
+        found = _fetch_volumes(client, node=node, name=name) if name else []
         matches += [(ref, volume) for volume in found] or [(ref, None)]
     volumes = {f"{number} {ref}": (ref, volume) for number, (ref, volume) in enumerate(matches)}
 

@@ -42,7 +42,7 @@ def test_commands_wait_for_a_daemon_that_is_starting(
 def test_commands_do_not_wait_for_a_daemon_that_ended_or_started_long_ago(
     daemon: "subprocess.Popen[bytes]", tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert host.a_daemon_starts()
+    assert host.is_daemon_starting()
     with socket.socket(socket.AF_UNIX) as client:
         with monkeypatch.context() as later:
             later.setattr(host, "STARTING_S", 0.0)

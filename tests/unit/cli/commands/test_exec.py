@@ -308,7 +308,7 @@ def test_output_that_broke_off_is_not_taken_for_a_success(
 
     daemon: Any = Daemon()
     with nullcontext() if error is None else pytest.raises(CliError, match=error):
-        service_exec._end(daemon, "1", may_detach=may_detach)
+        service_exec._check_exit(daemon, "1", may_detach=may_detach)
 
 
 def test_a_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
