@@ -82,7 +82,7 @@ WITHDRAWN_TIMEOUT_S = 2.0
 LINGER_S = 0.2
 #: How long a standalone container waits until its network is set up on this host.
 ATTACH_TIMEOUT_S = 20.0
-_LATER = "joining or initialising a swarm on this host removes them"
+_CLEANUP_HINT = "joining or initialising a swarm on this host removes them"
 
 
 class Agent:
@@ -134,9 +134,9 @@ class Agent:
         # The journal's writer has its own task group, because it must run until all users of the journal have
         # stopped.
         self._tasks = TaskGroupOwner("agent")
-        self._writing = TaskGroupOwner("agent")
+        self._journal_tasks = TaskGroupOwner("agent")
         self._journal = TaskJournal(
-            TaskDB(Path(data_dir) / DATABASE), clock, self._writing, self._description_changed
+            TaskDB(Path(data_dir) / DATABASE), clock, self._journal_tasks, self._description_changed
         )
         self._reports = StatusReports()
         self._applied = AppliedFence()
@@ -197,7 +197,7 @@ class Agent:
             backups.register(self._jobs)
             CheckJobs(self._backup_sources, self._repositories).register(self._jobs)
             CopyJob(self._backup_sources, self._repositories).register(self._jobs)
-        self._health = EngineMonitor(
+        self._engine_monitor = EngineMonitor(
             engine,
             clock,
             self._metrics,
@@ -264,7 +264,7 @@ class Agent:
         self._started = True
         self._backup_disk.remove_unfinished()
         await self._synchronous.start()
-        self._tasks.spawn(self._health.run(), "engine")
+        self._tasks.spawn(self._engine_monitor.run(), "engine")
         self._tasks.spawn(self._host.run(), "host")
         if self._backup_sources is not None:
             self._tasks.spawn(self._backup_sources.remove_leftovers(), "backups")
@@ -279,7 +279,7 @@ class Agent:
         tasks and published ports. If another host has this node's identity, it only calls ``on_conflict``.
         """
         # The first description that the leader gets should already have the facts about the engine and the host.
-        await self._health.asked()
+        await self._engine_monitor.asked()
         await self._host.refresh()
         try:
             reason = await self._session.run()
@@ -309,7 +309,7 @@ class Agent:
         await self._repositories.stop()
         await self._links.stop()
         await self._images.stop()
-        await self._writing.stop()
+        await self._journal_tasks.stop()
         if self._started:
             self._started = False
             await self._journal.close()
@@ -322,22 +322,22 @@ class Agent:
         Returns a warning for the user that says what could not be removed and why, or an empty string.
         """
         await self.stop()
-        heard = await self._withdraw(managers)
+        is_notified = await self._withdraw(managers)
         warning, statuses = "", {}
         await self._synchronous.fail_frozen_writes()
         try:
-            staying = await self._worker.remove_everything()
-            if names := [*staying.containers, *(f"network {name}" for name in staying.networks)]:
-                warning = f"these could not be removed: {', '.join(names)}; {_LATER}"
-            if not staying.containers:
+            unremoved = await self._worker.remove_everything()
+            if names := [*unremoved.containers, *(f"network {name}" for name in unremoved.networks)]:
+                warning = f"these could not be removed: {', '.join(names)}; {_CLEANUP_HINT}"
+            if not unremoved.containers:
                 statuses = self._worker.final_statuses()
         except PyswarmError as exc:
             log.warning("left the swarm without removing the containers of this node", reason=str(exc))
-            warning = f"containers and networks of the swarm stay on this host ({exc}); {_LATER}"
+            warning = f"containers and networks of the swarm stay on this host ({exc}); {_CLEANUP_HINT}"
             await self._leave_overlay()
         warning = "; ".join(filter(None, (warning, await self._synchronous.leave())))
         await self._worker.remove_files()
-        if heard and (reason := await send_leave_notice(self._identity, managers, statuses)):
+        if is_notified and (reason := await send_leave_notice(self._identity, managers, statuses)):
             log.warning("left the swarm without notifying the managers", reason=reason)
         return warning
 
@@ -374,14 +374,14 @@ class Agent:
             async with asyncio.timeout(ATTACH_TIMEOUT_S):
                 attachment = await self._worker.attached(task_id, options.container_id)
             network = attachment.network
-            outside = not self._worker.is_internal(network.network_id)
+            has_egress = not self._worker.is_internal(network.network_id)
             return ContainerAttachment(
                 place_id=task_id,
                 network=network.name,
                 addr=attachment.addr,
                 mac=attachment.mac,
-                nameservers=name_servers(network.gateway, egress=outside),
-                egress=await self._engine.ensure_egress() if options.egress and outside else "",
+                nameservers=name_servers(network.gateway, egress=has_egress),
+                egress=await self._engine.ensure_egress() if options.egress and has_egress else "",
             )
         except TimeoutError as exc:
             self._worker.detach(task_id)
@@ -469,7 +469,7 @@ class Agent:
         """The description that this node reports to the leader: facts about its host and engine, and its current
         errors.
         """
-        description = with_format(self._host.added_to(self._health.description), NEWEST_FORMAT)
+        description = with_format(self._host.added_to(self._engine_monitor.description), NEWEST_FORMAT)
         description = with_public_addrs(with_credentials(description, self._credentials), self._host.public_addrs)
         engine_error = description.engine_error or self.disk_error
         return msgspec.structs.replace(

@@ -23,7 +23,7 @@ log = get_logger("agent")
 
 _GRACE_S = 10.0
 #: The delays between attempts to remove a network, because the engine may still be cleaning up a container on it.
-_PAUSES_S = (0.2, 0.8, 2.0)
+_RETRY_DELAYS_S = (0.2, 0.8, 2.0)
 
 
 class LeftoverEngine(Protocol):
@@ -65,11 +65,16 @@ async def remove_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
     containers = await engine.all_of_ours()
     if containers:
         log.info("removing containers of an earlier membership", containers=len(containers))
-    await asyncio.gather(*(_tried(partial(_end, engine, each), each.name, ()) for each in containers))
+    await asyncio.gather(
+        *(
+            _remove_with_retries(partial(_stop_and_remove, engine, container), container.name, ())
+            for container in containers
+        )
+    )
     await asyncio.to_thread(remove_leftover_files, run_dir)
     for network_id in await engine.network_ids():
-        await _tried(partial(engine.remove_network, network_id), network_id)
-    await _tried(engine.remove_egress, "the egress network")
+        await _remove_with_retries(partial(engine.remove_network, network_id), network_id)
+    await _remove_with_retries(engine.remove_egress, "the egress network")
 
 
 async def stop_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
@@ -77,7 +82,7 @@ async def stop_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
     their data stay.
     """
     await _remove_data_plane(run_dir)
-    await asyncio.gather(*(engine.stop(each.id, _GRACE_S) for each in await engine.all_of_ours()))
+    await asyncio.gather(*(engine.stop(container.id, _GRACE_S) for container in await engine.all_of_ours()))
 
 
 async def _remove_data_plane(run_dir: Path) -> None:
@@ -91,12 +96,14 @@ async def _remove_data_plane(run_dir: Path) -> None:
     await remove_leftover_tunnel(run_dir)
 
 
-async def _end(engine: LeftoverEngine, container: ContainerInfo) -> None:
+async def _stop_and_remove(engine: LeftoverEngine, container: ContainerInfo) -> None:
     await engine.stop(container.id, _GRACE_S)
     await engine.remove(container.id)
 
 
-async def _tried(work: Callable[[], Awaitable[None]], what: str, pauses_s: Sequence[float] = _PAUSES_S) -> None:
+async def _remove_with_retries(
+    work: Callable[[], Awaitable[None]], what: str, pauses_s: Sequence[float] = _RETRY_DELAYS_S
+) -> None:
     """Calls ``work``, and retries it after each of the delays in ``pauses_s`` while it fails. The last failure is
     only logged, but EngineUnavailable is raised at once.
     """

@@ -65,11 +65,11 @@ def parts_of(
                     yield text
                     continue
                 file = io.BufferedReader(io.BytesIO(text))
-            with tempfile.TemporaryFile(dir=folder) as kept:
-                digest, size = _decompressed(file, kept)
+            with tempfile.TemporaryFile(dir=folder) as layer_file:
+                digest, size = _decompress(file, layer_file)
                 if digest in wanted:
-                    kept.seek(0)
-                    yield SavedLayer(digest, size, kept)
+                    layer_file.seek(0)
+                    yield SavedLayer(digest, size, layer_file)
 
 
 def _is_configuration(text: bytes, layers: tuple[str, ...]) -> bool:
@@ -84,7 +84,7 @@ def _is_configuration(text: bytes, layers: tuple[str, ...]) -> bool:
         return False
 
 
-def _decompressed(file: Any, target: IO[bytes]) -> tuple[str, int]:
+def _decompress(file: Any, target: IO[bytes]) -> tuple[str, int]:
     """Writes a layer to ``target`` without its compression, and returns the digest and size of the written
     data.
     """
@@ -100,12 +100,12 @@ def _decompressed(file: Any, target: IO[bytes]) -> tuple[str, int]:
     elif beginning.startswith(_GZIP):
         file = gzip.GzipFile(fileobj=file)
     try:
-        return _copied(file, target)
+        return _copy_and_hash(file, target)
     except damaged as exc:
         raise EngineError(f"a layer of the image cannot be decompressed: {exc}") from exc
 
 
-def _copied(source: IO[bytes], target: IO[bytes]) -> tuple[str, int]:
+def _copy_and_hash(source: IO[bytes], target: IO[bytes]) -> tuple[str, int]:
     """Copies ``source`` to ``target``, and returns the SHA-256 digest and the size of the data."""
     digest, size = hashlib.sha256(), 0
     while chunk := source.read(_CHUNK_BYTES):
@@ -128,8 +128,8 @@ async def loadable(
     """
     paths = [f"{layer.digest.partition(':')[2]}/layer.tar" for layer in layers]
     manifest = [{"Config": "config.json", "RepoTags": [name] if name else None, "Layers": paths}]
-    yield _packed("manifest.json", json.dumps(manifest).encode())
-    yield _packed("config.json", configuration)
+    yield _tar_entry("manifest.json", json.dumps(manifest).encode())
+    yield _tar_entry("config.json", configuration)
     written = set(paths[:present])
     for path, layer in zip(paths[present:], layers[present:], strict=True):
         if path in written:
@@ -147,12 +147,12 @@ async def reference_to(descriptor: Mapping[str, Any]) -> AsyncIterator[bytes]:
     already.
     """
     manifest = {field: descriptor[field] for field in ("mediaType", "digest", "size")}
-    yield _packed("oci-layout", b'{"imageLayoutVersion": "1.0.0"}')
-    yield _packed("index.json", json.dumps({"schemaVersion": 2, "manifests": [manifest]}).encode())
+    yield _tar_entry("oci-layout", b'{"imageLayoutVersion": "1.0.0"}')
+    yield _tar_entry("index.json", json.dumps({"schemaVersion": 2, "manifests": [manifest]}).encode())
     yield bytes(2 * _BLOCK_BYTES)
 
 
-def _packed(path: str, content: bytes) -> bytes:
+def _tar_entry(path: str, content: bytes) -> bytes:
     """Returns one file as an entry of a tar archive: header, content and padding."""
     return _header(path, len(content)) + content + _padding(len(content))
 

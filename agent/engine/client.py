@@ -113,22 +113,22 @@ class EngineClient:
         """Wraps a block of calls to the engine: measures its duration, cancels it after ``timeout_s`` or the
         default timeout, and translates its errors into EngineError.
         """
-        limit = self._call_timeout_s if timeout_s is None else timeout_s
+        limit_s = self._call_timeout_s if timeout_s is None else timeout_s
         loop = asyncio.get_running_loop()
-        started = loop.time()
+        started_s = loop.time()
         try:
-            async with asyncio.timeout(limit):
+            async with asyncio.timeout(limit_s):
                 yield
         except TimeoutError as exc:
-            raise EngineUnavailable(f"the engine did not answer within {limit:g} s ({name})") from exc
+            raise EngineUnavailable(f"the engine did not answer within {limit_s:g} s ({name})") from exc
         except DockerError as exc:
-            raise translated(exc, self.url) from exc
+            raise _engine_error(exc, self.url) from exc
         except LineTooLong as exc:
             raise EngineError(f"the engine sent a line that is too long ({name})") from exc
         except (aiohttp.ClientError, OSError, EOFError, ValueError) as exc:
             raise EngineUnavailable(f"the connection to the engine at {self.url} broke: {exc}") from exc
         finally:
-            self.observe(name, loop.time() - started)
+            self.observe(name, loop.time() - started_s)
 
     async def close(self) -> None:
         """Closes every connection."""
@@ -147,7 +147,7 @@ class EngineRefusal(EngineError):
         self.status = status
 
 
-def translated(exc: DockerError, url: str) -> EngineError:
+def _engine_error(exc: DockerError, url: str) -> EngineError:
     """Returns the EngineError that corresponds to an error of aiodocker."""
     if exc.status == _NOT_CONNECTED:
         return cannot_connect(url)

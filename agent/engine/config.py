@@ -104,10 +104,10 @@ def _ports_for_traefik(task: Task) -> list[str]:
     """
     if PROJECT_LABEL not in task.service_labels or not is_routed(task.spec.container_spec.labels):
         return []
-    declared = (_EXPOSED.fullmatch(each) for each in task.service_labels.get(EXPOSE_LABEL, "").split(","))
+    declared = (_EXPOSED.fullmatch(entry) for entry in task.service_labels.get(EXPOSE_LABEL, "").split(","))
     return [
         *(f"{port.target_port}/{port.protocol}" for port in task.ports),
-        *(f"{found[1]}/{found[2] or 'tcp'}" for found in declared if found),
+        *(f"{match[1]}/{match[2] or 'tcp'}" for match in declared if match),
     ]
 
 

@@ -37,12 +37,12 @@ def description(info: Mapping[str, Any], *, hostname: str, api_version: str) -> 
     )
 
 
-def _generic_resources(given: Any) -> Iterator[GenericResource]:
-    for each in given:
-        if named := each.get("NamedResourceSpec"):
+def _generic_resources(resources: Any) -> Iterator[GenericResource]:
+    for resource in resources:
+        if named := resource.get("NamedResourceSpec"):
             found = NamedGenericResource(kind=str(named.get("Kind", "")), value=str(named.get("Value", "")))
             yield GenericResource(named_resource_spec=found)
-        elif counted := each.get("DiscreteResourceSpec"):
+        elif counted := resource.get("DiscreteResourceSpec"):
             number = DiscreteGenericResource(kind=str(counted.get("Kind", "")), value=int(counted.get("Value", 0)))
             yield GenericResource(discrete_resource_spec=number)
 

@@ -117,8 +117,8 @@ class DockerEngine:
         info = await self.info()
         self._interruptions.live_restore = bool(info.get("LiveRestoreEnabled"))
         self.root_dir = str(info.get("DockerRootDir", ""))
-        spoken = "{}.{}".format(*self._client.api)
-        described = description(info, hostname=os.uname().nodename, api_version=spoken)
+        api_version = "{}.{}".format(*self._client.api)
+        described = description(info, hostname=os.uname().nodename, api_version=api_version)
         self._nano_cpus = described.resources.nano_cpus
         return with_lacking(described, lacking_options(info))
 
@@ -195,16 +195,16 @@ class DockerEngine:
         async with self._creating:
             if attachments and egress:
                 await self._networks.ensure_egress()
-            made = await self._create_with_quota(name, config, image, task.spec.pyswarm.disk_limit_bytes)
-            if made and image is None and not can_be_discarded(config["HostConfig"]):
+            created_id = await self._create_with_quota(name, config, image, task.spec.pyswarm.disk_limit_bytes)
+            if created_id and image is None and not can_be_discarded(config["HostConfig"]):
                 host = config["HostConfig"]
-                info = ContainerInfo(id=made, name=name, task_id=task.id, net_admin=has_net_admin(host))
+                info = ContainerInfo(id=created_id, name=name, task_id=task.id, net_admin=has_net_admin(host))
                 networks = set(endpoints(attachments, self._client.api, egress=egress))
             else:
                 shown = await self._show(name)
                 info, host = info_of(shown), shown.get("HostConfig") or {}
                 networks = set(shown["NetworkSettings"]["Networks"])
-                if image is not None and made and shown["Image"] != image.id:
+                if image is not None and created_id and shown["Image"] != image.id:
                     # A new build has taken the name since the image was found.
                     await self.remove(name, with_volumes=True)
                     raise ImageGone(config["Image"])
@@ -216,7 +216,7 @@ class DockerEngine:
             try:
                 if left_out := discarded(config["HostConfig"], host):
                     raise EngineError(unsupported_message(left_out))
-                await self._connect(info.id, networks, attachments, egress)
+                await self._connect_networks(info.id, networks, attachments, egress)
             except EngineUnavailable:
                 raise
             except EngineError:
@@ -257,12 +257,14 @@ class DockerEngine:
         except EngineRefusal as exc:
             if exc.status == 404 and "no such image" in str(exc).lower():
                 is_gone = found is not None or await self._images.lost(image)
-                raise (ImageGone if is_gone else NoSuchImage)(image) from exc
+                if is_gone:
+                    raise ImageGone(image) from exc
+                raise NoSuchImage(image) from exc
             if exc.status != 409:
                 raise
             return ""
 
-    async def _connect(
+    async def _connect_networks(
         self, container_id: str, present: set[str], attachments: Sequence[Attachment], egress: bool
     ) -> None:
         """Connects a container to each of its networks that is not in ``present``, and to the egress network
@@ -388,7 +390,7 @@ class DockerEngine:
             await self._client.negotiate(timeout_s=PING_TIMEOUT_S)
         async with self._client.call("container_list", timeout_s=PING_TIMEOUT_S):
             found = await self._client.docker.containers.list()
-        listed = ({key: each[key] for key in ("Names", "Ports", "NetworkSettings")} for each in found)
+        listed = ({key: container[key] for key in ("Names", "Ports", "NetworkSettings")} for container in found)
         return EngineView(self._client.engine_version, containers_of(listed))
 
     async def attached(self, network: str, addr: str) -> ContainerInfo | None:
@@ -432,8 +434,8 @@ class DockerEngine:
                 if event.get("Action") == RELOADED:
                     # The engine may stop before it is described again.
                     self._interruptions.live_restore = event["Actor"]["Attributes"].get("live-restore") == "true"
-                if (told := _event_of(event)) is not None:
-                    yield told
+                if (translated := _event_of(event)) is not None:
+                    yield translated
             await running
         except DockerError as exc:
             raise EngineUnavailable(f"the engine's events ended: {exc.message}") from exc
@@ -515,20 +517,19 @@ def _event_of(event: Mapping[str, Any]) -> EngineEvent | None:
     a standalone container, a network event without a container, and any volume event but a removal.
     """
     actor, action = event.get("Actor") or {}, str(event.get("Action", ""))
-    about = actor.get("Attributes") or {}
+    attributes = actor.get("Attributes") or {}
     if event.get("Type") == "daemon":
         return EngineEvent("", action)
     if event.get("Type") == "volume":
         return EngineEvent("", VOLUME_REMOVED) if action == "destroy" else None
     if event.get("Type") == "network":
-        return EngineEvent("", action, str(about["container"])) if about.get("container") else None
+        return EngineEvent("", action, str(attributes["container"])) if attributes.get("container") else None
     # The attributes are the container's labels and its name. A rename concerns the task that had the old name.
-    task_id = task_of_container(about.get("oldName") or about.get("name", ""), about)
-    return (
-        None
-        if action == ("create" if task_id else "attach")
-        else EngineEvent(task_id, action, str(actor.get("ID", "")))
-    )
+    task_id = task_of_container(attributes.get("oldName") or attributes.get("name", ""), attributes)
+    ignored_action = "create" if task_id else "attach"
+    if action == ignored_action:
+        return None
+    return EngineEvent(task_id, action, str(actor.get("ID", "")))
 
 
 def _container_error(exc: EngineRefusal, name: str) -> EngineError:

@@ -54,7 +54,9 @@ def port_bindings(task: Task) -> dict[str, list[dict[str, str]]]:
     for port in task.ports:
         if port.publish_mode == "host":
             number = str(port.published_port) if port.published_port else ""
-            binding = {"HostPort": number, **({"HostIp": port.host_ip} if port.host_ip else {})}
+            binding = {"HostPort": number}
+            if port.host_ip:
+                binding["HostIp"] = port.host_ip
             bindings.setdefault(f"{port.target_port}/{port.protocol}", []).append(binding)
     return bindings
 
@@ -77,15 +79,15 @@ def host_ports(shown: Mapping[str, Any]) -> tuple[PortConfig, ...]:
         for binding in bindings or ():
             published = str(binding.get("HostPort") or "")
             if target.isdecimal() and published.isdecimal():
-                found[
-                    PortConfig(
-                        protocol=protocol or "tcp",
-                        target_port=int(target),
-                        published_port=int(published),
-                        publish_mode="host",
-                        host_ip="" if (addr := str(binding.get("HostIp") or "")) in _ANY else addr,
-                    )
-                ] = None
+                addr = str(binding.get("HostIp") or "")
+                port = PortConfig(
+                    protocol=protocol or "tcp",
+                    target_port=int(target),
+                    published_port=int(published),
+                    publish_mode="host",
+                    host_ip="" if addr in _ANY else addr,
+                )
+                found[port] = None
     return tuple(sorted(found, key=lambda p: (p.protocol, p.published_port, p.target_port)))
 
 

@@ -11,13 +11,15 @@ _ANY = "0.0.0.0"  # noqa: S104 - compared, not bound
 
 def containers_of(listed: Iterable[Mapping[str, Any]]) -> tuple[EngineContainer, ...]:
     """Returns the IPv4 addresses and the ports of each container in the engine's list."""
-    return tuple(EngineContainer(frozenset(_addresses(each)), frozenset(_ports(each))) for each in listed)
+    return tuple(
+        EngineContainer(frozenset(_addresses(container)), frozenset(_ports(container))) for container in listed
+    )
 
 
 def _addresses(listed: Mapping[str, Any]) -> Iterator[str]:
-    for there in ((listed["NetworkSettings"] or {}).get("Networks") or {}).values():
-        if there and there.get("IPAddress"):
-            yield str(there["IPAddress"])
+    for endpoint in ((listed["NetworkSettings"] or {}).get("Networks") or {}).values():
+        if endpoint and endpoint.get("IPAddress"):
+            yield str(endpoint["IPAddress"])
 
 
 def _ports(listed: Mapping[str, Any]) -> Iterator[EnginePort]:

@@ -37,7 +37,7 @@ def kernel_settings(spec: ContainerSpec) -> dict[str, Any]:
         "CapAdd": list(spec.capability_add),
         "CapDrop": list(spec.capability_drop),
         "Sysctls": dict(spec.sysctls),
-        "Ulimits": [{"Name": each.name, "Soft": each.soft, "Hard": each.hard} for each in spec.ulimits],
+        "Ulimits": [{"Name": ulimit.name, "Soft": ulimit.soft, "Hard": ulimit.hard} for ulimit in spec.ulimits],
     }
     return {key: value for key, value in found.items() if value}
 
@@ -46,11 +46,15 @@ def has_net_admin(host_config: Mapping[str, Any]) -> bool:
     """Returns whether a container with this ``HostConfig`` has the capability NET_ADMIN. Dropping NET_ADMIN
     overrides adding ``ALL``, and a privileged container always has the capability.
     """
-    added, dropped = (
-        {name.upper().removeprefix("CAP_") for name in host_config.get(key) or ()} for key in ("CapAdd", "CapDrop")
-    )
+    added = _capability_names(host_config.get("CapAdd") or ())
+    dropped = _capability_names(host_config.get("CapDrop") or ())
     granted = "NET_ADMIN" not in dropped if "ALL" in added else "NET_ADMIN" in added
     return granted or bool(host_config.get("Privileged"))
+
+
+def _capability_names(capabilities: Sequence[str]) -> set[str]:
+    """Returns the names of capabilities in upper case and without the prefix ``CAP_``."""
+    return {name.upper().removeprefix("CAP_") for name in capabilities}
 
 
 def confinement(privileges: Privileges, security_opt: Sequence[str]) -> dict[str, Any]:
@@ -127,7 +131,7 @@ def devices(given: HostOptions) -> dict[str, Any]:
 
 
 def _rates(given: Sequence[DeviceRate]) -> list[dict[str, Any]]:
-    return [{"Path": each.path, "Rate": each.rate} for each in given]
+    return [{"Path": device.path, "Rate": device.rate} for device in given]
 
 
 def resource_env(given: Sequence[GenericResource]) -> list[str]:

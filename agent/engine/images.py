@@ -17,7 +17,7 @@ from pyswarm.agent.engine.errors import EngineUnavailable, NoSuchImage, PullQueu
 from pyswarm.agent.engine.imagestore import Otherwise
 from pyswarm.agent.engine.localimages import MAX_REMEMBERED_IMAGES, LocalImages
 from pyswarm.agent.engine.pull_limits import PullLimits
-from pyswarm.agent.engine.pulls import Pull, Pulls, PullTimeouts, parsed
+from pyswarm.agent.engine.pulls import Pull, Pulls, PullTimeouts, parse_progress
 from pyswarm.agent.engine.versions import manifests_wait
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.runtime.recent import remember
@@ -114,19 +114,19 @@ class EngineImages:
         try:
             async with (
                 self._client.call("image_pull", timeout_s=_PULL_TIMEOUT_S),
-                aclosing(self._lines(image, auth)) as lines,
+                aclosing(self._progress_lines(image, auth)) as lines,
             ):
-                while (line := await self._next(lines, pull, image)) is not None:
-                    told = parsed(line)
-                    if reason := str(told.get("error") or ""):
+                while (line := await self._next_line(lines, pull, image)) is not None:
+                    message = parse_progress(line)
+                    if reason := str(message.get("error") or ""):
                         raise NoSuchImage(image, error_text(reason))
-                    pull.told(told, loop.time())
+                    pull.record_progress(message, loop.time())
         except EngineRefusal as exc:
             raise NoSuchImage(image, str(exc)) from exc
         finally:
             self._pulls.end(pull, loop.time())
 
-    async def _next(self, lines: AsyncGenerator[bytes, None], pull: Pull, image: str) -> bytes | None:
+    async def _next_line(self, lines: AsyncGenerator[bytes, None], pull: Pull, image: str) -> bytes | None:
         """Returns the next progress line of a pull, or None at its end. Raises NoSuchImage or PullQueued if the
         pull makes no progress for too long.
         """
@@ -134,12 +134,13 @@ class EngineImages:
         reading = asyncio.ensure_future(anext(lines, None))
         try:
             while True:
-                silence = self._pulls.silence(pull, manifests_wait=manifests_wait(self._client.engine_version))
-                left_s = silence.end_s - loop.time()
+                queues_manifests = manifests_wait(self._client.engine_version)
+                pull_deadline = self._pulls.deadline(pull, manifests_wait=queues_manifests)
+                left_s = pull_deadline.end_s - loop.time()
                 if left_s <= 0:
-                    raise (
-                        PullQueued(image, silence.reason) if silence.waits else NoSuchImage(image, silence.reason)
-                    )
+                    if pull_deadline.is_queued:
+                        raise PullQueued(image, pull_deadline.reason)
+                    raise NoSuchImage(image, pull_deadline.reason)
                 # The deadline is recomputed at intervals, because other pulls may end meanwhile and change it.
                 await asyncio.wait([reading], timeout=min(left_s, _POLL_INTERVAL_S))
                 if reading.done():
@@ -148,7 +149,7 @@ class EngineImages:
             reading.cancel()
             await asyncio.gather(reading, return_exceptions=True)
 
-    async def _lines(self, image: str, auth: RegistryAuth) -> AsyncGenerator[bytes, None]:
+    async def _progress_lines(self, image: str, auth: RegistryAuth) -> AsyncGenerator[bytes, None]:
         """Starts a pull, and yields the engine's progress messages line by line."""
         # Without a tag the engine would pull every tag of the image.
         params = {"fromImage": with_tag(image)}

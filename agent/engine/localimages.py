@@ -35,7 +35,7 @@ from pyswarm.agent.engine.archives import SavedLayer, parts_of, reference_to
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal, error_text
 from pyswarm.agent.engine.errors import EngineError, EngineUnavailable
 from pyswarm.agent.engine.imagestore import DiskSpace, LocalImage
-from pyswarm.agent.engine.pulls import parsed
+from pyswarm.agent.engine.pulls import parse_progress
 from pyswarm.agent.engine.volumes import SIZES_TIMEOUT_S
 from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.docker.image_content import ImageContent, content_shown
@@ -82,7 +82,7 @@ class LocalImages:
         image = await self._named(name)
         if not key or (image is not None and image.content.key == key):
             return image
-        other = next((each for each in await self.every() if each.key == key), None)
+        other = next((listed for listed in await self.every() if listed.key == key), None)
         return await self._named(other.id) if other is not None else None
 
     async def every(self) -> Sequence[ImageInfo]:
@@ -91,9 +91,9 @@ class LocalImages:
         """
         async with self._client.call("image_list"):
             listed: Any = await self._client.docker.images.list(all="1", digests="1")
-        ids = {each["Id"] for each in listed}
+        ids = {entry["Id"] for entry in listed}
         self._contents = {image_id: content for image_id, content in self._contents.items() if image_id in ids}
-        return [_info_of(each, await self._content(each["Id"])) for each in listed]
+        return [_info_of(entry, await self._content(entry["Id"])) for entry in listed]
 
     async def _named(self, name: str) -> LocalImage | None:
         """Returns the image with this name or ID; None if it is missing or its content cannot be determined."""
@@ -150,12 +150,12 @@ class LocalImages:
         """
         try:
             async with self._client.call("image_list"):
-                listed: Any = await self._client.docker.images.list(filters=_lists(wanted), digests="1")
+                listed: Any = await self._client.docker.images.list(filters=_engine_filters(wanted), digests="1")
         except EngineRefusal as exc:
             if exc.status == 404:
                 return ()
             raise
-        return [_info_of(each, await self._content(each["Id"])) for each in listed]
+        return [_info_of(entry, await self._content(entry["Id"])) for entry in listed]
 
     async def _content(self, image_id: str) -> ImageContent | None:
         """Returns the content of the image with this ID, or None if it cannot be determined. The result is cached,
@@ -172,22 +172,24 @@ class LocalImages:
         The images are removed one by one, because the engine's own prune cannot spare any, and also untags images
         that are in use.
         """
-        staying = {*needed, *await self._used()}
-        every = await self.every()
-        before, removed = await self._size(), list[str]()
+        skipped_ids = {*needed, *await self._used_image_ids()}
+        all_images = await self.every()
+        size_before_bytes, removed = await self._layers_size_bytes(), list[str]()
         is_done = False
         while not is_done:
             is_done = True
-            for image in prunable(await self.all(ImageFilter()), staying, wanted, time.time()):
-                staying.add(image.id)
-                keeps_parents = not ancestors_of(image.id, every).isdisjoint(needed)
+            for image in prunable(await self.all(ImageFilter()), skipped_ids, wanted, time.time()):
+                skipped_ids.add(image.id)
+                keeps_parents = not ancestors_of(image.id, all_images).isdisjoint(needed)
                 # Parents that nobody needs are dangling afterwards, and go in the next round.
                 is_done = is_done and not keeps_parents
                 for name in (*image.names, *image.digests) or (image.id,):
                     removed += await self._remove(name, keeps_parents=keeps_parents)
-        return ImagesPruned(removed=tuple(removed), reclaimed_bytes=max(before - await self._size(), 0))
+        return ImagesPruned(
+            removed=tuple(removed), reclaimed_bytes=max(size_before_bytes - await self._layers_size_bytes(), 0)
+        )
 
-    async def _used(self) -> set[str]:
+    async def _used_image_ids(self) -> set[str]:
         """Returns the IDs of the images that containers use, running or not."""
         async with self._client.call("container_list"):
             containers = await self._client.docker.containers.list(all=True)
@@ -200,7 +202,7 @@ class LocalImages:
         Parents are removed one by one, because the engine would also remove a user's base image that has lost its
         tag.
         """
-        used, images = await self._used(), {image.id: image for image in await self.every()}
+        used, images = await self._used_image_ids(), {image.id: image for image in await self.every()}
 
         async def remove(image: ImageInfo) -> bool:
             if image.id in used or any(other.parent == image.id for other in images.values()):
@@ -208,13 +210,18 @@ class LocalImages:
             for name in (*image.names, *image.digests, image.id):
                 if await self._inspect(image.id):
                     await self._remove(name, keeps_parents=True)
-            return not await self._inspect(image.id) and bool(images.pop(image.id))
+            if await self._inspect(image.id):
+                return False
+            del images[image.id]
+            return True
 
-        for image in list(filter(None, map(images.get, image_ids))):
+        requested = [images[image_id] for image_id in image_ids if image_id in images]
+        for image in requested:
             step = image
             while await remove(step) and step.parent in images and step.parent not in spared:
                 step = images[step.parent]
                 found = await self._named(step.id)
+                # Only an intermediate image of a build goes too: it has a parent, and has never had a name.
                 if found is None or found.tagged_s or step.names or step.digests or not step.parent:
                     break
         return [image_id for image_id in image_ids if image_id not in images]
@@ -225,7 +232,7 @@ class LocalImages:
         any name.
         """
         async with self._client.call("image_list"):
-            before = {each["Id"] for each in await self._client.docker.images.list(all="1")}
+            before = {entry["Id"] for entry in await self._client.docker.images.list(all="1")}
         yield
         image_id = (await self._inspect(name)).get("Id")
         if image_id and image_id not in before:
@@ -263,9 +270,9 @@ class LocalImages:
             # A container has begun to use the image since it was listed, or the image went with an earlier name.
             log.info("an image was not pruned", image=name, reason=str(exc))
             return []
-        return [f"{what.lower()}: {which}" for each in gone for what, which in each.items()]
+        return [f"{action.lower()}: {reference}" for entry in gone for action, reference in entry.items()]
 
-    async def _size(self) -> int:
+    async def _layers_size_bytes(self) -> int:
         """Returns the total size of all image layers in bytes; 0 if the engine does not answer in time."""
         try:
             async with self._client.call("system_df", timeout_s=SIZES_TIMEOUT_S):
@@ -282,8 +289,11 @@ class LocalImages:
             info: Any = await self._client.docker.system.info()
         if ["driver-type", "io.containerd.snapshotter.v1"] in (info.get("DriverStatus") or ()):
             return 0
-        contents = [await self._content(each.id) for each in await self.every()]
-        return max((_in_common(content.layers, layers) for content in contents if content is not None), default=0)
+        contents = [await self._content(image.id) for image in await self.every()]
+        return max(
+            (_common_prefix_length(content.layers, layers) for content in contents if content is not None),
+            default=0,
+        )
 
     async def parts(
         self, image: LocalImage, wanted: Container[str], folder: Path
@@ -331,15 +341,15 @@ class LocalImages:
 
         try:
             async with self._client.call("image_load", timeout_s=_LOAD_TIMEOUT_S):
-                said = await self._load(sent())
+                output = await self._load(sent())
         except EngineUnavailable as exc:
             raise (failures[0] if failures else exc) from exc
-        if failed := _NOT_UNPACKED.search(said):
+        if failed := _NOT_UNPACKED.search(output):
             await self._remove(failed[1])
             if before:
                 await self._tag(before["Id"], name)
             raise EngineError(f"the image cannot be unpacked: {error_text(failed[2])}")
-        loaded = _LOADED.search(said)
+        loaded = _LOADED.search(output)
         image = await self._named(loaded[1] if loaded else name)
         if image is None:
             raise EngineError("the engine does not have the image that it has just loaded")
@@ -353,7 +363,7 @@ class LocalImages:
 
     async def _load(self, archive: AsyncIterator[bytes]) -> str:
         """Sends an archive to the engine's ``POST /images/load``, and returns the end of the engine's output."""
-        said = ""
+        output = ""
         async with (
             self._client.session() as session,
             session.post(
@@ -366,11 +376,11 @@ class LocalImages:
             if reply.status >= 400:
                 raise EngineRefusal(error_text(await reply.text()), reply.status)
             async for line in reply.content:
-                message = parsed(line)
+                message = parse_progress(line)
                 if reason := str(message.get("error") or ""):
                     raise EngineRefusal(error_text(reason), 500)
-                said = (said + str(message.get("stream") or ""))[-MAX_ERROR_BYTES:]
-        return said
+                output = (output + str(message.get("stream") or ""))[-MAX_ERROR_BYTES:]
+        return output
 
 
 def _parts(
@@ -451,7 +461,7 @@ def ancestors_of(image_id: str, images: Sequence[ImageInfo]) -> set[str]:
     return found
 
 
-def _lists(wanted: ImageFilter) -> dict[str, list[str]]:
+def _engine_filters(wanted: ImageFilter) -> dict[str, list[str]]:
     return {name: list(values) for name, values in wanted.filters.items()}
 
 
@@ -476,6 +486,6 @@ def _info_of(listed: Mapping[str, Any], content: ImageContent | None) -> ImageIn
     )
 
 
-def _in_common(one: Sequence[str], other: Sequence[str]) -> int:
+def _common_prefix_length(first: Sequence[str], second: Sequence[str]) -> int:
     """Returns the length of the common prefix of two lists of layer digests."""
-    return sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], zip(one, other, strict=False)))
+    return sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], zip(first, second, strict=False)))

@@ -51,9 +51,11 @@ class EngineLogs:
             "details": str(int(query.details)),
             "timestamps": "1",
             "tail": "all" if query.tail < 0 else str(query.tail),
-            **({"since": query.since} if query.since else {}),
-            **({"until": query.until} if query.until else {}),
         }
+        if query.since:
+            params["since"] = query.since
+        if query.until:
+            params["until"] = query.until
         timeout = aiohttp.ClientTimeout(
             total=None,
             sock_connect=CONNECT_TIMEOUT_S,
@@ -151,17 +153,17 @@ class TtyLogParser:
         """Adds received bytes, and returns the lines that are now complete, as frames."""
         self._rest += data
         frames = []
-        while (size := self._first_line()) and self._rest:
+        while (size := self._first_line_length()) and self._rest:
             text, self._rest = self._rest[:size], self._rest[size:]
             frames.append(frame(STDOUT, text))
         return _in_utc(b"".join(frames))
 
-    def _first_line(self) -> int:
+    def _first_line_length(self) -> int:
         """Returns the length of the first buffered line, or of the first part of a split line; 0 if it is not
         complete yet.
         """
         newline = self._rest.find(b"\n") + 1
-        if part := _next_part(self._rest, newline or len(self._rest)):
+        if part := _second_part_offset(self._rest, newline or len(self._rest)):
             return part
         if not newline and len(self._rest) > MAX_TEXT_BYTES:
             raise EngineError(f"a line of the log has more than {MAX_TEXT_BYTES} bytes")
@@ -175,7 +177,7 @@ class TtyLogParser:
         return _in_utc(frame(STDOUT, text)) if text else b""
 
 
-def _next_part(text: bytes, end: int) -> int:
+def _second_part_offset(text: bytes, end: int) -> int:
     """Returns the offset of the second part of a long line that the engine has split, or 0 if no second part
     begins before ``end``. The line is at the start of ``text``.
 
@@ -186,7 +188,9 @@ def _next_part(text: bytes, end: int) -> int:
     if (time := _TIME.match(text)) is None:
         return 0
     earliest = time.end() + PART_BYTES
-    return earliest if _TIME.match(text, earliest, end) else max(text.find(time.group(), earliest, end), 0)
+    if _TIME.match(text, earliest, end):
+        return earliest
+    return max(text.find(time.group(), earliest, end), 0)
 
 
 def _in_utc(frames: bytes) -> bytes:
@@ -197,7 +201,8 @@ def _in_utc(frames: bytes) -> bytes:
     position, time, stream = 0, b"", STDOUT
     while position < len(frames):
         start = position + HEADER_BYTES
-        position, kind = start + int.from_bytes(frames[position + 4 : start], "big"), frames[position]
+        kind = frames[position]
+        position = start + int.from_bytes(frames[position + 4 : start], "big")
         text = frames[start:position]
         if (found := _TIME.match(text)) is not None:
             time = text[: found.end() - 1]

@@ -47,9 +47,9 @@ class LocalNetworks:
             wanted = bridge_network_options(network)
             for shown in await self._list():
                 owner = cluster_network_of(_labels(shown))
-                if owner == network.network_id and is_as_made(shown, network.name, wanted):
+                if owner == network.network_id and has_wanted_settings(shown, network.name, wanted):
                     return
-                if owner == network.network_id or (owner and in_the_way(shown, network.name, wanted)):
+                if owner == network.network_id or (owner and conflicts_with(shown, network.name, wanted)):
                     log.info("removing an earlier network", network=shown["Name"], id=owner)
                     await self._delete(shown["Id"])
                 elif not owner and shown["Name"] == network.name:
@@ -187,28 +187,29 @@ def _labels(shown: Mapping[str, Any]) -> Mapping[str, str]:
     return shown.get("Labels") or {}
 
 
-def _configs(described: Mapping[str, Any]) -> Sequence[Mapping[str, str]]:
+def _ipam_configs(described: Mapping[str, Any]) -> Sequence[Mapping[str, str]]:
     """Returns a network's IPAM configurations, one for each subnet. One of them may be for IPv6."""
     return (described.get("IPAM") or {}).get("Config") or ()
 
 
-def is_as_made(shown: Mapping[str, Any], name: str, wanted: Mapping[str, Any]) -> bool:
+def has_wanted_settings(shown: Mapping[str, Any], name: str, wanted: Mapping[str, Any]) -> bool:
     """Returns whether an existing network has the name, subnet, gateway and options that ``wanted`` asks for.
 
     The network may have further options: engines add the host's ``default-network-opts``, which may have changed
     since, and newer engines report more about each network.
     """
-    (config,) = _configs(wanted)
+    (config,) = _ipam_configs(wanted)
     return (
         shown["Name"] == name
         and any(
-            config["Subnet"] == c.get("Subnet") and config["Gateway"] == c.get("Gateway") for c in _configs(shown)
+            config["Subnet"] == c.get("Subnet") and config["Gateway"] == c.get("Gateway")
+            for c in _ipam_configs(shown)
         )
         and wanted["Options"].items() <= (shown.get("Options") or {}).items()
     )
 
 
-def in_the_way(shown: Mapping[str, Any], name: str, wanted: Mapping[str, Any]) -> bool:
+def conflicts_with(shown: Mapping[str, Any], name: str, wanted: Mapping[str, Any]) -> bool:
     """Returns whether an existing network (``shown``) prevents creating the ``wanted`` network, because it has the
     same name, the same bridge device or an overlapping subnet.
     """
@@ -216,7 +217,7 @@ def in_the_way(shown: Mapping[str, Any], name: str, wanted: Mapping[str, Any]) -
         return True
     if (shown.get("Options") or {}).get(_BRIDGE_OPTION) == wanted["Options"][_BRIDGE_OPTION]:
         return True
-    (config,) = _configs(wanted)
-    ours = ipaddress.ip_network(config["Subnet"], strict=False)
-    others = [ipaddress.ip_network(c["Subnet"], strict=False) for c in _configs(shown) if c.get("Subnet")]
-    return any(ours.version == there.version and ours.overlaps(there) for there in others)
+    (config,) = _ipam_configs(wanted)
+    subnet = ipaddress.ip_network(config["Subnet"], strict=False)
+    others = [ipaddress.ip_network(c["Subnet"], strict=False) for c in _ipam_configs(shown) if c.get("Subnet")]
+    return any(subnet.version == other.version and subnet.overlaps(other) for other in others)

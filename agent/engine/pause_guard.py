@@ -59,9 +59,8 @@ def _is_check_due(url: str, container: str, unpaused_s: float) -> bool:
     A check starts one interval after the end of the previous check or of the last pause, which ended at
     ``unpaused_s``.
     """
-    with suppress(
-        *_ENGINE_ERRORS, KeyError, TypeError, ValueError
-    ):  # The container has no health check, or the pause will report the error.
+    # After an error, either the container has no health check, or the pause will report the error.
+    with suppress(*_ENGINE_ERRORS, KeyError, TypeError, ValueError):
         found = json.loads(_call(url, "GET", f"/containers/{container}/json")[1])
         checks = found["State"]["Health"]["Log"]
         last_s = datetime.fromisoformat(checks[-1]["End"] if checks else found["State"]["StartedAt"]).timestamp()
@@ -103,7 +102,7 @@ def _hold(url: str, containers: list[str], max_s: float) -> int | str:
         may_wait = time.monotonic() < last_attempt_s
         # An engine that pauses a container while it starts a health check cannot unpause it until the check times
         # out, after 30 s by default.
-        if may_wait and any(_is_check_due(url, each, unpaused_s[each]) for each in containers):
+        if may_wait and any(_is_check_due(url, container, unpaused_s[container]) for container in containers):
             wait_s = _CHECK_POLL_S
             continue
         deadline_s = time.monotonic() + max_s
@@ -112,7 +111,7 @@ def _hold(url: str, containers: list[str], max_s: float) -> int | str:
             os.write(1, b"paused\n")
             return 0 if _is_released(deadline_s - time.monotonic()) else EXIT_TIMEOUT
         # All containers are unpaused until the next attempt, so that no pause is longer than allowed.
-        if not (may_wait and _FREEZE_FAILED in error and all(_unpause(url, each) for each in paused)):
+        if not (may_wait and _FREEZE_FAILED in error and all(_unpause(url, container) for container in paused)):
             return error
         unpaused_s |= dict.fromkeys(paused, time.time())
         wait_s = _RETRY_INTERVAL_S

@@ -54,18 +54,15 @@ class EnginePauses:
             containers = await self._client.docker.containers.list()
         paths = list(filter(is_path, volumes))
         users = await EngineVolumes(self._client).mount_users() if paths else ()
-        return {
-            user.container_id: user.is_paused
-            for user in users
-            if user.is_running
-            and user.is_writable
-            and is_path(user.source)
-            and any(_reaches(user.source, path) for path in paths)
-        } | {
-            container.id: container["State"] == "paused"
-            for container in containers
-            if any(mount.get("Name") in volumes and mount.get("RW") for mount in container["Mounts"] or ())
-        }
+        writers: dict[str, bool] = {}
+        for user in users:
+            writes_to_host = user.is_running and user.is_writable and is_path(user.source)
+            if writes_to_host and any(_reaches(user.source, path) for path in paths):
+                writers[user.container_id] = user.is_paused
+        for container in containers:
+            if any(mount.get("Name") in volumes and mount.get("RW") for mount in container["Mounts"] or ()):
+                writers[container.id] = container["State"] == "paused"
+        return writers
 
     @asynccontextmanager
     async def paused(self, volumes: Set[str], max_s: float) -> AsyncIterator[None]:
@@ -75,11 +72,11 @@ class EnginePauses:
         Raises PauseTooShort if the time does not suffice, and FailedPrecondition if a volume may have been written
         to during the block.
         """
-        or_else = (
+        size_hint = (
             "" if any(map(is_path, volumes)) else ", or give the volume a size, which makes pauses unnecessary"
         )
         too_long = PauseTooShort(
-            f"the copy needs a longer pause than {go_duration(int(max_s * 10**9))}; allow a longer one{or_else}"
+            f"the copy needs a longer pause than {go_duration(int(max_s * 10**9))}; allow a longer one{size_hint}"
         )
         names = abridged(sorted(volumes))
         async with self._one_at_a_time:

@@ -13,7 +13,7 @@ from pyswarm.common.types import RegistryAuth
 
 #: The first and the longest backoff, which doubles with each refusal. The kubelet has the same bounds.
 FIRST_WAIT_S, MAX_WAIT_S = 10.0, 300.0
-_MOST_REMEMBERED = 1000
+_MAX_REMEMBERED = 1000
 #: The registry protocol's error code, or the text of HTTP's status 429.
 _RATE_LIMIT = re.compile("too ?many ?requests", re.IGNORECASE)
 
@@ -47,4 +47,4 @@ class PullLimits:
         last = self._refusals.pop(key, None)
         if _RATE_LIMIT.search(reason):
             wait_s = FIRST_WAIT_S if last is None else min(2 * last.wait_s, MAX_WAIT_S)
-            remember(self._refusals, key, _Refusal(reason, now_s, wait_s), _MOST_REMEMBERED)
+            remember(self._refusals, key, _Refusal(reason, now_s, wait_s), _MAX_REMEMBERED)

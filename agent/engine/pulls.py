@@ -38,17 +38,17 @@ class Pull:
         self._layers: dict[str, tuple[str, Any]] = {}
 
     @property
-    def downloads(self) -> bool:
+    def is_downloading(self) -> bool:
         """Whether a layer is being downloaded."""
         return any(status == "Downloading" for status, _ in self._layers.values())
 
-    def told(self, line: Mapping[str, Any], now_s: float) -> None:
+    def record_progress(self, line: Mapping[str, Any], now_s: float) -> None:
         """Records a progress message of the pull. A message that repeats a layer's last state, as containerd's
         image store sends them, does not count as progress.
         """
-        layer, said = str(line.get("id") or ""), (str(line.get("status") or ""), line.get("progressDetail"))
-        if not layer or self._layers.get(layer) != said:
-            self._layers[layer] = said
+        layer, layer_state = str(line.get("id") or ""), (str(line.get("status") or ""), line.get("progressDetail"))
+        if not layer or self._layers.get(layer) != layer_state:
+            self._layers[layer] = layer_state
             self.answered, self.progress_at_s = True, now_s
 
 
@@ -59,7 +59,7 @@ class PullDeadline(msgspec.Struct, frozen=True):
 
     end_s: float
     reason: str
-    waits: bool = False
+    is_queued: bool = False
 
 
 class Pulls:
@@ -83,12 +83,12 @@ class Pulls:
         self._under_way.remove(pull)
         self._ended_s = now_s
 
-    def silence(self, pull: Pull, *, manifests_wait: bool) -> PullDeadline:
+    def deadline(self, pull: Pull, *, manifests_wait: bool) -> PullDeadline:
         """Returns the deadline at which ``pull`` is given up if it makes no further progress. ``manifests_wait``
         means that this engine queues the downloads of manifests as it does those of layers.
         """
         timeouts = self._timeouts
-        if pull.downloads:
+        if pull.is_downloading:
             reason = f"the registry has sent nothing for {timeouts.download_s:g} s"
             return PullDeadline(pull.progress_at_s + timeouts.download_s, reason)
         busy = any(other.answered for other in self._under_way if other is not pull)
@@ -97,14 +97,14 @@ class Pulls:
             return PullDeadline(
                 since_s + timeouts.answer_s, f"no answer from the registry for {timeouts.answer_s:g} s"
             )
-        last_s = max(self._ended_s, *(each.progress_at_s for each in self._under_way))
+        last_s = max(self._ended_s, *(other.progress_at_s for other in self._under_way))
         reason = f"the engine has downloaded nothing for {timeouts.turn_s:g} s"
-        return PullDeadline(last_s + timeouts.turn_s, reason, waits=True)
+        return PullDeadline(last_s + timeouts.turn_s, reason, is_queued=True)
 
 
-def parsed(line: bytes) -> Mapping[str, Any]:
+def parse_progress(line: bytes) -> Mapping[str, Any]:
     """Parses a line of the engine's progress messages as JSON. The result is empty if the line is blank or not an
     object.
     """
-    told = json.loads(line) if line.strip() else {}
-    return told if isinstance(told, dict) else {}
+    message = json.loads(line) if line.strip() else {}
+    return message if isinstance(message, dict) else {}

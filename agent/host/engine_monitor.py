@@ -97,19 +97,19 @@ class EngineMonitor:
                 self._up = True
                 self._metrics.engine_up.set(1)
                 if not self.description.engine_lost:
-                    self._tell(description)
+                    self._set_description(description)
                 await self._on_up()
                 if self._down_since_s is not None:
                     # An engine that describes itself may still hang when asked about a container.
                     await self._audit()
                     self._down_since_s = None
-                    self._tell(description)
+                    self._set_description(description)
                 await self._follow(since_s)
             except EngineError as exc:
-                self._absent(str(exc))
+                self._mark_down(str(exc))
             except Exception as exc:
                 log.exception("cannot watch the engine's events")
-                self._absent(f"internal error of the agent: {exc!r}")
+                self._mark_down(f"internal error of the agent: {exc!r}")
             if self._clock.monotonic() - began_s > RETRY_MAX_S:
                 retry.reset()
             await self._clock.sleep(retry.next_s())
@@ -118,9 +118,11 @@ class EngineMonitor:
         """Passes on the engine's events, and periodically audits the containers and refreshes the description.
         Raises when the engine stops answering.
         """
-        await until_first_ends(self._events(since_s), self._audits(), self._descriptions())
+        await until_first_ends(
+            self._forward_events(since_s), self._audit_periodically(), self._describe_periodically()
+        )
 
-    async def _events(self, since_s: float) -> None:
+    async def _forward_events(self, since_s: float) -> None:
         async for event in self._engine.events(since_s):
             if event.action == RELOADED:
                 self._reloaded.set()
@@ -128,12 +130,12 @@ class EngineMonitor:
                 self._on_event(event)
         raise EngineUnavailable("the engine's events ended")
 
-    async def _audits(self) -> None:
+    async def _audit_periodically(self) -> None:
         while True:
             await self._clock.sleep(AUDIT_S)
             await self._audit()
 
-    async def _descriptions(self) -> None:
+    async def _describe_periodically(self) -> None:
         """Refreshes the description of host and engine at intervals, and whenever the engine has reloaded its
         configuration.
         """
@@ -141,12 +143,12 @@ class EngineMonitor:
             await wait_at_most(self._reloaded, self._clock, DESCRIBE_S)
             self._reloaded.clear()
             try:
-                self._tell(await self._engine.describe())
+                self._set_description(await self._engine.describe())
             except EngineError as exc:
                 # Whether the engine is away is decided by its events and the audits.
                 log.debug("the engine does not describe itself", reason=str(exc))
 
-    def _absent(self, reason: str) -> None:
+    def _mark_down(self, reason: str) -> None:
         """Marks the engine as down, with ``reason`` in the node's description. After the timeout the description
         also says that the engine is lost.
         """
@@ -159,9 +161,9 @@ class EngineMonitor:
         if self._down_since_s is None:
             self._down_since_s = now_s
         lost = now_s - self._down_since_s >= self._timeout_s
-        self._tell(msgspec.structs.replace(self.description, engine_error=reason, engine_lost=lost))
+        self._set_description(msgspec.structs.replace(self.description, engine_error=reason, engine_lost=lost))
 
-    def _tell(self, description: NodeDescription) -> None:
+    def _set_description(self, description: NodeDescription) -> None:
         """Stores the node's description, and calls ``on_description`` if it has changed."""
         if description != self.description:
             self.description = description

@@ -55,7 +55,7 @@ class WatchedFact(Generic[T]):
         self._read = read
         self._on_change = on_change
         self._what = what
-        self._complained = False
+        self._has_warned = False
         self.seen = first
         #: Setting this event has the fact read at once, before the next poll is due.
         self.is_due = asyncio.Event()
@@ -72,9 +72,9 @@ class WatchedFact(Generic[T]):
         try:
             seen = await self._read()
         except (OSError, ValueError, PyswarmError) as exc:
-            if not self._complained:
+            if not self._has_warned:
                 log.warning(f"cannot determine {self._what}", reason=str(exc))
-            self._complained = True
+            self._has_warned = True
             return
         if seen != self.seen:
             self.seen = seen

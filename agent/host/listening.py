@@ -103,7 +103,7 @@ class SocketAges:
         self._since_s = seen
 
 
-def reported(sockets: Iterable[BoundSocket], ours: Iterable[tuple[str, int]]) -> tuple[str, ...]:
+def format_ports(sockets: Iterable[BoundSocket], ours: Iterable[tuple[str, int]]) -> tuple[str, ...]:
     """Returns the sockets' ports for the node's description, such as ``tcp/22``, in numerical order and without
     the ports in ``ours``. Pure.
     """
@@ -123,9 +123,9 @@ def read_sockets() -> tuple[list[BoundSocket], range]:
             found += _read_list("tcp", name)
             continue
         found += [
-            BoundSocket("tcp", each.port, str(each.inode))
-            for each in listeners
-            if each.addr != RESOLVER_ADDR and each.uid not in _OUR_UIDS
+            BoundSocket("tcp", listener.port, str(listener.inode))
+            for listener in listeners
+            if listener.addr != RESOLVER_ADDR and listener.uid not in _OUR_UIDS
         ]
     low, high = _PORT_RANGE.read_text().split()
     return found, range(int(low), int(high) + 1)
@@ -145,7 +145,12 @@ def reachable_ports(pid: int, protocols: Iterable[str]) -> set[tuple[str, int]]:
     namespace of a process. Blocks.
     """
     known = {"tcp", "udp"}.intersection(protocols)
-    return {(protocol, one.port) for protocol in known for one in _listeners(pid, protocol) if not one.is_loopback}
+    ports = set()
+    for protocol in known:
+        for listener in _listeners(pid, protocol):
+            if not listener.is_loopback:
+                ports.add((protocol, listener.port))
+    return ports
 
 
 def _listeners(pid: int, protocol: str) -> Iterator[ListeningPort]:
@@ -183,7 +188,7 @@ class ListeningPorts:
         ValueError when they cannot be read.
         """
         sockets, client_ports = await asyncio.to_thread(self._read)
-        return reported(self._lasting.servers(sockets, client_ports, self._clock.monotonic()), self._ours())
+        return format_ports(self._lasting.servers(sockets, client_ports, self._clock.monotonic()), self._ours())
 
 
 def register_listeners_query(handlers: QueryHandlers, engine: Engine) -> None:

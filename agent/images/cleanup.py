@@ -45,21 +45,21 @@ class ImageCleanup:
     The leader decides which images no service needs, so a host that is cut off removes no images.
     """
 
-    def __init__(self, store: ImageStore, owned: OwnedImages, clock: Clock, taking: asyncio.Lock) -> None:
+    def __init__(self, store: ImageStore, owned: OwnedImages, clock: Clock, download_lock: asyncio.Lock) -> None:
         self._store = store
         self._owned = owned
         self._clock = clock
         #: The lock that is held while an image arrives. The transfer relies on the layers that the host had when
         #: it began.
-        self._taking = taking
+        self._download_lock = download_lock
 
     async def remove(self, image_ids: Collection[str]) -> None:
         """Removes each of the given images that a newer image still supersedes and that no container uses. Does
         nothing while an image is arriving from the swarm.
         """
-        if self._taking.locked():
+        if self._download_lock.locked():
             return
-        async with self._taking:
+        async with self._download_lock:
             images = superseded(await self._store.every(), self._owned.names)
             # The newest images go first, because they may be built on older images.
             chosen = [image.id for image in reversed(images) if image.id in image_ids]

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from pyswarm.agent.engine import Engine, NoSuchImage
 from pyswarm.agent.images.cleanup import is_low_on_space
 from pyswarm.agent.images.owned import superseded
-from pyswarm.agent.images.transfer import MOST_REMEMBERED, SwarmImages, TransferProgress
+from pyswarm.agent.images.transfer import MAX_REMEMBERED, SwarmImages, TransferProgress
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.recent import remember
@@ -54,19 +54,19 @@ class NodeImages:
         # The fetches are read before the images, so that an image that arrives meanwhile is in one of the two
         # lists.
         arrivals = tuple(
-            replace(each.arrival(), name=name, key=key) for (name, key), each in self._fetching.items()
+            replace(progress.arrival(), name=name, key=key) for (name, key), progress in self._fetching.items()
         )
         owned = self._images.owned
         known = set(owned.names)
         images = await self._engine.image_store.every()
         owned.forget(known - {image.id for image in images})
-        owned.add_known(images, self._images.brought)
-        old = tuple(image.id for image in superseded(images, owned.names))
+        owned.add_known(images, self._images.received)
+        superseded_ids = tuple(image.id for image in superseded(images, owned.names))
         return ImageInventory(
             images=tuple(replace(image, labels={}, parent="") for image in images),
-            superseded=old,
+            superseded=superseded_ids,
             arrivals=arrivals,
-            is_low_on_space=bool(old) and await is_low_on_space(self._engine.image_store),
+            is_low_on_space=bool(superseded_ids) and await is_low_on_space(self._engine.image_store),
         )
 
     def fetch(self, images: Sequence[WantedImage]) -> None:
@@ -92,7 +92,7 @@ class NodeImages:
             wait_s = FAILED_FOR_S
             if isinstance(exc, NoSuchImage):
                 wait_s = min(2 * self._refused_for_s.get(image.name, wait_s / 2), MAX_FAILED_FOR_S)
-                remember(self._refused_for_s, image.name, wait_s, MOST_REMEMBERED)
+                remember(self._refused_for_s, image.name, wait_s, MAX_REMEMBERED)
             await self._images.clock.sleep(wait_s)
         finally:
             del self._fetching[image.name, image.key]

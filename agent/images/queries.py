@@ -33,7 +33,7 @@ async def _find(engine: Engine, images: SwarmImages, query: ImageQuery) -> Image
     if image is None:
         return ImageCopy(is_incomplete=await store.is_incomplete(query.name))
     key = image.content.key
-    from_swarm = images.brought.is_received(query.name, image)
+    from_swarm = images.received.is_received(query.name, image)
     changed_s = image.created_s if from_swarm else max(image.created_s, image.tagged_s)
     return ImageCopy(
         key=key,

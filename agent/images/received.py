@@ -21,9 +21,9 @@ log = get_logger("images")
 
 _MEANING = "the images on this host count as its own"
 #: How many names are remembered. An image whose name was forgotten counts as the host's own.
-MOST_NAMES = 1000
+MAX_NAMES = 1000
 #: For how many images the content is remembered.
-MOST_CONTENTS = 1000
+MAX_CONTENTS = 1000
 
 
 class ReceivedImages:
@@ -59,7 +59,7 @@ class ReceivedImages:
         if known.get(name, "") == key:
             return
         if key:
-            remember(known, name, key, MOST_NAMES)
+            remember(known, name, key, MAX_NAMES)
         else:
             del known[name]
         write_names(self._path, known)
@@ -77,7 +77,7 @@ class ReceivedImages:
         engine.
         """
         texts = read_names(self._contents_path)
-        remember(texts, image_id, content.text.decode(), MOST_CONTENTS)
+        remember(texts, image_id, content.text.decode(), MAX_CONTENTS)
         write_names(self._contents_path, texts)
 
     def _known(self) -> dict[str, str]:

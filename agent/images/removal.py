@@ -142,9 +142,8 @@ class ImageRemoval:
                 except grpc.aio.AioRpcError as exc:
                     failure = error_from_rpc(exc, addr)
                     # Managers of release 0.2 cannot tell, and a node that was removed has no services.
-                    is_unprotected |= exc.code() is grpc.StatusCode.UNIMPLEMENTED or isinstance(
-                        failure, NodeRemoved
-                    )
+                    if exc.code() is grpc.StatusCode.UNIMPLEMENTED or isinstance(failure, NodeRemoved):
+                        is_unprotected = True
         if is_unprotected:
             return {}
         raise Unavailable(f"cannot find out which images services need: {failure}; try again later")
@@ -154,8 +153,10 @@ def _needs_of(tasks: Iterable[Task]) -> list[NeededImage]:
     """Returns the images that the tasks run or are about to run, except images that are pinned to a registry's
     digest.
     """
-    return [
-        NeededImage(task.service_name, with_tag(name), task.image_key)
-        for task in tasks
-        if task.is_wanted and not task.is_attachment and "@" not in (name := task.spec.container_spec.image)
-    ]
+    needs = []
+    for task in tasks:
+        if task.is_wanted and not task.is_attachment:
+            name = task.spec.container_spec.image
+            if "@" not in name:
+                needs.append(NeededImage(task.service_name, with_tag(name), task.image_key))
+    return needs

@@ -11,7 +11,7 @@ from contextlib import suppress
 from weakref import WeakValueDictionary
 
 from pyswarm.agent.engine import Engine, EngineError, LocalImage, NoSuchImage
-from pyswarm.agent.images.transfer import MOST_REMEMBERED, OtherArchitecture, SwarmImages
+from pyswarm.agent.images.transfer import MAX_REMEMBERED, OtherArchitecture, SwarmImages
 from pyswarm.common.docker.image import source_tags_in, with_tag
 from pyswarm.common.errors import NotFound, PyswarmError
 from pyswarm.common.runtime.log import get_logger
@@ -48,7 +48,7 @@ class TaskImages:
         name = task.spec.container_spec.image
 
         async def from_swarm(refused: NoSuchImage) -> str:
-            image = await self._bring(task, refused, note)
+            image = await self._from_swarm(task, refused, note)
             return image.id if "@" in name else ""
 
         key = await self._swarm.key_of(task)
@@ -57,7 +57,7 @@ class TaskImages:
             return None
         image = await self._with_key(task, key, note)
         is_named = image is not None and with_tag(name) in image.names
-        if image is not None and is_named and not self._swarm.brought.is_received(name, image):
+        if image is not None and is_named and not self._swarm.received.is_received(name, image):
             await self._retain(image, task)
         return image
 
@@ -69,18 +69,18 @@ class TaskImages:
         wanted image is for another architecture, or if no host has the wanted image and the task is not part of an
         update. A Compose build is never substituted.
         """
-        name, brought = task.spec.container_spec.image, self._swarm.brought
+        name, received = task.spec.container_spec.image, self._swarm.received
         async with self._locks.setdefault(name, asyncio.Lock()):
             named = await self._store.find(name)
-            is_own = named is not None and not brought.is_received(name, named)
+            is_own = named is not None and not received.is_received(name, named)
             if is_own:
                 # Somebody may have built or loaded the image in place of an image from the swarm.
-                brought.put(with_tag(name), "")
+                received.put(with_tag(name), "")
             image = named if named is not None and named.content.key == key else await self._store.find(name, key)
             if image is not None:
                 return image
             if task.build_architecture:
-                return await self._build(task, named, note, is_own=is_own)
+                return await self._get_compose_build(task, named, note, is_own=is_own)
             image_id, why = self._substitutes.get((name, key), ("", ""))
             if named is not None and named.id == image_id:
                 note(why)
@@ -92,22 +92,35 @@ class TaskImages:
                     return await self._pull(task, key, note)
                 except NoSuchImage as exc:
                     refused = exc
-            try:
-                return await self._bring(task, refused, note, named=not is_own)
-            except NoSuchImage as exc:
-                if named is None:
-                    raise
-                if isinstance(exc.__cause__, OtherArchitecture):
-                    why = f"this is this host's own image {name}, as the service's is for other processors"
-                    return self._substitute(name, key, named, why, note)
-                # An update must not report success with another build. A service that only has to replace a task
-                # is better off with another build than with no image.
-                if not isinstance(exc.__cause__, NotFound) or task.reason == MADE_BY_UPDATE:
-                    raise
-            note(f"this is another image {name} than the service was made with, which no host has any more")
-            return named
+            return await self._from_swarm_or_substitute(task, key, named, refused, note, is_own=is_own)
 
-    async def _build(self, task: Task, named: LocalImage | None, note: Note, *, is_own: bool) -> LocalImage:
+    async def _from_swarm_or_substitute(
+        self, task: Task, key: str, named: LocalImage | None, refused: NoSuchImage, note: Note, *, is_own: bool
+    ) -> LocalImage:
+        """Gets the task's image from the swarm and returns it.
+
+        It returns ``named``, this host's image of that name, instead if the swarm's image is for another
+        architecture, or if no host has the image and the task is not part of an update. Raises NoSuchImage.
+        """
+        name = task.spec.container_spec.image
+        try:
+            return await self._from_swarm(task, refused, note, named=not is_own)
+        except NoSuchImage as exc:
+            if named is None:
+                raise
+            if isinstance(exc.__cause__, OtherArchitecture):
+                why = f"this is this host's own image {name}, as the service's is for other processors"
+                return self._substitute(name, key, named, why, note)
+            # An update must not report success with another build. A service that only has to replace a task is
+            # better off with another build than with no image.
+            if not isinstance(exc.__cause__, NotFound) or task.reason == MADE_BY_UPDATE:
+                raise
+        note(f"this is another image {name} than the service was made with, which no host has any more")
+        return named
+
+    async def _get_compose_build(
+        self, task: Task, named: LocalImage | None, note: Note, *, is_own: bool
+    ) -> LocalImage:
         """Returns exactly the Compose build that the task asks for, from the swarm or else from its registry.
         Raises NoSuchImage.
 
@@ -116,7 +129,7 @@ class TaskImages:
         """
         name = task.spec.container_spec.image
         try:
-            return await self._bring(task, NoSuchImage(name, "it is a Compose build"), note, named=not is_own)
+            return await self._from_swarm(task, NoSuchImage(name, "it is a Compose build"), note, named=not is_own)
         except NoSuchImage:
             # The build may have been pushed to a registry. But a pull would take the name from a build that is yet
             # to be deployed.
@@ -144,25 +157,25 @@ class TaskImages:
         """Records ``image`` as this host's substitute for the image with ``name`` and ``key``, notes the reason,
         and returns it. Further tasks then get the substitute without asking the registry and the managers again.
         """
-        recent = dict(list(self._substitutes.items())[-MOST_REMEMBERED:])
+        recent = dict(list(self._substitutes.items())[-MAX_REMEMBERED:])
         self._substitutes = {**recent, (name, key): (image.id, why)}
         note(why)
         return image
 
-    async def _bring(self, task: Task, refused: NoSuchImage, note: Note, *, named: bool = True) -> LocalImage:
+    async def _from_swarm(self, task: Task, refused: NoSuchImage, note: Note, *, named: bool = True) -> LocalImage:
         """Gets the task's image from the swarm and returns it, with notes on its origin in the task's status.
         ``refused`` says why no registry's image is used.
         """
         why = f"as {refused.reason}" if task.build_architecture else f"as no registry gave it: {refused.reason}"
         note(f"the image comes from the swarm, {why}")
         try:
-            brought = await self._swarm.bring(task, refused, named=named)
+            transferred = await self._swarm.bring(task, refused, named=named)
         except PyswarmError as exc:
             if exc.retryable:
                 note(f"the image waits to come from the swarm: {exc}")
             raise
-        note(f"the image came from {brought.giver}, {why}")
-        return brought.image
+        note(f"the image came from {transferred.giver}, {why}")
+        return transferred.image
 
     async def _retain(self, image: LocalImage, task: Task) -> None:
         """Protects an image that was built on this host from being deleted by the next build, so that further
@@ -170,7 +183,7 @@ class TaskImages:
         """
         if (image.id, task.spec_version) in self._retained:
             return
-        self._retained = [*self._retained[-MOST_REMEMBERED:], (image.id, task.spec_version)]
+        self._retained = [*self._retained[-MAX_REMEMBERED:], (image.id, task.spec_version)]
         try:
             await self._store.retain(image)
         except EngineError as exc:

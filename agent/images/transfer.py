@@ -44,16 +44,16 @@ log = get_logger("images")
 PIECE_BYTES = 512 * 1024
 #: The interval of the keepalive messages to a manager while the engine prepares an image. The manager waits
 #: several times as long.
-STILL_HERE_S = 5.0
+KEEPALIVE_S = 5.0
 #: The timeout for asking a manager which content an image's name refers to.
 KEY_TIMEOUT_S = 2.0
 #: How many pushes, and keys of services' images, a node remembers.
-MOST_REMEMBERED = 100
+MAX_REMEMBERED = 100
 #: For how long a node does not ask again for an image that nobody has. Asking costs the managers much, and many
 #: replicas may have the same mistyped image.
-ABSENT_S = 5.0
+NOT_FOUND_CACHE_S = 5.0
 #: When all managers are busy with images, they are asked again after this time.
-BUSY_S = 2.0
+BUSY_RETRY_S = 2.0
 
 #: A function that returns the managers' addresses in the order in which to ask them for the image of a given name.
 #: The leader is last.
@@ -95,13 +95,13 @@ class SwarmImages:
         self.owned = OwnedImages(folder / "owned")
         store.on_added = self.owned.add
         self.removal = ImageRemoval(store, self.owned, identity, lambda: managers("")[::-1])
-        self.brought = ReceivedImages(folder / "brought")
-        for image_id, content in self.brought.contents().items():
+        self.received = ReceivedImages(folder / "brought")
+        for image_id, content in self.received.contents().items():
             store.assume(image_id, content)
         #: The lock that lets one image arrive at a time. Managers let no node read several images at once, and
         #: images often have layers in common.
-        self._taking = asyncio.Lock()
-        self.cleanup = ImageCleanup(store, self.owned, clock, self._taking)
+        self._download_lock = asyncio.Lock()
+        self.cleanup = ImageCleanup(store, self.owned, clock, self._download_lock)
         #: The images that the swarm recently lacked, by service ID and spec version: until when that result is
         #: cached, and the error.
         self._absent: dict[tuple[str, int], tuple[float, str]] = {}
@@ -124,10 +124,10 @@ class SwarmImages:
         """
         name = task.spec.container_spec.image
         try:
-            async with self._taking:
+            async with self._download_lock:
                 if image := await self.pinned(name):
                     return ReceivedImage("the swarm", image)
-                return await self._take_for(task, named)
+                return await self._download_for_task(task, named)
         except PyswarmError as exc:
             if exc.retryable:
                 raise
@@ -148,7 +148,7 @@ class SwarmImages:
                     request = pb.DescribeImageRequest(image=name, task_id=task.id)
                     try:
                         key = (await stub.Key(request, timeout=KEY_TIMEOUT_S)).key
-                        self._keys = {**dict(list(self._keys.items())[-MOST_REMEMBERED:]), version: key}
+                        self._keys = {**dict(list(self._keys.items())[-MAX_REMEMBERED:]), version: key}
                         break
                     except grpc.aio.AioRpcError as exc:
                         log.info(
@@ -156,9 +156,9 @@ class SwarmImages:
                         )
         return self._keys.get(version, "")
 
-    async def _take_for(self, task: Task, named: bool) -> ReceivedImage:
+    async def _download_for_task(self, task: Task, named: bool) -> ReceivedImage:
         """Downloads a task's image from the managers. If no host has the image, further calls for the same version
-        of the service raise NotFound for ``ABSENT_S`` without asking again.
+        of the service raise NotFound for ``NOT_FOUND_CACHE_S`` without asking again.
         """
         version = task.service_id, task.spec_version
         until_s, reason = self._absent.get(version, (0.0, ""))
@@ -167,46 +167,46 @@ class SwarmImages:
         name = task.spec.container_spec.image
         try:
             wanted = pb.DescribeImageRequest(image=name, task_id=task.id, key=task.image_key)
-            return await self._take(wanted, TransferProgress(), named=named)
+            return await self._download(wanted, TransferProgress(), named=named)
         except NotFound as exc:
             now_s = self.clock.monotonic()
-            self._absent = {known: why for known, why in self._absent.items() if now_s < why[0]}
-            self._absent[version] = now_s + ABSENT_S, str(exc)
+            self._absent = {cached: entry for cached, entry in self._absent.items() if now_s < entry[0]}
+            self._absent[version] = now_s + NOT_FOUND_CACHE_S, str(exc)
             raise
 
-    async def _take(
+    async def _download(
         self, wanted: pb.DescribeImageRequest, progress: "TransferProgress", *, named: bool = True
     ) -> ReceivedImage:
         """Downloads the missing layers of an image from the managers, loads the image into the engine, and records
-        it. The image gets its name only if ``named`` is set. The caller must hold the lock ``_taking``.
+        it. The image gets its name only if ``named`` is set. The caller must hold the lock ``_download_lock``.
         """
         managers = self._managers(wanted.image)
-        async with _Supplier(self._identity(), managers, wanted, self.clock, progress) as supplier:
-            image = await supplier.describe()
+        async with _ImageDownload(self._identity(), managers, wanted, self.clock, progress) as download:
+            image = await download.describe()
             require_architecture(image.configuration, os.uname().machine)
             layers = [ImageLayer(layer.digest, layer.size) for layer in image.layers]
             present = await self._store.present([layer.digest for layer in layers])
             progress.total_bytes = sum(layer.size for layer in layers[present:])
             log.info("fetching an image from the swarm", image=wanted.image, layers=len(layers) - present)
             name = name_in_store(wanted.image) if named else ""
-            archive = loadable(name, image.configuration, layers, present, supplier.read)
-            before = {each.id for each in await self._store.every()}
+            archive = loadable(name, image.configuration, layers, present, download.read)
+            before = {present_image.id for present_image in await self._store.every()}
             loaded = await self._store.load(archive, name)
             if loaded.id not in before:
                 self.owned.add(loaded.id, wanted.image)
             if loaded.content.key != image.key:
                 loaded = replace(loaded, content=content_configured(image.configuration))
                 self._store.assume(loaded.id, loaded.content)
-                self.brought.put_content(loaded.id, loaded.content)
+                self.received.put_content(loaded.id, loaded.content)
             if named:
-                self.brought.put(with_tag(wanted.image), image.key)
+                self.received.put(with_tag(wanted.image), image.key)
             return ReceivedImage(image.giver, loaded)
 
     async def pinned(self, name: str) -> LocalImage | None:
         """Returns this host's copy of an image whose name has a registry's digest (``name@sha256:...``), if that
         copy came from the swarm; otherwise None.
         """
-        key = self.brought.key(with_tag(name)) if "@" in name else ""
+        key = self.received.key(with_tag(name)) if "@" in name else ""
         return await self._store.find(name_in_store(name), key) if key else None
 
     async def take_copy(self, image: WantedImage, progress: "TransferProgress") -> None:
@@ -215,12 +215,12 @@ class SwarmImages:
         The copy gets the image's name, unless it is for a rollback, or an image that was built or loaded here has
         that name.
         """
-        async with self._taking:
+        async with self._download_lock:
             if await self._store.find(image.name, image.key) is None:
                 present = await self._store.find(image.name)
-                is_name_free = present is None or self.brought.is_received(image.name, present)
+                is_name_free = present is None or self.received.is_received(image.name, present)
                 request = pb.DescribeImageRequest(image=image.name, key=image.key)
-                await self._take(request, progress, named=is_name_free and not image.is_for_rollback)
+                await self._download(request, progress, named=is_name_free and not image.is_for_rollback)
 
     # --- what users push ---
 
@@ -231,12 +231,12 @@ class SwarmImages:
         progress = self._pushed.get(query.push_id)
         if progress is None:
             progress = self._pushed[query.push_id] = TransferProgress()
-            for earlier in list(self._pushed)[:-MOST_REMEMBERED]:
+            for earlier in list(self._pushed)[:-MAX_REMEMBERED]:
                 del self._pushed[earlier]
-            self.tasks.spawn(self._arrive(query, progress), "push")
+            self.tasks.spawn(self._download_pushed(query, progress), "push")
         return progress.arrival()
 
-    async def _arrive(self, query: ImageQuery, progress: "TransferProgress") -> None:
+    async def _download_pushed(self, query: ImageQuery, progress: "TransferProgress") -> None:
         """Downloads a pushed image unless this host has it under its name, and records the outcome in
         ``progress``.
         """
@@ -244,8 +244,8 @@ class SwarmImages:
         try:
             image = await self._store.find(query.name)
             if image is None or image.content.key != query.key:
-                async with self._taking:
-                    await self._take(pb.DescribeImageRequest(image=query.name, key=query.key), progress)
+                async with self._download_lock:
+                    await self._download(pb.DescribeImageRequest(image=query.name, key=query.key), progress)
             progress.error = ""
         except PyswarmError as exc:
             log.info("an image that was pushed did not arrive", image=query.name, reason=str(exc))
@@ -295,7 +295,7 @@ class SwarmImages:
             while True:
                 preparing = asyncio.ensure_future(anext(parts, None))
                 try:
-                    while not (await asyncio.wait([preparing], timeout=STILL_HERE_S))[0]:
+                    while not (await asyncio.wait([preparing], timeout=KEEPALIVE_S))[0]:
                         await call.write(pb.GivenData())
                 finally:
                     if not preparing.done():
@@ -333,7 +333,7 @@ class TransferProgress:
         )
 
 
-class _Supplier:
+class _ImageDownload:
     """Downloads one image through the managers. When a manager fails, the download continues with the next
     manager.
     """
@@ -379,7 +379,8 @@ class _Supplier:
                 try:
                     image: pb.ImageDescription = await self._stub.Describe(self._wanted)
                 except grpc.aio.AioRpcError as exc:
-                    failures.append(failure := _meant(exc, addr))
+                    failure = _manager_error(exc, addr)
+                    failures.append(failure)
                     # Another manager may have room for the image, or a newer release.
                     if not failure.retryable and not isinstance(failure, FailedPrecondition):
                         raise failure from exc
@@ -393,7 +394,7 @@ class _Supplier:
                 raise FailedPrecondition("no manager of the swarm is known")
             if failures:
                 raise next((failure for failure in failures if failure.retryable), failures[-1])
-            await self._clock.sleep(BUSY_S)
+            await self._clock.sleep(BUSY_RETRY_S)
 
     async def read(self, layer: ImageLayer) -> AsyncGenerator[bytes, None]:
         """Yields the bytes of a layer, whose digest the manager has checked and the engine checks again. When a
@@ -420,12 +421,12 @@ class _Supplier:
 
 def require_architecture(configuration: bytes, machine: str) -> None:
     """Raises OtherArchitecture for an image that is made for other processors than this host's."""
-    made_for, here = json.loads(configuration).get("architecture"), architecture(machine)
-    if made_for and made_for != here:
-        raise OtherArchitecture(f"the image is made for {made_for}, and this host has {here}")
+    made_for, host_architecture = json.loads(configuration).get("architecture"), architecture(machine)
+    if made_for and made_for != host_architecture:
+        raise OtherArchitecture(f"the image is made for {made_for}, and this host has {host_architecture}")
 
 
-def _meant(exc: grpc.aio.AioRpcError, addr: str) -> PyswarmError:
+def _manager_error(exc: grpc.aio.AioRpcError, addr: str) -> PyswarmError:
     """Converts a manager's gRPC error into a PyswarmError. UNIMPLEMENTED means that the manager's release is too
     old to relay images.
     """

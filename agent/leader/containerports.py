@@ -45,7 +45,7 @@ async def serve_port(engine: Engine, container: str, port: int, call: Any) -> No
         return
     with sock:
         await call.write(pb.EngineData(data=_SWITCHED))
-        await _carry(sock, call)
+        await _relay(sock, call)
 
 
 def requested_port(data: bytes) -> tuple[str, int] | None:
@@ -117,7 +117,7 @@ async def _answer(call: Any, status: str, body: str) -> None:
     await _discard(call)
 
 
-async def _carry(sock: socket.socket, call: Any) -> None:
+async def _relay(sock: socket.socket, call: Any) -> None:
     """Relays data in both directions between a container's socket and the manager's stream.
 
     Each direction ends separately, because a program, unlike an engine, may still read after the end of its

@@ -112,7 +112,7 @@ class ManagerLinks:
                 return
             with sock:
                 await call.write(first)
-                port = await _carry_engine(sock, call)
+                port = await _relay_engine(sock, call)
             if port is not None:
                 await serve_port(self._engine, *port, call)
         except grpc.aio.AioRpcError as exc:
@@ -125,7 +125,7 @@ class ManagerLinks:
             call.cancel()
 
 
-async def _carry_engine(sock: socket.socket, call: Any) -> tuple[str, int] | None:
+async def _relay_engine(sock: socket.socket, call: Any) -> tuple[str, int] | None:
     """Relays data between the engine's socket and the manager's stream until the connection ends, and returns
     None. If the first request is for port forwarding, it returns the container and the port instead.
     """

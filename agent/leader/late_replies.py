@@ -21,7 +21,7 @@ T = TypeVar("T")
 #: How late a reply must be before the leader's host is probed. With the probe's timeout, a lost host is given up 2
 #: s after the call.
 LATE_S = 0.5
-PROBE_LIMIT_S = 1.5
+PROBE_TIMEOUT_S = 1.5
 PROBE_PAUSE_S = 1.0
 #: How much later than the first probe the other managers are asked for the leader. No election is over before
 #: that.
@@ -54,7 +54,7 @@ async def unless_replaced(
 
 async def _until_lost(addr: str, clock: Clock) -> NoReturn:
     """Probes the manager at ``addr`` at intervals, and raises Unavailable when it accepts no TCP connection."""
-    while await tcp_probe(addr, PROBE_LIMIT_S) is TcpProbeResult.CONNECTED:
+    while await tcp_probe(addr, PROBE_TIMEOUT_S) is TcpProbeResult.CONNECTED:
         await clock.sleep(PROBE_PAUSE_S)
     raise Unavailable(f"the manager at {addr} does not answer")
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pyswarm.agent.leader.session import connected
-from pyswarm.agent.tasks.reports import TaskReport, fitting, updates
+from pyswarm.agent.tasks.reports import TaskReport, first_batch, status_updates
 from pyswarm.common.errors import PermissionDenied, PyswarmError, Unavailable
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import TaskStatus
@@ -19,7 +19,7 @@ from pyswarm.proto.v1 import dispatcher_pb2_grpc
 #: will miss the node's heartbeats anyway.
 TIMEOUT_S = 3.0
 _CONNECT_TIMEOUT_S = 1.0
-_AGAIN_S = 0.2
+_RETRY_S = 0.2
 _MAX_UPDATES = 1_000
 
 
@@ -28,8 +28,8 @@ async def send_leave_notice(
 ) -> str:
     """Tells the leader that this node has left, with the last statuses of its tasks. Returns why that failed, or
     an empty string."""
-    last = fitting(((task_id, TaskReport(status)) for task_id, status in statuses.items()), _MAX_UPDATES)
-    request = pb.LeaveClusterRequest(updates=updates(last))
+    last = first_batch(((task_id, TaskReport(status)) for task_id, status in statuses.items()), _MAX_UPDATES)
+    request = pb.LeaveClusterRequest(updates=status_updates(last))
 
     async def leave(addr: str) -> None:
         async with identity.channel(addr) as channel:
@@ -52,6 +52,6 @@ async def send_leave_notice(
                     return str(exc)  # for example, the node was removed already
                 except PyswarmError as exc:
                     reason = str(exc)
-                await asyncio.sleep(_AGAIN_S)
+                await asyncio.sleep(_RETRY_S)
     except TimeoutError:
         return reason

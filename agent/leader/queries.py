@@ -23,7 +23,7 @@ ANSWER_TIMEOUT_S = 5.0
 #: The largest reply to a query. It is less than what managers accept in one request.
 MAX_ANSWER_BYTES = 3 * 1024 * 1024
 #: How many answers that no leader has taken are kept; a leader waits for at most as many.
-MOST_KEPT = 64
+MAX_KEPT_ANSWERS = 64
 
 
 class QueryFeed:
@@ -56,11 +56,11 @@ class QueryFeed:
         owner = TaskGroupOwner("queries")
         try:
             async for query in stub.Listen(pb.ListenQueriesRequest(listener=self._listener)):
-                owner.spawn(self._tell(stub, query), "tell")
+                owner.spawn(self._send_answer(stub, query), "tell")
         finally:
             await owner.stop()
 
-    async def _tell(self, stub: Any, query: pb.NodeQuery) -> None:
+    async def _send_answer(self, stub: Any, query: pb.NodeQuery) -> None:
         """Sends the leader the answer to a query. If sending fails, the answer is kept for when the leader repeats
         the query.
         """
@@ -81,7 +81,7 @@ class QueryFeed:
         """
         if query.id not in self._answers:
             ready = [query_id for query_id, answer in self._answers.items() if answer.done()]
-            for query_id in ready[:-MOST_KEPT]:
+            for query_id in ready[:-MAX_KEPT_ANSWERS]:
                 del self._answers[query_id]
             self._answers[query.id] = self._working.spawn(self.answer(query), "answer")
         return self._answers[query.id]

@@ -29,7 +29,7 @@ from pyswarm.agent.images.transfer import manager_order
 from pyswarm.agent.leader.applied import AppliedFence
 from pyswarm.agent.leader.late_replies import unless_replaced
 from pyswarm.agent.metrics import AgentMetrics
-from pyswarm.agent.tasks.reports import REFUSED_AGAIN_S, StatusReports, TaskReport, updates
+from pyswarm.agent.tasks.reports import REFUSED_AGAIN_S, StatusReports, TaskReport, status_updates
 from pyswarm.agent.tasks.worker import Assignment, RemovedObject
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import (
@@ -148,7 +148,7 @@ class LeaderSession:
         self._connected = asyncio.Event()
         #: The leader's stub and the session's id, while there is a session.
         self._open: tuple[Any, str] | None = None
-        self._error = self._removal = self._leader = ""
+        self._error = self._removal_reason = self._leader = ""
         #: Why other nodes cannot reach this node's containers, according to the leader.
         self.nat_warning = ""
         self._new_description = asyncio.Event()
@@ -204,7 +204,7 @@ class LeaderSession:
 
         A node whose certificate no manager accepts cannot learn of its removal through a session.
         """
-        self._removal = reason
+        self._removal_reason = reason
         self._outdated.set()
 
     def description_changed(self) -> None:
@@ -247,7 +247,7 @@ class LeaderSession:
         identity.
         """
         backoff, redirects, leader = Backoff(BACKOFF_FIRST_S, BACKOFF_MAX_S), 0, ""
-        while not self._removal:
+        while not self._removal_reason:
             addr, leader = leader or self._next_manager(), ""
             began_s = self._clock.monotonic()
             try:
@@ -257,10 +257,10 @@ class LeaderSession:
                 if exc.leader_addr and exc.leader_addr != addr and redirects < _MAX_REDIRECTS:
                     leader, redirects = exc.leader_addr, redirects + 1
             except NodeRemoved as exc:
-                self._lost(str(exc))
+                self._mark_disconnected(str(exc))
                 return str(exc)
             except NodeConflict as exc:
-                self._lost(str(exc))
+                self._mark_disconnected(str(exc))
                 raise
             except _SessionOutdated:
                 leader, reason = addr, ""
@@ -275,12 +275,12 @@ class LeaderSession:
                 redirects = 0
                 if self._clock.monotonic() - began_s > STEADY_S:
                     backoff.reset()
-            self._lost(reason)
+            self._mark_disconnected(reason)
             if leader and redirects:
                 continue
             redirects = 0
             await self._clock.sleep(backoff.next_s() * self._random.uniform(0.5, 1.0))
-        return self._removal
+        return self._removal_reason
 
     @property
     def _own_manager(self) -> str:
@@ -298,7 +298,7 @@ class LeaderSession:
         self._turn += 1
         return known[self._turn % len(known)]
 
-    def _lost(self, reason: str) -> None:
+    def _mark_disconnected(self, reason: str) -> None:
         """Records that there is no session, with ``reason`` as the error."""
         if self.connected:
             log.warning("session lost", reason=reason)
@@ -339,12 +339,12 @@ class LeaderSession:
                 self._opened(first, addr)
                 self._open = (stub, first.session_id)
                 await until_first_ends(
-                    self._messages(messages),
-                    self._heartbeats(stub, addr, first, description),
-                    self._assignments(stub, first.session_id),
+                    self._receive_messages(messages),
+                    self._send_heartbeats(stub, addr, first, description),
+                    self._receive_assignments(stub, first.session_id),
                     self._send_reports(stub, first.session_id),
-                    self._report_again(),
-                    self._tell_applied(stub, first.session_id),
+                    self._retry_refused_reports(),
+                    self._send_applied(stub, first.session_id),
                     self._until_outdated(),
                     self._alongside(self._identity, addr),
                 )
@@ -366,9 +366,9 @@ class LeaderSession:
         self._connected.set()
         self._leader, self._error = addr, ""
         self._metrics.session_connected.set(1)
-        self._take(first)
+        self._apply_message(first)
 
-    def _take(self, message: pb.SessionMessage) -> None:
+    def _apply_message(self, message: pb.SessionMessage) -> None:
         """Applies a session message of the leader: updates the list of managers and the NAT warning, and calls
         ``on_session``.
         """
@@ -382,16 +382,18 @@ class LeaderSession:
 
     # --- the parts of a session; none of them returns ---
 
-    async def _messages(self, messages: AsyncIterator[pb.SessionMessage]) -> None:
+    async def _receive_messages(self, messages: AsyncIterator[pb.SessionMessage]) -> None:
         async for message in messages:
-            self._take(message)
+            self._apply_message(message)
         raise Unavailable("the manager ended the session")
 
     async def _until_outdated(self) -> None:
         await self._outdated.wait()
         raise _SessionOutdated("the certificate was renewed, or the host has another address")
 
-    async def _heartbeats(self, stub: Any, addr: str, first: pb.SessionMessage, told: NodeDescription) -> None:
+    async def _send_heartbeats(
+        self, stub: Any, addr: str, first: pb.SessionMessage, sent_description: NodeDescription
+    ) -> None:
         """Sends heartbeats at the period that the leader sets. A heartbeat carries the node's description if it
         differs from the last one that was sent.
         """
@@ -403,13 +405,13 @@ class LeaderSession:
             description = self._describe()
             request = pb.HeartbeatRequest(
                 session_id=first.session_id,
-                description=msgspec.msgpack.encode(description) if description != told else b"",
+                description=msgspec.msgpack.encode(description) if description != sent_description else b"",
             )
             reply = await self._reply(stub.Heartbeat(request), addr)
-            told = description
+            sent_description = description
             period_s = reply.period_ms / 1000 or period_s
 
-    async def _assignments(self, stub: Any, session_id: str) -> None:
+    async def _receive_assignments(self, stub: Any, session_id: str) -> None:
         """Receives and applies the leader's assignments, and asks for the full set again after a gap."""
         while True:
             call = stub.Assignments(pb.AssignmentsRequest(session_id=session_id))
@@ -446,7 +448,7 @@ class LeaderSession:
             await self._reports.due(self._clock)
             await self._report(stub, session_id, self._reports.batch())
 
-    async def _tell_applied(self, stub: Any, session_id: str) -> None:
+    async def _send_applied(self, stub: Any, session_id: str) -> None:
         """Tells the leader which version of the overlay map this host has applied, at once and then whenever a
         confirmation is due.
         """
@@ -458,7 +460,7 @@ class LeaderSession:
             )
             await stub.Applied(request, timeout=REPLY_TIMEOUT_S)
 
-    async def _report_again(self) -> None:
+    async def _retry_refused_reports(self) -> None:
         """Queues the refused status reports again, at once and then at intervals."""
         while True:
             self._reports.again()
@@ -468,7 +470,7 @@ class LeaderSession:
         """Sends a batch of status reports. A batch that the leader refuses is split in halves until the refused
         reports are found and set aside.
         """
-        request = pb.UpdateTaskStatusRequest(session_id=session_id, updates=updates(batch))
+        request = pb.UpdateTaskStatusRequest(session_id=session_id, updates=status_updates(batch))
         try:
             await stub.UpdateTaskStatus(request, timeout=REPLY_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:

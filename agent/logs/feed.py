@@ -38,11 +38,11 @@ class LogFeed:
 
     def engine_event(self, event: EngineEvent) -> None:
         """Wakes the readers that follow the log of the task whose container had the event."""
-        self._notifier.about(event.task_id)
+        self._notifier.wake(event.task_id)
 
     def engine_up(self) -> None:
         """Wakes all log readers, because the engine has become available."""
-        self._notifier.anything()
+        self._notifier.wake_all()
 
     async def until_read(self, task_id: str) -> None:
         """Waits, for at most ``LAST_LINES_S``, until the readers that follow an ended task's log have finished.

@@ -14,12 +14,12 @@ class LogNotifier:
         self._listeners: dict[str, set[asyncio.Event]] = {}
         self._all_left: dict[str, asyncio.Event] = {}
 
-    def about(self, task_id: str) -> None:
+    def wake(self, task_id: str) -> None:
         """Wakes the readers of one task's log, because something happened to the task or its container."""
         for listener in self._listeners.get(task_id, ()):
             listener.set()
 
-    def anything(self) -> None:
+    def wake_all(self) -> None:
         """Wakes the readers of all logs, because something may have happened to any container."""
         for listeners in self._listeners.values():
             for listener in listeners:

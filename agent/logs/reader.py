@@ -15,7 +15,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.proto.v1 import logs_pb2 as pb
 
 #: How often an engine that does not answer is asked again, even without an event.
-AGAIN_S = 2.0
+RETRY_S = 2.0
 BROKEN_OFF_S = 0.2
 #: How many lines from the end of a log are searched for the last line that was read. Only if the line is not among
 #: them is the log searched from the beginning.
@@ -53,7 +53,7 @@ class TaskLog:
     def end(self) -> None:
         """Records that the task has ended, so that ``live`` stops waiting for its container to start."""
         self._ended = True
-        self._notifier.about(self.task_id)
+        self._notifier.wake(self.task_id)
 
     async def history(self) -> AsyncGenerator[bytes, None]:
         """Yields the existing lines of the log as frames, after the cursor if it is set. Yields nothing for a
@@ -61,7 +61,7 @@ class TaskLog:
         """
         opened = time_text(self._clock.now())
         try:
-            async with aclosing(self._present()) as present:
+            async with aclosing(self._existing_lines()) as present:
                 async for frames in present:
                     yield frames
         except NoSuchContainer:
@@ -72,7 +72,7 @@ class TaskLog:
             raise
         self.cursor.settle(opened)
 
-    async def _present(self) -> AsyncGenerator[bytes, None]:
+    async def _existing_lines(self) -> AsyncGenerator[bytes, None]:
         """Yields the existing lines that the options ask for: all lines after the cursor, or only the last
         ``tail`` lines.
         """
@@ -94,9 +94,9 @@ class TaskLog:
         yielded. It waits for a container that has not started, and resumes after an outage of the engine.
         """
         broke_off = False
-        with self._notifier.listening(self.task_id) as notifier:
+        with self._notifier.listening(self.task_id) as changed:
             while True:
-                notifier.clear()
+                changed.clear()
                 try:
                     if not self.cursor:
                         async with aclosing(self.history()) as history:
@@ -108,7 +108,7 @@ class TaskLog:
                     if found.running:
                         if broke_off:
                             # The engine has ended, or is about to.
-                            await wait_at_most(notifier, self._clock, BROKEN_OFF_S)
+                            await wait_at_most(changed, self._clock, BROKEN_OFF_S)
                         async with aclosing(self._following()) as following:
                             async for frames in following:
                                 yield frames
@@ -122,11 +122,11 @@ class TaskLog:
                 except NoSuchContainer:
                     pass
                 except EngineUnavailable:
-                    await wait_at_most(notifier, self._clock, AGAIN_S)
+                    await wait_at_most(changed, self._clock, RETRY_S)
                     continue
                 if self._ended:
                     return
-                await notifier.wait()
+                await changed.wait()
 
     async def _following(self) -> AsyncGenerator[bytes, None]:
         """Yields the lines after the cursor until the engine ends the stream, which means that the container or
@@ -153,7 +153,9 @@ class TaskLog:
         options, since, bound = self._options, self._options.since, b""
         if self.cursor:
             self.cursor.settle(self.cursor.latest)
-            since, bound = epoch_text(self.cursor.earliest), self.cursor.latest if tail >= 0 else b""
+            since = epoch_text(self.cursor.earliest)
+            if tail >= 0:
+                bound = self.cursor.latest
         query = LogQuery(
             stdout=options.stdout,
             stderr=options.stderr,
@@ -164,7 +166,7 @@ class TaskLog:
             details=options.details,
             tty=self._tty,
         )
-        resumption = (FollowedResumption if follow else Resumption)(self.cursor)
+        resumption = FollowedResumption(self.cursor) if follow else Resumption(self.cursor)
         async with aclosing(self._engine.logs(self._container, query)) as log:
             async for frames in log:
                 if bound and next(lines(frames)).time > bound:

@@ -101,9 +101,8 @@ class Subscription:
             }
             while not merge.done:
                 owing = sorted(merge.owing)
-                for task_id, frames in zip(
-                    owing, await asyncio.gather(*(self._next(i, logs[i]) for i in owing)), strict=True
-                ):
+                next_frames = await asyncio.gather(*(self._next(task_id, logs[task_id]) for task_id in owing))
+                for task_id, frames in zip(owing, next_frames, strict=True):
                     if frames:
                         merge.put(task_id, Chunk(task_id, frames))
                     else:

@@ -99,12 +99,12 @@ class JoinedNetworks:
         """Returns the MAC addresses of the task's container, by network ID; empty while the container does not
         run.
         """
-        return {
-            network.id: mac
-            for attached in task.networks
-            if (network := self._known.get(attached.network_id)) is not None
-            and (mac := container.macs.get(network.spec.name))
-        }
+        macs = {}
+        for attached in task.networks:
+            network = self._known.get(attached.network_id)
+            if network is not None and (mac := container.macs.get(network.spec.name)):
+                macs[network.id] = mac
+        return macs
 
     def needs_egress(self, task: Task) -> bool:
         """Returns whether the task's container needs the egress network, because it publishes ports or is on a
@@ -134,8 +134,8 @@ class JoinedNetworks:
                 network = attachment.network
                 if self._in_place.get(network.network_id) != network:
                     self._check_routes(network)
-                    await self._clear_way(network)
-                    await self._put_in_place(network)
+                    await self._take_down_conflicting(network)
+                    await self._set_up(network)
 
     async def restrict_ports(self, task: Task) -> None:
         """Waits until only the allowed clients can reach the task's restricted host ports, if it has any. Call it
@@ -163,18 +163,24 @@ class JoinedNetworks:
         if container.net_admin is not None:
             self._overlay.set_sender(task.id, sender_of(task, container))
         if task.networks:
-            own = task.spec.network_attachment_spec
-            upstreams = own.nameservers if own is not None else task.spec.container_spec.dns_config.nameservers
-            share = ClientInfo(
+            attachment_spec = task.spec.network_attachment_spec
+            upstreams = (
+                attachment_spec.nameservers
+                if attachment_spec is not None
+                else task.spec.container_spec.dns_config.nameservers
+            )
+            client = ClientInfo(
                 container_id=container.id,
                 own=task.is_attachment,
                 addrs=tuple(wanted.addr.partition("/")[0] for wanted in task.networks),
-                network_ids=tuple(attached.network_id for attached in task.networks if self._has_names(attached)),
+                network_ids=tuple(
+                    attached.network_id for attached in task.networks if self._has_service_discovery(attached)
+                ),
                 egress_addr=container.egress_addr,
                 pid=container.pid if container.running else 0,
                 upstreams=upstreams,
             )
-            self._clients.put(task.id, share)
+            self._clients.put(task.id, client)
 
     async def let_in(self, task: Task, container: ContainerInfo) -> None:
         """Has the routing mesh forward the task's published ports to its container, if the task has such ports."""
@@ -195,7 +201,7 @@ class JoinedNetworks:
         if given.ingress_bps or given.egress_bps:
             await self._overlay.limit(task.id, container.pid, BandwidthLimits(given.ingress_bps, given.egress_bps))
 
-    def _has_names(self, attached: TaskNetwork) -> bool:
+    def _has_service_discovery(self, attached: TaskNetwork) -> bool:
         """Returns whether a network has service discovery. Only the ingress network has none, because unrelated
         services share it.
         """
@@ -229,7 +235,7 @@ class JoinedNetworks:
             try:
                 async with self._lock:
                     if self._users.get(network_id):  # else its tasks have ended meanwhile
-                        await self._put_in_place(local(network))
+                        await self._set_up(local(network))
             except EngineUnavailable:
                 raise
             except PyswarmError as exc:
@@ -256,13 +262,18 @@ class JoinedNetworks:
         staying = list(self._begun)
         for pause_s in _LAST_PAUSES_S:
             await self._clock.sleep(pause_s)
-            staying = [network_id for network_id in staying if not await self._left(network_id)]
+            staying = [network_id for network_id in staying if not await self._try_to_leave(network_id)]
             if not staying:
                 break
         await self._engine.remove_egress()
         await self._overlay.leave_mesh()
         await self._overlay.prune()
-        return [self._known[each].spec.name if each in self._known else each for each in staying]
+        return [self._name_of(network_id) for network_id in staying]
+
+    def _name_of(self, network_id: str) -> str:
+        """Returns a network's name, or its ID if the network is not known."""
+        network = self._known.get(network_id)
+        return network.spec.name if network is not None else network_id
 
     async def leave_overlay(self) -> None:
         """Disconnects every network from the overlay and leaves the routing mesh, without calling the engine."""
@@ -271,7 +282,7 @@ class JoinedNetworks:
         await self._overlay.leave_mesh()
         await self._overlay.prune()
 
-    async def _put_in_place(self, network: LocalNetwork) -> None:
+    async def _set_up(self, network: LocalNetwork) -> None:
         """Creates a network's bridge in the engine, and connects it to the other hosts."""
         self._begun.add(network.network_id)
         known = self._known.get(network.network_id)
@@ -280,13 +291,13 @@ class JoinedNetworks:
         await self._overlay.attach(network)
         self._in_place[network.network_id] = network
 
-    async def _clear_way(self, network: LocalNetwork) -> None:
+    async def _take_down_conflicting(self, network: LocalNetwork) -> None:
         """Takes down the unused networks, still in their grace period, that share a name, a VNI or addresses with
         ``network``.
         """
         for other in list(self._in_place.values()):
             if not self._users.get(other.network_id) and _clash(other, network):
-                await self._take_apart(other.network_id)
+                await self._take_down(other.network_id)
 
     async def _leave_later(self, network_id: str) -> None:
         await self._clock.sleep(self._grace_s)
@@ -298,10 +309,10 @@ class JoinedNetworks:
         removal, for example, while a container on the network is still being cleaned up.
         """
         retry = Backoff(_RETRY_FIRST_S, _RETRY_MAX_S)
-        while not await self._left(network_id):
+        while not await self._try_to_leave(network_id):
             await self._clock.sleep(retry.next_s())
 
-    async def _left(self, network_id: str) -> bool:
+    async def _try_to_leave(self, network_id: str) -> bool:
         """Makes one attempt to take a network down, if it is set up and unused. Returns False only if the attempt
         failed.
         """
@@ -309,7 +320,7 @@ class JoinedNetworks:
             if network_id not in self._begun or self._users.get(network_id):
                 return True
             try:
-                await self._take_apart(network_id)
+                await self._take_down(network_id)
             except PyswarmError as exc:
                 reason = str(exc)
                 if self._refusals.get(network_id) != reason:
@@ -318,7 +329,7 @@ class JoinedNetworks:
                 return False
             return True
 
-    async def _take_apart(self, network_id: str) -> None:
+    async def _take_down(self, network_id: str) -> None:
         """Disconnects a network from the overlay, and removes its bridge from the engine."""
         # The bookkeeping comes first, because a task may begin to use the network again while it is being taken
         # down.
@@ -344,11 +355,13 @@ def sender_of(task: Task, container: ContainerInfo) -> Sender:
     return Sender(frozenset({container.bridge_addr} - {""}), is_awaited=not container.started)
 
 
-def _clash(one: LocalNetwork, other: LocalNetwork) -> bool:
+def _clash(first: LocalNetwork, second: LocalNetwork) -> bool:
     """Returns whether two networks cannot exist together on a host, because they share a name, a VNI or
     addresses.
     """
-    if one.name == other.name or one.vni == other.vni:
+    if first.name == second.name or first.vni == second.vni:
         return True
-    mine, theirs = (ipaddress.ip_network(network.subnet, strict=False) for network in (one, other))
-    return mine.version == theirs.version and mine.overlaps(theirs)
+    first_subnet, second_subnet = (
+        ipaddress.ip_network(network.subnet, strict=False) for network in (first, second)
+    )
+    return first_subnet.version == second_subnet.version and first_subnet.overlaps(second_subnet)

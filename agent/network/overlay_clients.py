@@ -37,64 +37,65 @@ class OverlayClients:
 
     def __init__(self, overlay: DataPlane) -> None:
         self._overlay = overlay
-        self._shares: dict[str, ClientInfo] = {}
-        self._told: set[str] = set()
+        self._views: dict[str, ClientInfo] = {}
+        self._client_ids: set[str] = set()
 
-    def put(self, task_id: str, share: ClientInfo) -> None:
+    def put(self, task_id: str, view: ClientInfo) -> None:
         """Records what a task now knows about its container, and updates the container's client in the overlay."""
-        self._shares[task_id] = share
-        self._tell(share.container_id or task_id)
+        self._views[task_id] = view
+        self._register(view.container_id or task_id)
 
     def remove(self, task_id: str) -> None:
         """Forgets a task and its client in the overlay. If other tasks refer to the same container, it stays
         registered with their networks.
         """
-        share = self._shares.pop(task_id, None)
-        if share is not None:
-            self._tell(share.container_id)
-        self._told.discard(task_id)
+        view = self._views.pop(task_id, None)
+        if view is not None:
+            self._register(view.container_id)
+        self._client_ids.discard(task_id)
         self._overlay.forget_client(task_id)
 
-    def _tell(self, container: str) -> None:
+    def _register(self, container: str) -> None:
         """Registers one container with the overlay, with the merged information of all its tasks. ``container`` is
         the container's ID or, until the container exists, its task's ID.
         """
-        found = {id_: share for id_, share in self._shares.items() if (share.container_id or id_) == container}
+        found = {id_: view for id_, view in self._views.items() if (view.container_id or id_) == container}
         if not found:
             return
         # A service's task gives the client its ID, because other hosts know by that ID where published ports lead.
         first, *others = sorted(found, key=lambda id_: (found[id_].own, id_))
-        self._set(first, together([found[id_] for id_ in (first, *others)]))
-        for other in self._told.intersection(others):  # This comes last, so that each address always has a client.
-            self._told.discard(other)
+        self._set(first, merge_views([found[id_] for id_ in (first, *others)]))
+        # The other clients are removed last, so that each address always has a client.
+        for other in self._client_ids.intersection(others):
+            self._client_ids.discard(other)
             self._overlay.forget_client(other)
 
-    def _set(self, client_id: str, share: ClientInfo) -> None:
-        self._told.add(client_id)
+    def _set(self, client_id: str, view: ClientInfo) -> None:
+        self._client_ids.add(client_id)
         self._overlay.set_client(
             client_id,
-            share.addrs,
-            share.network_ids,
-            egress_addr=share.egress_addr,
-            pid=share.pid,
-            upstreams=share.upstreams,
+            view.addrs,
+            view.network_ids,
+            egress_addr=view.egress_addr,
+            pid=view.pid,
+            upstreams=view.upstreams,
         )
 
 
-def together(shares: Sequence[ClientInfo]) -> ClientInfo:
+def merge_views(views: Sequence[ClientInfo]) -> ClientInfo:
     """Merges what several tasks know about one container into one ClientInfo."""
     return ClientInfo(
-        container_id=shares[0].container_id,
-        own=shares[0].own,
-        addrs=_each(addr for share in shares for addr in share.addrs),
-        network_ids=_each(id_ for share in shares for id_ in share.network_ids),
+        container_id=views[0].container_id,
+        own=views[0].own,
+        addrs=_unique(addr for view in views for addr in view.addrs),
+        network_ids=_unique(id_ for view in views for id_ in view.network_ids),
         # A task that has not seen the container yet knows neither this address nor the process.
-        egress_addr=next((share.egress_addr for share in shares if share.egress_addr), ""),
-        pid=next((share.pid for share in shares if share.pid), 0),
+        egress_addr=next((view.egress_addr for view in views if view.egress_addr), ""),
+        pid=next((view.pid for view in views if view.pid), 0),
         # A container created on one network and then connected to another names our resolver as its server.
-        upstreams=_each(server for share in shares for server in others_servers(share.upstreams)),
+        upstreams=_unique(server for view in views for server in others_servers(view.upstreams)),
     )
 
 
-def _each(values: Iterable[str]) -> tuple[str, ...]:
+def _unique(values: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(values))

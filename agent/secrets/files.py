@@ -99,13 +99,13 @@ class TaskFiles:
         for its container. Raises EngineError, or InvalidArgument for a template that cannot be filled in or an
         archive that cannot be unpacked.
         """
-        planned = _planned(task)
+        planned = _placed_files(task)
         if not planned:
             return ()
         async with self._lock:
             if not await asyncio.to_thread(self._folders.is_complete, task.id):
                 specs = dict(self._specs)  # the leader may withdraw some meanwhile
-                files = await asyncio.to_thread(_filled, task, specs, node)
+                files = await asyncio.to_thread(_files_with_contents, task, specs, node)
                 can_execute = any(isinstance(file, PlacedArchive) for file in planned)
                 try:
                     await asyncio.to_thread(self._folders.build, task.id, files, can_execute=can_execute)
@@ -145,7 +145,7 @@ class TaskFiles:
         await self.sweep()
 
     async def _leave_placeholders(self, task: Task) -> None:
-        if paths := [file.path for file in _planned(task)]:
+        if paths := [file.path for file in _placed_files(task)]:
             await self._clear(task.id, partial(self._folders.leave_placeholders, task.id, paths))
 
     async def _remove(self, task_id: str) -> None:
@@ -165,12 +165,12 @@ class TaskFiles:
                 log.warning("cannot remove the files of a task", task=task_id, reason=exc.strerror or str(exc))
 
 
-def _planned(task: Task) -> list[PlacedFile | PlacedArchive]:
+def _placed_files(task: Task) -> list[PlacedFile | PlacedArchive]:
     """Returns the files and archives that are mounted into a task's container, without their contents."""
     return with_archives(placement(task.spec.container_spec), task.spec.pyswarm.secret_archives)
 
 
-def _filled(
+def _files_with_contents(
     task: Task, specs: Mapping[FileKey, SecretSpec | ConfigSpec], node: NodeDescription
 ) -> list[FileInMemory]:
     """Returns all files of a task's directory with their contents, with templates filled in and archives unpacked.
@@ -184,16 +184,16 @@ def _filled(
 
     files: list[FileInMemory] = []
     unpacked: list[FileInMemory] = []
-    for one in _planned(task):
-        if isinstance(one, PlacedFile):
-            files.append(FileInMemory(one.path, one.uid, one.gid, one.mode, content(one)))
+    for placed in _placed_files(task):
+        if isinstance(placed, PlacedFile):
+            files.append(FileInMemory(placed.path, placed.uid, placed.gid, placed.mode, content(placed)))
             continue
-        parts = [content(part) for part in one.parts]
+        parts = [content(part) for part in placed.parts]
         try:
-            unpacked += (replace(entry, path=f"{one.directory}/{entry.path}") for entry in unpack(parts))
+            unpacked += (replace(entry, path=f"{placed.directory}/{entry.path}") for entry in unpack(parts))
             check_size(len(unpacked), sum(len(entry.data) for entry in unpacked))
         except InvalidArgument as exc:
-            raise InvalidArgument(f"cannot unpack the secrets for {one.target}: {exc}") from exc
+            raise InvalidArgument(f"cannot unpack the secrets for {placed.target}: {exc}") from exc
     return files + unpacked
 
 

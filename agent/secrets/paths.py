@@ -55,7 +55,10 @@ def with_archives(files: Collection[PlacedFile], targets: Collection[str]) -> li
     single: list[PlacedFile] = []
     for file in files:
         target = archive_of(file.target)
-        (parts.get(target, single) if target else single).append(file)
+        if target and target in parts:
+            parts[target].append(file)
+        else:
+            single.append(file)
     archives = (
         PlacedArchive(f"{_ARCHIVES}/{number}", target, tuple(sorted(found, key=lambda part: part.target)))
         for number, (target, found) in enumerate(parts.items())

@@ -27,7 +27,7 @@ UNUSED_S = 30.0
 RETRY_S = 1.0
 #: The delays before further checks after an event, because the engine reports a change a moment before its
 #: container list shows it. The first delay is short, because somebody may be waiting for a new container.
-AGAIN_S = (0.05, 0.5)
+RECHECK_DELAYS_S = (0.05, 0.5)
 
 
 class AttachmentManager(TaskDriver):
@@ -38,14 +38,14 @@ class AttachmentManager(TaskDriver):
     def __init__(self, record: TaskRecord, context: NodeContext, *, allowed: bool) -> None:
         super().__init__(record, context, allowed=allowed)
         self._unused = False  # Whether no container is going to be created for the attachment.
-        self._in_place: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._since_s = context.clock.monotonic()
         seen = record.status.container_status
         self._container_id = seen.container_id if seen is not None else ""
         # The ID of the container for which a caller of ``ready`` waits; empty for a new container, None before the
         # call.
         self._awaited: str | None = None
-        self._again: list[float] = []
+        self._recheck_delays_s: list[float] = []
         #: The address and its network. They are kept here, because the network may be forgotten before the
         #: attachment.
         self._attachment: Attachment | None = None
@@ -56,7 +56,7 @@ class AttachmentManager(TaskDriver):
             if self._container_id:
                 # This precedes the first inspection, so that the container has service discovery on all its
                 # networks from the start.
-                context.networks.introduce(record.task, self._expected(self._container_id))
+                context.networks.introduce(record.task, self._placeholder(self._container_id))
 
     # --- commands ---
 
@@ -64,12 +64,12 @@ class AttachmentManager(TaskDriver):
         """Makes the loop inspect the container, which may have changed."""
         self._changed.set()
 
-    def heard(self, event: EngineEvent) -> None:
+    def engine_event(self, event: EngineEvent) -> None:
         """Has the container inspected now and again shortly afterwards, if the engine's event may be about this
         attachment's container.
         """
         if self._container_id in ("", event.container_id):
-            self._again = list(AGAIN_S)
+            self._recheck_delays_s = list(RECHECK_DELAYS_S)
             self._changed.set()
 
     def give_up(self) -> None:
@@ -86,7 +86,7 @@ class AttachmentManager(TaskDriver):
         """
         self._awaited = container_id
         self._changed.set()
-        await asyncio.shield(self._in_place)
+        await asyncio.shield(self._ready)
 
     # --- the loop ---
 
@@ -104,14 +104,14 @@ class AttachmentManager(TaskDriver):
                     wait_s = await self._inspect()
                 except PyswarmError as exc:
                     wait_s = RETRY_S
-                    self._failed(exc)
+                    self._handle_error(exc)
             await wait_at_most(self._changed, self._context.clock, wait_s)
 
-    def _failed(self, exc: PyswarmError) -> None:
+    def _handle_error(self, exc: PyswarmError) -> None:
         """Handles an error of an inspection. An attachment that is not in use yet fails unless the error is
         retryable. Any other attachment stays.
         """
-        if self._in_place.done() or self._container_id:  # A container that has the attachment keeps it.
+        if self._ready.done() or self._container_id:  # A container that has the attachment keeps it.
             if not isinstance(exc, EngineUnavailable):
                 log.warning(
                     "a container's network attachment is not ready yet", task=self.task.id, reason=str(exc)
@@ -122,9 +122,9 @@ class AttachmentManager(TaskDriver):
 
     def _refuse(self, exc: PyswarmError) -> None:
         """Makes ``ready`` raise ``exc``, unless the attachment has already become ready or failed."""
-        if not self._in_place.done():
-            self._in_place.set_exception(exc)
-            self._in_place.exception()  # This marks the exception as retrieved, because there may be no waiter.
+        if not self._ready.done():
+            self._ready.set_exception(exc)
+            self._ready.exception()  # This marks the exception as retrieved, because there may be no waiter.
 
     async def _inspect(self) -> float | None:
         """Sets up the network, looks for the attachment's container, and updates the status. It ends the
@@ -141,8 +141,8 @@ class AttachmentManager(TaskDriver):
         attachment = self._attachment = context.networks.attachments(task)[0]
         container = await context.engine.attached(attachment.network.name, attachment.addr)
         left_s = self._since_s + UNUSED_S - context.clock.monotonic()
-        had_one = self.record.status.container_status is not None
-        if container is None and (had_one or self._unused or left_s <= 0):
+        had_container = self.record.status.container_status is not None
+        if container is None and (had_container or self._unused or left_s <= 0):
             self._end(TaskState.COMPLETE)
             return None
         if container is not None:
@@ -151,14 +151,14 @@ class AttachmentManager(TaskDriver):
             self._note_macs(container)
             self._set(transitions.attached(self.record.status, container, self._now()))
         elif self._awaited is not None:
-            context.networks.introduce(task, self._expected(self._awaited))
-        if self._awaited is not None and not self._in_place.done():
-            self._in_place.set_result(None)
-        if self._again:
-            return self._again.pop(0)
+            context.networks.introduce(task, self._placeholder(self._awaited))
+        if self._awaited is not None and not self._ready.done():
+            self._ready.set_result(None)
+        if self._recheck_delays_s:
+            return self._recheck_delays_s.pop(0)
         return None if container is not None else left_s
 
-    def _expected(self, container_id: str) -> ContainerInfo:
+    def _placeholder(self, container_id: str) -> ContainerInfo:
         """Returns a placeholder ContainerInfo for a container that has not been seen on the network yet."""
         return ContainerInfo(id=container_id, name=self.task.name, task_id=self.task.id)
 

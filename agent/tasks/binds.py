@@ -73,7 +73,7 @@ class BindSources:
         """
         key = mount.source, (mount.bind_options or BindOptions()).create_mountpoint
         if key not in self._checks:
-            self._checks[key] = _in_its_own_thread(partial(_have_source, *key))
+            self._checks[key] = _in_its_own_thread(partial(_ensure_source, *key))
             self._checks[key].add_done_callback(lambda _: self._checks.pop(key))
         return self._checks[key]
 
@@ -113,7 +113,7 @@ def _in_its_own_thread(work: Callable[[], T]) -> "asyncio.Future[T]":
     return asyncio.wrap_future(done)
 
 
-def _have_source(source: str, create: bool) -> None:
+def _ensure_source(source: str, create: bool) -> None:
     """Creates a missing source as a directory if ``create`` is set, and otherwise raises BindSourceMissing.
     Blocks.
     """

@@ -220,7 +220,7 @@ def _contents(connection: sqlite3.Connection) -> DatabaseContents:
     return DatabaseContents(records, networks)
 
 
-def _kept(task: Task) -> Task:
+def _without_credentials(task: Task) -> Task:
     """Returns the task without its registry credentials. Workers store no credentials, and the leader sends them
     again.
     """
@@ -234,7 +234,7 @@ def _apply(connection: sqlite3.Connection, change: Change) -> None:
                 "INSERT OR REPLACE INTO tasks VALUES (?, ?, ?, ?)",
                 (
                     record.task.id,
-                    msgspec.msgpack.encode(_kept(record.task)),
+                    msgspec.msgpack.encode(_without_credentials(record.task)),
                     msgspec.msgpack.encode(record.status),
                     int(record.reported),
                 ),

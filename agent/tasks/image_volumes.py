@@ -24,7 +24,7 @@ from pyswarm.common.types import Task
 
 #: The shortest interval between checks for data in a volume. If the host is lost within this time after the first
 #: write, the managers never learn of the data.
-LOOK_INTERVAL_S = 1.0
+SCAN_INTERVAL_S = 1.0
 #: The share of the time that looking at a volume with many files may take.
 _MAX_LOAD = 0.01
 #: The interval at which volumes with data are reported again. Managers record none until all managers are
@@ -45,7 +45,7 @@ class ImageVolumes:
         #: The names of the volumes that have data, by their path in the container.
         self.written = written
         self._container: ContainerInfo | None = None
-        self._interval_s = LOOK_INTERVAL_S
+        self._interval_s = SCAN_INTERVAL_S
 
     @property
     def declared_paths(self) -> tuple[str, ...] | None:
@@ -61,11 +61,14 @@ class ImageVolumes:
         data need not be kept, or the image is missing. Raises the errors of ``with_declared``.
         """
         container = task.spec.container_spec
-        if not self._is_kept or (image := image or await self._engine.image_store.find(container.image)) is None:
+        if not self._is_kept:
+            return task
+        image = image or await self._engine.image_store.find(container.image)
+        if image is None:
             return task
         return with_declared(task, declared_volumes(image.content))
 
-    async def look(self, container: ContainerInfo | None) -> None:
+    async def scan(self, container: ContainerInfo | None) -> None:
         """Checks the container's image volumes for data, and adds those with data to ``written``. With None, it
         uses the container as it was last seen, whose volumes may outlast it.
         """
@@ -76,7 +79,7 @@ class ImageVolumes:
         for mount in self._unwritten():
             if kept.get(mount.target) == mount.volume or await asyncio.to_thread(_is_written, container, mount):
                 self.written = {**self.written, mount.target: mount.volume}
-        self._interval_s = max(LOOK_INTERVAL_S, (self._clock.monotonic() - began_s) / _MAX_LOAD)
+        self._interval_s = max(SCAN_INTERVAL_S, (self._clock.monotonic() - began_s) / _MAX_LOAD)
 
     def needs_watch(self, task: Task) -> bool:
         """Returns whether the task's image volumes must still be watched: a volume has no data yet, or the
@@ -91,7 +94,7 @@ class ImageVolumes:
         known, reported_s = self.written, self._clock.monotonic()
         while self.written == known:
             await self._clock.sleep(self._interval_s if self._unwritten() else REPORT_AGAIN_S)
-            await self.look(None)
+            await self.scan(None)
             if known and self._clock.monotonic() >= reported_s + REPORT_AGAIN_S:
                 reported_s = self._clock.monotonic()
                 report()
@@ -102,7 +105,7 @@ class ImageVolumes:
         """
         if self._is_kept:
             with suppress(NoSuchContainer):
-                await self.look(await self._engine.inspect(self._task.container_name))
+                await self.scan(await self._engine.inspect(self._task.container_name))
         await self._engine.remove(self._task.container_name, with_volumes=not self.written)
         for mount in self._unwritten():
             if is_made_for(self._task, mount.target, mount.volume):

@@ -12,16 +12,14 @@ from pyswarm.agent.engine import (
     ContainerInfo,
     EngineError,
     EngineUnavailable,
-    NetworkBusy,
     NoSuchContainer,
 )
 from pyswarm.agent.tasks import transitions
-from pyswarm.agent.tasks.binds import with_swarm_socket
 from pyswarm.agent.tasks.context import NodeContext
+from pyswarm.agent.tasks.creation import create_container
 from pyswarm.agent.tasks.db import DropTask, TaskRecord
 from pyswarm.agent.tasks.disk_limit import EVICTION_GRACE_S, DiskLimit
 from pyswarm.agent.tasks.driver import TaskDriver
-from pyswarm.agent.tasks.expand import expanded
 from pyswarm.agent.tasks.image_volumes import ImageVolumes
 from pyswarm.agent.tasks.lost_networks import lost_networks
 from pyswarm.agent.tasks.port_readiness import AwaitedPorts, PortReadiness
@@ -39,7 +37,6 @@ log = get_logger("agent")
 
 RETRY_FIRST_S = 0.2
 RETRY_MAX_S = 10.0
-ATTACH_TRIES = 4
 #: How long the managers have to end an unhealthy task, before the agent stops it by itself. They need at most 2 s,
 #: and a few more while there is no leader.
 DEFER_S = 10.0
@@ -62,10 +59,11 @@ class TaskManager(TaskDriver):
         self._shown: ContainerInfo | None = None  # The container as the engine last showed it.
         # The same container, but set only once the agent has acted on its state.
         self._seen: ContainerInfo | None = None
-        self._made: ContainerInfo | None = None  # The container that this process has created and not started yet.
+        #: The container that this process has created and not started yet.
+        self._created: ContainerInfo | None = None
         self._must_inspect = not record.status.state.ended
         self._retry = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
-        self._complaint = ""
+        self._logged_error = ""
         self._readiness = PortReadiness(context.clock)
         self._deferred_until_s: float | None = None
         limit_bytes = record.task.spec.pyswarm.disk_limit_bytes
@@ -133,7 +131,7 @@ class TaskManager(TaskDriver):
         self._must_inspect = True
         self._changed.set()
 
-    def heard(self, action: str) -> None:
+    def engine_event(self, action: str) -> None:
         """Handles an event of the engine about the task's container, usually by having the container inspected.
 
         ``attach`` releases a task that waits for a client to attach. A ``start`` that the agent did not cause is
@@ -143,7 +141,8 @@ class TaskManager(TaskDriver):
             self._awaits_attach = False
             self._changed.set()
             return
-        self._has_died |= action == "die"
+        if action == "die":
+            self._has_died = True
         # After "docker restart", the start may be heard before the task is known to have ended.
         if action == "start" and (self._has_died or not self._may_run):
             self._is_started_by_others = True
@@ -229,7 +228,9 @@ class TaskManager(TaskDriver):
         if self.state is not TaskState.STARTING or not container.running or container.health:
             return None
         numbers = {task.domain_port or self._image_port, *task.domain_target.ports.values()} - {0}
-        of_domains = frozenset(("tcp", number) for number in numbers if task.domain_port is not None)
+        if task.domain_port is None:
+            numbers.clear()  # The service has no domain.
+        of_domains = frozenset(("tcp", number) for number in numbers)
         ports = AwaitedPorts(of_domains, frozenset(awaited_ports(task)))
         return ports if any(ports) else None
 
@@ -260,14 +261,14 @@ class TaskManager(TaskDriver):
         try:
             await work
             self._retry.reset()
-            self._complaint = ""
+            self._logged_error = ""
             return
         except PyswarmError as exc:
             if not exc.retryable and step is not None and step.kind in (StepKind.PREPARE, StepKind.START):
                 await self._fail(exc)
                 return
             # An absent engine is logged once, not for every task.
-            reason = self._complaint if isinstance(exc, EngineUnavailable) else str(exc)
+            reason = self._logged_error if isinstance(exc, EngineUnavailable) else str(exc)
         except Exception as exc:
             log.exception("task manager failed", task=self.task.id)
             reason = f"internal error of the agent: {exc!r}"
@@ -276,12 +277,12 @@ class TaskManager(TaskDriver):
                 return
         if step is None:
             self._must_inspect = True
-        if reason != self._complaint:
-            self._complaint = reason
+        if reason != self._logged_error:
+            self._logged_error = reason
             log.warning("task waits", task=self.task.id, state=self.state.value, reason=reason)
-        await self._unless_ended(self._pause())
+        await self._unless_ended(self._back_off())
 
-    async def _pause(self) -> None:
+    async def _back_off(self) -> None:
         """Waits for the next delay of the backoff, and then until the engine is available."""
         await self._context.clock.sleep(self._retry.next_s())
         await self._context.wait_engine()
@@ -349,24 +350,11 @@ class TaskManager(TaskDriver):
             await self._unless_ended(context.shared_networks.until_decided(task))
         if self._network is not NetworkState.UP:
             return
-        await self._bring_up(task)
-        task = await self.image_volumes.mounted(task, providing.result())
-        filled = with_swarm_socket(expanded(task, context.describe()), context.swarm_socket)
-        await context.volumes.require_paths(task)
-        await context.binds.require(filled.spec.container_spec.mounts)
-        mounts = await context.files.place(task, context.describe())
-        async with context.volumes.provided(filled) as with_volumes:
-            container = await context.engine.create(
-                with_volumes,
-                context.networks.attachments(task),
-                egress=context.networks.needs_egress(task),
-                mounts=mounts,
-                image=providing.result(),
-            )
+        container = await create_container(context, task, providing.result(), self.image_volumes)
         if task.replaces:
             # The managers choose the order of the update as soon as the task is ready.
             self._traits = traits_of(self.task, await context.engine.inspect(task.container_name))
-        self._made, self._must_inspect = container, False
+        self._created, self._must_inspect = container, False
         self._enter(TaskState.READY, container)
         await self._report_image_port()
 
@@ -396,29 +384,11 @@ class TaskManager(TaskDriver):
         """Adds a remark to the message of the task's status."""
         self._set(transitions.noted(self.record.status, remark))
 
-    async def _bring_up(self, task: Task) -> None:
-        """Sets up the task's networks, with a few retries.
-
-        The overlay may need a moment, such as right after the engine has created a bridge. The engine may need one
-        too, until it can remove a conflicting earlier network.
-        """
-        retry = Backoff(RETRY_FIRST_S, RETRY_MAX_S)
-        for tries_left in range(ATTACH_TRIES - 1, -1, -1):
-            try:
-                await self._context.networks.bring_up(task)
-                return
-            except PyswarmError as exc:
-                if isinstance(exc, EngineError) and not isinstance(exc, NetworkBusy):
-                    raise
-                if not tries_left:
-                    raise EngineError(str(exc)) from exc
-            await self._context.clock.sleep(retry.next_s())
-
     async def _start(self) -> None:
         """Starts the task's container, unless it was started before, and updates the task's status."""
         name = self.task.container_name
-        made, self._made = self._made, None
-        container = made or await self._context.engine.inspect(name)
+        created, self._created = self._created, None
+        container = created or await self._context.engine.inspect(name)
         self._context.networks.introduce(self.task, container)
         # An earlier agent may have started the container, and ended before it could store that.
         if not container.started:
@@ -438,12 +408,12 @@ class TaskManager(TaskDriver):
                 raise EngineError(f"starting container failed: {exc}") from exc
             finally:
                 self._starting = False
-        await self._take(container)
+        await self._update_status(container)
 
     async def _observe(self) -> None:
-        await self._take(await self._container())
+        await self._update_status(await self._inspect_container())
 
-    async def _take(self, container: ContainerInfo | None) -> None:
+    async def _update_status(self, container: ContainerInfo | None) -> None:
         """Updates the task's status from its container's current state; None means that the container is gone. For
         a running container it also applies the overlay's settings, and checks its ports and networks.
         """
@@ -454,9 +424,11 @@ class TaskManager(TaskDriver):
             await self._report_image_port()
             self._report_traits(container)
         status = await self._status_of(container)
-        ports = None if container is None else self._awaited_ports(container)
-        if container is not None and ports and (missing := await self._readiness.missing(container.pid, ports)):
-            status = transitions.awaiting_port(self.record.status, min(missing)[1], container)
+        if container is not None and (ports := self._awaited_ports(container)):
+            missing = await self._readiness.missing(container.pid, ports)
+            if missing:
+                _, port_number = min(missing)
+                status = transitions.awaiting_port(self.record.status, port_number, container)
         if lost := self.lost_networks(container):
             status = transitions.disconnected(status, lost, self._now())
         elif container is not None and status.state is TaskState.RUNNING and self.state is TaskState.STARTING:
@@ -473,7 +445,7 @@ class TaskManager(TaskDriver):
         anyway.
         """
         name, cause = self.task.container_name, ""
-        await self.image_volumes.look(container)
+        await self.image_volumes.scan(container)
         if container is not None and transitions.needs_cause(self.record.status, container):
             cause = await self._context.engine.interruption(name)
         if container is None or not cause:
@@ -487,7 +459,7 @@ class TaskManager(TaskDriver):
         """Stops the task's container, after its sidecars, and sets the final status: SHUTDOWN if the task was told
         to end, or FAILED if it was unhealthy. A container that has already exited gets the status of its own exit.
         """
-        container = before = await self._container()
+        container = before = await self._inspect_container()
         if container is not None and container.started and not container.running:
             self._set(await self._status_of(container))
             return
@@ -504,16 +476,16 @@ class TaskManager(TaskDriver):
                 # Engines send the stop signal first, even without a grace period.
                 await self._context.engine.kill(container.name, signal.SIGKILL)
             await self._context.engine.stop(container.name, self.task.stop_grace_s)
-            container = await self._container()
-        await self.image_volumes.look(container)
+            container = await self._inspect_container()
+        await self.image_volumes.scan(container)
         if unwanted or container is None:
             self._set(transitions.stopped(self.record.status, container, self._now()))
         else:
             # Health checks go on during the grace period and then fail because of the stop, so the earlier output
             # is reported.
             complaint = before.complaint if before is not None else ""
-            sick = msgspec.structs.replace(container, health=UNHEALTHY, complaint=complaint)
-            self._set(transitions.finished(self.record.status, sick, self._now()))
+            unhealthy_container = msgspec.structs.replace(container, health=UNHEALTHY, complaint=complaint)
+            self._set(transitions.finished(self.record.status, unhealthy_container, self._now()))
 
     async def _kill(self) -> None:
         """Kills a container that somebody else has started although its task must not run.
@@ -527,15 +499,15 @@ class TaskManager(TaskDriver):
 
     async def _evict(self) -> None:
         """Stops a container that exceeds its disk limit, with a short grace period, and fails its task."""
-        if (container := await self._container()) is not None:
+        if (container := await self._inspect_container()) is not None:
             await self._context.networks.prepare_stop(self.task, container)
             await self._context.shared_networks.end_sidecars(self.task.id)
             await self._context.engine.stop(container.name, min(EVICTION_GRACE_S, self.task.spec.stop_grace_s))
-        await self.image_volumes.look(container)
+        await self.image_volumes.scan(container)
         disk = self._disk
         self._set(transitions.evicted(self.record.status, disk.exceeded_bytes, disk.limit_bytes, self._now()))
 
-    async def _container(self) -> ContainerInfo | None:
+    async def _inspect_container(self) -> ContainerInfo | None:
         """Inspects the task's container. If no container has the task's name, it removes a renamed container and
         returns None.
         """

@@ -39,7 +39,7 @@ class TaskReport(msgspec.Struct, frozen=True):
     macs: Mapping[str, str] = {}
 
 
-def fitting(items: Iterable[tuple[str, TaskReport]], count: int = BATCH_SIZE) -> list[tuple[str, TaskReport]]:
+def first_batch(items: Iterable[tuple[str, TaskReport]], count: int = BATCH_SIZE) -> list[tuple[str, TaskReport]]:
     """Returns as many of the first ``items`` as fit into one message, by size and by ``count``. The first item is
     always included.
     """
@@ -53,7 +53,7 @@ def fitting(items: Iterable[tuple[str, TaskReport]], count: int = BATCH_SIZE) ->
     return batch
 
 
-def updates(batch: Iterable[tuple[str, TaskReport]]) -> list[pb.TaskStatusUpdate]:
+def status_updates(batch: Iterable[tuple[str, TaskReport]]) -> list[pb.TaskStatusUpdate]:
     """Converts a batch of reports into the protobuf status updates for the leader."""
     return [
         pb.TaskStatusUpdate(task_id=task_id, status=msgspec.msgpack.encode(report.status), macs=report.macs)
@@ -106,7 +106,7 @@ class StatusReports:
         """Returns the oldest queued reports that fit into one message. They stay queued until they are
         acknowledged or refused.
         """
-        return fitting(self._pending.items(), size)
+        return first_batch(self._pending.items(), size)
 
     def refused(self, task_id: str, report: TaskReport) -> None:
         """Sets aside a report that the leader refused, until ``again`` is called. Does nothing if a newer report

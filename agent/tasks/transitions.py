@@ -116,11 +116,7 @@ def next_step(situation: Situation) -> TaskStep:
     if not situation.allowed:
         return TaskStep(StepKind.WAIT)
     if situation.state.ended:
-        # Only its removal frees the disk space of an evicted container.
-        unwanted = situation.dropped or situation.desired is TaskState.REMOVE or situation.evicted
-        if unwanted and not situation.removed:
-            return TaskStep(StepKind.REMOVE)
-        return TaskStep(StepKind.FORGET if situation.dropped else StepKind.WAIT)
+        return _cleanup_step(situation)
     if situation.evicted:
         return TaskStep(StepKind.EVICT)
     if must_end(situation.desired, dropped=situation.dropped):
@@ -130,8 +126,22 @@ def next_step(situation: Situation) -> TaskStep:
     if situation.unhealthy:
         # Only a RUNNING task gets traffic, so only then do the managers need time to take it out of load
         # balancing.
-        found = situation.state is TaskState.RUNNING
-        return TaskStep(StepKind.DEFER if found and not situation.overdue else StepKind.STOP)
+        gets_traffic = situation.state is TaskState.RUNNING
+        return TaskStep(StepKind.DEFER if gets_traffic and not situation.overdue else StepKind.STOP)
+    return _startup_step(situation)
+
+
+def _cleanup_step(situation: Situation) -> TaskStep:
+    """Returns the next step for a task that has ended: remove its container, forget the task, or wait."""
+    # Only its removal frees the disk space of an evicted container.
+    unwanted = situation.dropped or situation.desired is TaskState.REMOVE or situation.evicted
+    if unwanted and not situation.removed:
+        return TaskStep(StepKind.REMOVE)
+    return TaskStep(StepKind.FORGET if situation.dropped else StepKind.WAIT)
+
+
+def _startup_step(situation: Situation) -> TaskStep:
+    """Returns the next step towards RUNNING for a task that has no reason to end, or WAIT if none is due."""
     if situation.state.rank < TaskState.ACCEPTED.rank:
         return TaskStep(StepKind.MARK, TaskState.ACCEPTED)
     if situation.state is TaskState.PREPARING:
@@ -170,7 +180,8 @@ def entered(
 
 def _note_of(status: TaskStatus) -> str:
     """Returns the note at the end of a status message, with its separator; empty if there is no note."""
-    return "".join(status.message.partition(NOTE)[1:])
+    _, separator, note = status.message.partition(NOTE)
+    return separator + note
 
 
 def _with_pause(status: TaskStatus, now: datetime, *, paused: bool) -> TaskStatus:
@@ -221,11 +232,11 @@ def failed(status: TaskStatus, error: str, now: datetime, *, detail: str = "") -
     """
     if status.state.ended:
         return status
-    began = status.state.rank >= TaskState.STARTING.rank
+    has_started = status.state.rank >= TaskState.STARTING.rank
     return msgspec.structs.replace(
         status,
         timestamp=now,
-        state=TaskState.FAILED if began else TaskState.REJECTED,
+        state=TaskState.FAILED if has_started else TaskState.REJECTED,
         message=detail or _with_pause(status, now, paused=False).message,
         err=error,
         port_status=(),
@@ -262,8 +273,9 @@ def observed(status: TaskStatus, container: ContainerInfo | None, name: str, now
             # The PID tells clients that they can run commands in the container.
             status = msgspec.structs.replace(status, container_status=_container_status(container))
         status = _with_pause(status, now, paused=container.paused)
-        sickens = container.health == UNHEALTHY and status.state is TaskState.RUNNING and not status.unhealthy
-        return msgspec.structs.replace(status, timestamp=now, unhealthy=True) if sickens else status
+        if container.health == UNHEALTHY and status.state is TaskState.RUNNING and not status.unhealthy:
+            return msgspec.structs.replace(status, timestamp=now, unhealthy=True)
+        return status
     return finished(status, container, now) if container.started else status
 
 

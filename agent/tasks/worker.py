@@ -3,7 +3,7 @@ and files that belong to no task.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence, Set
 
 import msgspec
 
@@ -125,18 +125,22 @@ class Worker:
 
     def running_containers(self) -> list[SampledContainer]:
         """Returns the running containers of services' tasks, for sampling their usage."""
-        return [
-            SampledContainer(container.id, container.pid, manager.task.service_id)
-            for manager in self._managers.values()
-            if isinstance(manager, TaskManager) and (container := manager.running_container) is not None
-        ]
+        containers = []
+        for manager in self._managers.values():
+            if isinstance(manager, TaskManager) and (container := manager.running_container) is not None:
+                containers.append(SampledContainer(container.id, container.pid, manager.task.service_id))
+        return containers
 
     def host_ports(self) -> set[tuple[str, int]]:
         """Returns the ports, as (protocol, number), that this node's tasks publish in mode ``host`` or are about
         to.
         """
-        ports = [port for m in self._managers.values() for port in (*m.task.ports, *m.record.status.port_status)]
-        return {(p.protocol, p.published_port) for p in ports if p.publish_mode == "host"}
+        ports = set()
+        for manager in self._managers.values():
+            for port in (*manager.task.ports, *manager.record.status.port_status):
+                if port.publish_mode == "host":
+                    ports.add((port.protocol, port.published_port))
+        return ports
 
     # --- from the database ---
 
@@ -265,10 +269,10 @@ class Worker:
         """
         manager = self._managers.get(event.task_id)
         if isinstance(manager, TaskManager):
-            manager.heard(event.action)
+            manager.engine_event(event.action)
         elif not event.task_id:
             for attachment in self._attachments():
-                attachment.heard(event)
+                attachment.engine_event(event)
             if event.action == "disconnect":
                 self._inspect_task_of(event.container_id)
 
@@ -346,26 +350,32 @@ class Worker:
         appear after its task was given up.
         """
         found = await self._engine.containers(self._node_id)
-        there = {container.task_id: container for container in found}
+        by_task_id = {container.task_id: container for container in found}
         for task_id, manager in self._managers.items():
-            listed = there.get(task_id)
+            listed = by_task_id.get(task_id)
             is_disconnected = isinstance(manager, TaskManager) and bool(manager.lost_networks(listed))
             if is_disconnected or may_be_outdated(manager.record.status, listed):
                 manager.request_inspection()
         if not self._reconciled and not self._reconciling.locked():
             self._tasks.spawn(self._reconcile(), "reconcile")
-        if not self._allowed:
-            return
+        if self._allowed:
+            await self._clean_up(found, by_task_id.keys())
+
+    async def _clean_up(self, found: Sequence[ContainerInfo], task_ids: Set[str]) -> None:
+        """Removes the files and containers that belong to no task, and stops the containers of ended tasks.
+
+        ``found`` are the engine's containers of this node, and ``task_ids`` are the IDs of their tasks.
+        """
         # A container that runs keeps its files, even if it should not run.
         running = {container.task_id for container in found if container.running}
-        exited = [self._managers[task_id] for task_id in there.keys() - running if task_id in self._managers]
+        exited = [self._managers[task_id] for task_id in task_ids - running if task_id in self._managers]
         await self._files.sweep(running, [manager.task for manager in exited if manager.state.ended])
         for container in found:
-            task = self._managers.get(container.task_id)
-            if task is None:
+            owner = self._managers.get(container.task_id)
+            if owner is None:
                 log.info("removing an orphaned container", container=container.name, task=container.task_id)
                 self._tasks.spawn(self._remove(container, cut_off=True), f"remove-{container.name}")
-            elif container.running and task.state.ended:
+            elif container.running and owner.state.ended:
                 # For example, its task was declared orphaned while this host was away.
                 log.info("stopping a container of an ended task", container=container.name)
                 self._tasks.spawn(self._stop(container, cut_off=True), f"stop-{container.name}")
@@ -427,7 +437,7 @@ class Worker:
         """
         self._allowed = False
         containers = await self._engine.containers(self._node_id)
-        removed = await asyncio.gather(*(self._remove(each, cut_off=False) for each in containers))
+        removed = await asyncio.gather(*(self._remove(container, cut_off=False) for container in containers))
         for attachment in self._attachments():
             # Users' containers stay, but their networks could not be removed while they are connected.
             try:
@@ -437,7 +447,7 @@ class Worker:
                     "cannot disconnect a container from a network", task=attachment.task.name, reason=str(exc)
                 )
         return UnremovedObjects(
-            containers=[each.name for each, gone in zip(containers, removed, strict=True) if not gone],
+            containers=[container.name for container, gone in zip(containers, removed, strict=True) if not gone],
             networks=await self._networks.leave_all(),
         )
 

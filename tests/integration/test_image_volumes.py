@@ -67,10 +67,10 @@ async def test_the_mounts_at_a_volume_line_are_reported_once_the_container_has_s
     volumes = ImageVolumes(engine, SystemClock(), task, {})
     await engine.create(await volumes.mounted(task, None), [], egress=False)
     try:
-        await volumes.look(await engine.inspect(task.container_name))
+        await volumes.scan(await engine.inspect(task.container_name))
         before_start = volumes.declared_paths
         await engine.start(task.container_name)
-        await volumes.look(await engine.inspect(task.container_name))
+        await volumes.scan(await engine.inspect(task.container_name))
         assert (before_start, volumes.declared_paths) == (None, ("/data",))
     finally:
         await volumes.remove_container()

@@ -18,7 +18,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "evicted-container-kept",
         "the disk space of an evicted task is freed",
-        "next_step",
+        "_cleanup_step",
         "TaskState.REMOVE or situation.evicted",
         "TaskState.REMOVE",
         "component/agent/tasks/test_disk_limit.py::test_a_task_above_its_limit_is_evicted_and_its_container_removed",
@@ -34,7 +34,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "orphans-answer",
         "a container of an ended task does not answer for an address that others may have",
-        "Worker.audit",
+        "Worker._clean_up",
         "self._stop(container, cut_off=True)",
         "self._stop(container, cut_off=False)",
         f"{_RESTART}::test_a_running_orphan_is_stopped",
@@ -164,7 +164,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "one-off-starts-unattached",
         "the container of compose run starts only once its client has attached",
-        "next_step",
+        "_startup_step",
         "if situation.state is TaskState.READY and situation.awaits_attach:",
         "if False:",
         "component/agent/tasks/test_await_attach.py",

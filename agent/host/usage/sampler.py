@@ -194,8 +194,10 @@ def _sample(before: _Reading, after: _Reading) -> Sample:
             # A new container has usually just started, so all its CPU time counts. But it may have run unseen for
             # long while the engine did not answer.
             cpu_s = counters.cpu_s if counters.cpu_s <= host_cpu_s else 0.0
-        others = containers.get(container.service_id, Used())
-        containers[container.service_id] = Used(others.cpu_s + cpu_s, others.memory_bytes + counters.memory_bytes)
+        service_total = containers.get(container.service_id, Used())
+        containers[container.service_id] = Used(
+            service_total.cpu_s + cpu_s, service_total.memory_bytes + counters.memory_bytes
+        )
     requests = {}
     for name, totals in after.requests.items():
         # The counters can be reset, because the proxy forgets a service that has no domain for a moment.

@@ -80,7 +80,7 @@ async def test_an_image_name_for_each_release_does_not_fill_the_memory(client: E
 def test_only_the_latest_names_of_received_images_are_stored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(received, "MOST_NAMES", 2)
+    monkeypatch.setattr(received, "MAX_NAMES", 2)
     images = received.ReceivedImages(tmp_path / "brought")
     for release in "123":
         images.put(f"shop:{release}", f"key{release}")

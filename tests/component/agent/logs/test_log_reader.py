@@ -36,7 +36,7 @@ class Rig:
     async def start(self) -> None:
         await self.engine.create(self.task, [], egress=False)
         await self.engine.start(self.name)
-        self.notifier.about(self.task.id)
+        self.notifier.wake(self.task.id)
 
     def say(self, *texts: str) -> None:
         for text in texts:
@@ -115,7 +115,7 @@ async def test_no_log_line_is_lost_or_repeated_when_the_engine_restarts(rig: Rig
             rig.engine.say(rig.name, text, tick=number)
         await rig.clock.settle()
         rig.engine.come_back()
-        rig.notifier.anything()
+        rig.notifier.wake_all()
         await until(lambda number=number: str(number + 1) in rig.given, "it goes on")  # type: ignore[misc]
         for text in numbers(number + 2, number + 3):
             rig.engine.say(rig.name, text, tick=number)
@@ -183,12 +183,12 @@ async def test_the_log_of_a_container_that_does_not_exist_yet_is_waited_for(rig:
     following = asyncio.ensure_future(rig.read(log.live()))
     await rig.clock.settle()
     await rig.engine.create(rig.task, [], egress=False)
-    rig.notifier.about(rig.task.id)
+    rig.notifier.wake(rig.task.id)
     await rig.clock.settle()
     assert not following.done()
     await rig.engine.start(rig.name)
     rig.engine.say(rig.name, "1", tick=10**10)
-    rig.notifier.about(rig.task.id)
+    rig.notifier.wake(rig.task.id)
     await until(lambda: rig.given == ["1"], "its first line")
     rig.engine.exit(rig.name)
     await following

@@ -18,8 +18,8 @@ from pyswarm.agent.host.listening import (
     SocketAges,
     bound_sockets,
     container_listeners,
+    format_ports,
     read_sockets,
-    reported,
 )
 from pyswarm.common.types.domain_status import ListeningPort
 
@@ -74,11 +74,11 @@ def test_a_udp_socket_on_an_ephemeral_port_counts_as_a_server_only_after_a_while
 
 def test_reports_are_in_order_bounded_and_without_the_ports_of_tasks() -> None:
     sockets = [BoundSocket("udp", 53, "1"), BoundSocket("tcp", 8080, "2"), BoundSocket("tcp", 22, "3")]
-    assert reported(sockets, []) == ("tcp/22", "udp/53", "tcp/8080")
-    assert reported([*sockets, *sockets], [("tcp", 8080), ("tcp", 53)]) == ("tcp/22", "udp/53")
+    assert format_ports(sockets, []) == ("tcp/22", "udp/53", "tcp/8080")
+    assert format_ports([*sockets, *sockets], [("tcp", 8080), ("tcp", 53)]) == ("tcp/22", "udp/53")
     many = [BoundSocket("tcp", number, "") for number in range(1, 60_000)]
-    assert len(reported(many, [])) == MAX_LISTENING
-    assert reported(many, [])[-1] == f"tcp/{MAX_LISTENING}"
+    assert len(format_ports(many, [])) == MAX_LISTENING
+    assert format_ports(many, [])[-1] == f"tcp/{MAX_LISTENING}"
 
 
 async def test_listening_ports_are_reported_only_when_they_change() -> None:

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from support.agents import a_network
 
-from pyswarm.agent.engine.networks import in_the_way, is_as_made
+from pyswarm.agent.engine.networks import conflicts_with, has_wanted_settings
 from pyswarm.agent.network.dataplane import local
 from pyswarm.overlay.api import bridge_network_options
 
@@ -19,12 +19,12 @@ def shown(*, name: str = "app", options: dict[str, str] | None = None, **more: A
 
 def test_settings_that_the_engine_adds_do_not_make_a_network_differ() -> None:
     """Otherwise the agent would replace a network that is in use."""
-    assert is_as_made(shown(), "app", WANTED)
+    assert has_wanted_settings(shown(), "app", WANTED)
     # default-network-opts of the engine's configuration.
-    assert is_as_made(shown(options={"com.docker.network.bridge.enable_icc": "false"}), "app", WANTED)
+    assert has_wanted_settings(shown(options={"com.docker.network.bridge.enable_icc": "false"}), "app", WANTED)
     v6 = {"Subnet": "fd00:1::/64", "Gateway": "fd00:1::1"}
     both = {"Driver": "default", "Config": [v6, *WANTED["IPAM"]["Config"]]}
-    assert is_as_made(shown(EnableIPv4=True, EnableIPv6=True, IPAM=both), "app", WANTED)
+    assert has_wanted_settings(shown(EnableIPv4=True, EnableIPv6=True, IPAM=both), "app", WANTED)
 
 
 @pytest.mark.parametrize(
@@ -38,14 +38,14 @@ def test_settings_that_the_engine_adds_do_not_make_a_network_differ() -> None:
     ],
 )
 def test_a_network_with_other_settings_does_not_match(other: dict[str, Any]) -> None:
-    assert not is_as_made(other, "app", WANTED)
+    assert not has_wanted_settings(other, "app", WANTED)
 
 
 def test_a_network_with_the_same_name_bridge_or_addresses_is_in_the_way() -> None:
     elsewhere = {"Config": [{"Subnet": "fd00:1::/64"}, {"Subnet": "10.99.0.0/24"}]}
     free = {"Name": "back", "IPAM": elsewhere, "Options": {}}
-    assert not in_the_way(free, "app", WANTED)
-    assert in_the_way({**free, "Name": "app"}, "app", WANTED)
-    assert in_the_way({**free, "Options": WANTED["Options"]}, "app", WANTED)
+    assert not conflicts_with(free, "app", WANTED)
+    assert conflicts_with({**free, "Name": "app"}, "app", WANTED)
+    assert conflicts_with({**free, "Options": WANTED["Options"]}, "app", WANTED)
     over = {"Config": [{"Subnet": "fd00:1::/64"}, {"Subnet": "10.77.0.0/16"}]}
-    assert in_the_way({**free, "IPAM": over}, "app", WANTED)
+    assert conflicts_with({**free, "IPAM": over}, "app", WANTED)
