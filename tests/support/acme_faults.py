@@ -1,4 +1,4 @@
-"""What a ``FaultyPath`` can make of an ACME CA's response."""
+"""Faults that a ``FaultyPath`` can inject into an ACME CA's responses."""
 
 import asyncio
 import json

@@ -13,7 +13,9 @@ from support.pki import Pki
 
 
 class Node:
-    """An agent and its parts."""
+    """A test node with a worker's certificate, a fake engine and a recording overlay. ``running`` runs a real
+    agent on them.
+    """
 
     def __init__(self, pki: Pki, folder: Path) -> None:
         self.pki = pki

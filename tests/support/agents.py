@@ -132,7 +132,7 @@ def using(*files: tuple[Secret | Config, FileTarget]) -> dict[str, Any]:
 
 
 async def until(probe: Callable[[], Any], what: str, timeout_s: float = 10.0) -> None:
-    """Waits until ``probe()`` is true. Fails with ``what`` after ``timeout_s`` seconds."""
+    """Waits until ``probe()`` is true. Fails the test with ``what`` after ``timeout_s`` seconds."""
     deadline = Deadline(timeout_s)
     while not probe():
         if deadline.is_over:

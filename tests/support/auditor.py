@@ -37,9 +37,8 @@ TASKS_OF_A_SLOT = 2
 
 
 class Auditor(StoreLoop):
-    """Follows the store from the start, through all leaders.
-
-    Fails the test at the first decision without a cause.
+    """Follows the store from the start, through all leaders, and fails the test at the first decision about a task
+    that has no cause.
     """
 
     name = "auditor"
@@ -107,7 +106,7 @@ class Auditor(StoreLoop):
             _keep(index, task.id, now)
 
     def active(self, key: Key, but: str = "") -> list[Task]:
-        """The other tasks of a slot that are wanted and have not ended."""
+        """Returns the slot's tasks that are wanted and have not ended, except the task whose ID is ``but``."""
         slot = self._slots.get(key, {})
         return [t for t in slot.values() if t.id != but and t.is_wanted and not t.status.state.ended]
 
@@ -259,7 +258,7 @@ class Auditor(StoreLoop):
 
 
 def key_of(task: Task) -> Key:
-    """The slot of a task."""
+    """Returns the key of a task's slot: the service's ID, and the slot's number or node."""
     return task.service_id, task.slot_key
 
 

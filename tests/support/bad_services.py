@@ -268,5 +268,5 @@ BAD_SERVICES: list[tuple[dict[str, Any], str]] = [
 
 
 def whole(part: dict[str, Any]) -> dict[str, Any]:
-    """A valid service except for ``part``."""
+    """Returns a complete service spec: a minimal valid spec, overridden by ``part``."""
     return {"Name": "bad", **_container(), **part}

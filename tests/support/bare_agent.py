@@ -1,4 +1,6 @@
-"""The client side of the contract between dispatcher and agents, with nothing behind it."""
+"""A minimal agent that speaks the dispatcher's protocol and runs no containers, with helpers for tests of the
+dispatcher.
+"""
 
 import asyncio
 import itertools
@@ -37,7 +39,7 @@ _HOSTS = itertools.cycle(range(1, 255))
 
 
 class BareAgent:
-    """The client side of the contract, with nothing behind it."""
+    """A client that makes an agent's calls to the dispatcher when the test says so, and runs no containers."""
 
     def __init__(self, cluster: TestCluster, identity: TLSIdentity, manager: int = 0) -> None:
         self.node_id = identity.node_id
@@ -88,7 +90,9 @@ class BareAgent:
         return self.stub.Assignments(pb.AssignmentsRequest(session_id=self.session_id))
 
     async def follow(self, stream: Any) -> pb.AssignmentsMessage:
-        """Reads and applies one message, as an agent must."""
+        """Reads one message from the stream of assignments, checks its sequence number, and applies it to
+        ``known``.
+        """
         async with asyncio.timeout(10):
             message = await self.call(stream.read())
         assert message is not grpc.aio.EOF
@@ -133,14 +137,16 @@ async def agent_of(cluster: TestCluster) -> AsyncIterator[BareAgent]:
 
 @pytest.fixture
 async def long_timeout() -> AsyncIterator[TestCluster]:
-    """Like ``dispatching``, for tests whose agent is silent while they are busy: it always counts as ready."""
+    """Yields two managers with a long heartbeat period, so that an agent that is silent during the test still
+    counts as ready.
+    """
     async with dispatching(heartbeat_s=LONG_PERIOD_S) as running:
         yield running
 
 
 @pytest.fixture
 async def agent(cluster: TestCluster) -> AsyncIterator[BareAgent]:
-    """The same as ``agent_of``."""
+    """Yields a worker's agent, without a session yet."""
     async with agent_of(cluster) as worker:
         yield worker
 

@@ -15,7 +15,7 @@ KEY = f'key "swarm" {{\n\talgorithm hmac-sha256;\n\tsecret "{SECRET}";\n}};\n'
 READ_ONLY_KEY = KEY.replace("swarm", "reader")
 #: The rules of ``update-policy`` that the manual gives.
 POLICY = "grant swarm zonesub A TXT;"
-#: The records that the zone begins with, which are nobody's business.
+#: The records that the zone begins with. They are not the swarm's.
 FOREIGN = (
     "@ 3600 MX 10 mail.example.org.",
     '@ 3600 TXT "v=spf1 mx -all"',
@@ -26,7 +26,7 @@ FOREIGN = (
 
 
 class Bind:
-    """Listens on ``server``."""
+    """A BIND process that serves the test zone and accepts signed updates. ``server`` is its address and port."""
 
     def __init__(self, directory: Path, host: str, netns: str, policy: str) -> None:
         directory.mkdir(parents=True, exist_ok=True)
@@ -65,11 +65,11 @@ zone "{ZONE}" {{
             self._process.wait()
 
     def lookup(self, name: str, kind: str = "A") -> set[str]:
-        """What a resolver gets for the name."""
+        """Returns the values with which the server answers a query for this name and record type."""
         return set(self._dig("+short", name, kind))
 
     def records(self) -> set[str]:
-        """The whole zone but its SOA, as ``NAME TTL TYPE VALUE``."""
+        """Returns all records of the zone except its SOA, as ``NAME TTL TYPE VALUE``."""
         lines = (line.split() for line in self._dig("-k", str(self._directory / "key"), ZONE, "AXFR"))
         return {" ".join((*each[:2], *each[3:])) for each in lines if each[3] not in ("SOA", "TSIG")}
 

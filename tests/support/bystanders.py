@@ -22,7 +22,8 @@ from support.cluster import Cluster
 from support.container_labels import built_image_labels, compose_labels, task_labels
 from support.env import wait_until
 
-#: On all of them. A test that prunes what nobody uses spares them with ``--filter`` and ``NOT_BYSTANDERS``.
+#: The label of the bystanders. A test that prunes unused objects spares them with ``--filter`` and
+#: ``NOT_BYSTANDERS``.
 _LABEL = "bystander"
 NOT_BYSTANDERS = f"label!={_LABEL}"
 #: A project that an end-to-end test moves in. The image has its label.
@@ -40,7 +41,9 @@ _TIMEOUT_S = 60.0
 
 
 class HostBystanders:
-    """The bystanders of one host."""
+    """Creates and inspects one host's bystanders: containers, an image, networks, volumes and a directory that the
+    swarm must not touch.
+    """
 
     def __init__(self, cluster: Cluster, host: str) -> None:
         self._engine = cluster.lab.engine(host)
@@ -108,7 +111,9 @@ class HostBystanders:
 
 
 def is_bystander_volume(ref: str) -> bool:
-    """Whether a ``HOST/NAME`` of ``pyswarm volume ls`` is a bystander."""
+    """Returns whether a ``HOST/NAME`` of ``pyswarm volume ls`` is one of the bystander volumes that this module
+    creates.
+    """
     return ref.rpartition("/")[2] in (_COMPOSE_VOLUME, _VOLUME)
 
 

@@ -33,7 +33,7 @@ Fault = Callable[[web.Request, Callable[[], Awaitable[web.Response]]], Awaitable
 
 
 class CertificateSwarm:
-    """Has one host, on loopback."""
+    """A store with one host on loopback and the leader's loop for the certificates of domains, in virtual time."""
 
     def __init__(self, http_port: int) -> None:
         self.clock = VirtualClock(start_s=time.time())
@@ -44,7 +44,7 @@ class CertificateSwarm:
         self._leader: asyncio.Task[None] | None = None
 
     async def change_leader(self) -> None:
-        """Starts a new loop, which knows only what the last one has stored."""
+        """Replaces the certificate loop with a new one, which knows only what is stored, as after an election."""
         await self.stop()
         self._leader = asyncio.create_task(CertificateLoop(self.store, self.clock, self.http_port).run())
         await self.clock.settle()
@@ -80,7 +80,9 @@ class CertificateSwarm:
         await self.clock.advance(moment.timestamp() - self.clock.now() + 0.001)
 
     async def until(self, probe: Callable[[], T], what: str) -> T:
-        """Waits for real servers, and ends the loop's pauses between two polls of them."""
+        """Waits until ``probe`` returns something true, and returns that. Advances the virtual clock whenever the
+        loop pauses between two polls of a real server.
+        """
 
         async def step() -> T:
             # The loop's own timer is the other sleeper.
@@ -105,7 +107,9 @@ async def certificate_swarm(http_port: int = 0) -> AsyncIterator[CertificateSwar
 
 @asynccontextmanager
 async def answering_challenges(swarm: CertificateSwarm) -> AsyncIterator[None]:
-    """Answers as the proxy does, from the thumbprint alone."""
+    """Runs an HTTP server that answers ACME challenges during the block, from the account's thumbprint alone, as
+    the proxy does.
+    """
 
     async def answer(request: web.Request) -> web.Response:
         if not swarm.proxy_knows_names:
@@ -117,8 +121,9 @@ async def answering_challenges(swarm: CertificateSwarm) -> AsyncIterator[None]:
 
 
 class FaultyPath:
-    """Stands between the leader and pebble. ``faults`` and ``requests`` are by the first segment of pebble's URLs,
-    such as ``order-plz``."""
+    """A proxy between the leader and the ACME server pebble, which counts requests and injects faults. ``faults``
+    and ``requests`` are keyed by the first segment of pebble's URLs, such as ``order-plz``.
+    """
 
     def __init__(self, ca: Pebble, session: aiohttp.ClientSession) -> None:
         self._ca, self._session = ca, session

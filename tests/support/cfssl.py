@@ -22,7 +22,7 @@ _PURPOSES = {"server auth": ExtendedKeyUsageOID.SERVER_AUTH, "client auth": Exte
 
 
 class Cfssl:
-    """Has the key of a root, and signs for whoever shows a certificate of that root."""
+    """A fake cfssl CA that signs certificate requests with a root's key, and records them."""
 
     def __init__(self, root_pem: bytes, key_pem: bytes) -> None:
         self.root = x509.load_pem_x509_certificate(root_pem)
@@ -40,7 +40,7 @@ class Cfssl:
         self.refusal: Json | None = None
 
     def sign(self, request: Json) -> bytes:
-        """Returns a certificate that says what the request does."""
+        """Returns a certificate in PEM, signed by the root, with the request's subject, hosts and public key."""
         csr = x509.load_pem_x509_csr(request["certificate_request"].encode())
         (names,) = request["subject"]["names"]
         subject = x509.Name(
@@ -70,7 +70,7 @@ class Cfssl:
         return certificate.public_bytes(Encoding.PEM)
 
     async def answer(self, request: web.Request) -> web.Response:
-        """Serves ``/api/v1/cfssl/authsign`` and its like."""
+        """Answers an HTTP request for a certificate in cfssl's format, or sends ``refusal`` if that is set."""
         given = await request.json()
         self.asked.append(given)
         if self.refusal is not None:
@@ -91,8 +91,11 @@ def _host(text: str) -> x509.GeneralName:
 async def running_cfssl(
     root_pem: bytes, key_pem: bytes, folder: Path, addr: str = "127.0.0.1", clients: bytes | None = b""
 ) -> AsyncIterator[Cfssl]:
-    """A server at ``https://127.0.0.1``, which asks its clients for a certificate of the root, or of
-    ``clients``, and with None for nothing."""
+    """Runs a fake cfssl server with HTTPS on ``addr`` during the block.
+
+    Clients must show a certificate signed by the CA ``clients``, by default by the root. With None, they need no
+    certificate.
+    """
     ca = Cfssl(root_pem, key_pem)
     own_key, csr = new_key_and_request()
     own: Json = {

@@ -8,7 +8,9 @@ from support.gateway_fakes import Rig, run
 
 
 async def pyswarm(rig: Rig, *argv: str, code: int = 0) -> str:
-    """Returns what ``pyswarm ARGV`` prints, or its one line of error when it should fail."""
+    """Runs ``pyswarm ARGV`` against the rig's gateway and asserts the exit code. Returns the output, or the error
+    output if ``code`` is not 0.
+    """
     status, out, err = await run("pyswarm", *argv, PYSWARM_HOST=rig.host)
     assert status == code, f"{argv}: {status}\n{out}{err}"
     assert "Traceback" not in err
@@ -16,7 +18,9 @@ async def pyswarm(rig: Rig, *argv: str, code: int = 0) -> str:
 
 
 async def docker(rig: Rig, *argv: str, code: int = 0) -> str:
-    """Does the same with the stock client, without the configuration of the person who runs the tests."""
+    """Runs ``docker ARGV`` against the rig's gateway, without the user's own configuration, and asserts the exit
+    code. Returns the output, or the error output if ``code`` is not 0.
+    """
     require_binary("docker")
     status, out, err = await run("docker", *argv, DOCKER_HOST=rig.host, DOCKER_CONFIG="/nonexistent")
     assert status == code, f"{argv}: {status}\n{out}{err}"
@@ -24,7 +28,9 @@ async def docker(rig: Rig, *argv: str, code: int = 0) -> str:
 
 
 def read_to_end(terminal: int) -> str:
-    """All that a program has written before it ended. The kernel may pass the last of it on after that end."""
+    """Reads a pseudo-terminal to its end, and returns the text. The kernel may deliver a program's last output
+    after the program has ended.
+    """
     shown = b""
     with suppress(OSError):  # a terminal ends with an error
         while more := os.read(terminal, 4096):

@@ -34,9 +34,10 @@ class RunningTask:
 
 
 class Cluster:
-    """Its first ``managers`` hosts are managers, the others workers.
+    """Forms and queries a pyswarm cluster on a lab's hosts. The first ``managers`` hosts are managers, the others
+    workers.
 
-    Requests go to the host ``ask``, at first h1.
+    Requests go to the host named in ``ask``, at first h1.
     """
 
     def __init__(self, lab: Lab, hosts: int, managers: int) -> None:
@@ -94,7 +95,9 @@ class Cluster:
         return self.lab.sh(host, "curl", "-sf", "-m", "5", "http://127.0.0.1:9323/metrics").stdout
 
     def has_session(self, host: str) -> bool:
-        """Whether a host's agent has found the leader. A new leader calls nodes ready before that."""
+        """Returns whether a host's agent has a session with the leader. A new leader calls nodes ready before
+        that.
+        """
         return "pyswarm_agent_session_connected 1.0\n" in self.metrics(host)
 
     def etcdctl(self, *argv: str) -> str:
@@ -124,7 +127,9 @@ class Cluster:
         return self._sockets[host]
 
     def socket_of(self, host: str) -> str:
-        """Returns the socket that the lab names."""
+        """Returns the path of a host's API socket, without caching. A subclass overrides it to use another
+        socket.
+        """
         return self.lab.socket(host)
 
     def processes(self, host: str) -> dict[str, int]:
@@ -166,8 +171,9 @@ class Cluster:
         return ""
 
     def have_lead(self, host: str) -> None:
-        """Makes a host's manager the leader. The founder's mostly is, but another one may have been elected while
-        the machine was busy."""
+        """Makes a host's manager the leader, by killing other leaders until it is elected. The founder usually
+        leads, but another manager may have been elected while the machine was busy.
+        """
 
         def leads() -> bool:
             leader = self.leader()

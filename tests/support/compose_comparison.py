@@ -22,7 +22,7 @@ _POLL_S = 0.3
 
 @dataclass(frozen=True)
 class Result:
-    """What a step did."""
+    """The outcome of a script's step: its exit code, its output, and the services that run afterwards."""
 
     code: int
     output: str
@@ -32,7 +32,7 @@ class Result:
 
 @dataclass(frozen=True)
 class Step:
-    """A line of a script."""
+    """A shell command of a script, with its expected result and any difference that pyswarm is allowed."""
 
     command: str
     #: The exit code with Docker Compose, so that a step cannot pass by failing with both tools.
@@ -89,7 +89,9 @@ class Tool:
 
 
 def docker_compose(lab: Lab, host: str, directory: Path) -> Tool:
-    """Builds with the classic builder, as the machine may lack buildx."""
+    """Returns the tool that runs Docker Compose on one host's engine. It uses the classic builder, as the machine
+    may lack buildx.
+    """
     command = f"DOCKER_BUILDKIT=0 DOCKER_HOST=unix://{lab.engine(host)} {conda_forge.program('docker-compose')}"
     return Tool(lab, command, [host], "com.docker.compose.project", "com.docker.compose.service", directory)
 

@@ -115,7 +115,9 @@ _NOT_REPEATED = ("group_add", "security_opt", "label_file")
 
 
 def project(random: Random, services: int) -> dict[str, str]:
-    """The files of a project, by name: its services extend those of another file, and have overrides."""
+    """Returns the files of a random project, by name. Its services have overrides, and some extend services of
+    another file.
+    """
     layers: dict[str, list[str]] = {"sub/common.yaml": [], "compose.yaml": [], "compose.override.yaml": []}
     for number in range(services):
         keys = random.sample(sorted(_SPELLINGS), 10)
@@ -139,19 +141,21 @@ def _text(random: Random, parts: list[str], longest: int) -> str:
 
 
 def template(random: Random) -> str:
-    """A value with variables, which is often not valid."""
+    """Returns a random value with variable references, which is often invalid."""
     names = ["SET", "EMPTY", "UNSET"]
     openings = [f"${{{name}{operator}" for name in names for operator in (":-", "-", ":+", "+", ":?", "?", "}")]
     return _text(random, [*openings, *(f"${name}" for name in names), *"}" * 16, *"{$$$ -:1é\n", "$$", "${"], 8)
 
 
 def command(random: Random) -> str:
-    """A command line, which is often not valid. It has no variables but ``$(``."""
+    """Returns a random command line, which is often invalid. Its only ``$`` is in ``$(``."""
     return _text(random, [*"aant2   ''\"\"\\\\`#;&|<>()\t\né", "$(", "$(a b)", "''", '""'], 9)
 
 
 def env_file(random: Random, prefix: str) -> str:
-    """Lines of an env file, which are often not valid. The names that it defines begin with ``prefix``."""
+    """Returns a random env file, whose lines are often invalid. The names that it defines begin with
+    ``prefix``.
+    """
     parts = [*"ab  ##'\"\\\\=:é\t", "\n", "\\n", "\\0101", "\\08", "\\$", "$$", "$SET", f"${{{prefix}0:-x}}"]
     lines = []
     for number in range(3):

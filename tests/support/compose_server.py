@@ -26,7 +26,9 @@ _TIMEOUT_S = 300.0
 
 
 def project(name: str, port: int) -> dict[str, Any]:
-    """``web`` serves ./site, and finds ``db`` by its name."""
+    """Returns a Compose model with two services: ``db`` keeps writing to five kinds of mounts, and ``web`` serves
+    ./site on ``port``.
+    """
     db = {
         "build": "./image",
         "command": ["sh", "-c", _WRITER],
@@ -127,7 +129,7 @@ class ComposeServer:
         return done.stdout
 
     def old_containers(self) -> dict[str, Any]:
-        """Those of Docker Compose, inspected, by service."""
+        """Returns the inspect data of the project's containers that Docker Compose made, by service."""
         # Bystanders inherit the project's label from their image.
         labels = (f"com.docker.compose.project={self.name}", "com.docker.compose.config-hash")
         ids = self.lab.docker(SERVER, "ps", "-aq", *(f"--filter=label={label}" for label in labels)).stdout
@@ -135,7 +137,9 @@ class ComposeServer:
         return {each["Config"]["Labels"]["com.docker.compose.service"]: each for each in found}
 
     def rows(self, host: str, container: str) -> int:
-        """Asserts that each place has the mark and every number once. Returns how many the shortest has."""
+        """Asserts that each of the container's data directories has its mark and an unbroken log of numbers.
+        Returns the length of the shortest log.
+        """
         script = "; ".join(f"echo $(cat {place}/mark {place}/log)" for place in PLACES)
         lines = self.lab.docker(host, "exec", container, "sh", "-c", script).stdout.splitlines()
         for place, words in zip(PLACES, map(str.split, lines), strict=True):
@@ -148,7 +152,9 @@ class ComposeServer:
 
 @contextmanager
 def compose_server(cluster: Cluster, model: dict[str, Any], copy: Path) -> Iterator[ComposeServer]:
-    """Yields once the project runs and has marked its data. Afterwards, nothing of it is left."""
+    """Starts the project with Docker Compose, writes a mark into each of its data directories, and yields the
+    server. Removes the project afterwards.
+    """
     with ComposeServer(cluster, model["name"], copy) as server:
         server.write(files_of(model))
         server.docker_up()

@@ -27,7 +27,7 @@ from support.user_api import UserApi, serving_users
 
 
 class ComposeSwarm:
-    """Runs commands in the directory of the project ``app``."""
+    """Runs ``pyswarm`` commands for the Compose project ``app`` against a swarm with agents in memory."""
 
     def __init__(self, api: UserApi, agents: FakeAgents, directory: Path) -> None:
         self.api, self.agents, self.directory = api, agents, directory
@@ -37,7 +37,9 @@ class ComposeSwarm:
         (self.directory / "compose.yaml").write_text(yaml.safe_dump({"services": services, **top}))
 
     async def pyswarm(self, *argv: str, code: int = 0) -> str:
-        """All that the command prints, with its error."""
+        """Runs a ``pyswarm`` command in a thread, asserts its exit code, and returns its output with any error
+        message.
+        """
         result = await asyncio.to_thread(CliRunner().invoke, root, ["-H", self.api.rig.host, *argv])
         error = result.exception
         if error is not None and not isinstance(error, CliError | SystemExit):
@@ -47,7 +49,9 @@ class ComposeSwarm:
         return output
 
     async def compose(self, *argv: str, code: int = 0) -> str:
-        """A wait that does not end would keep its thread, and so the test, from ending."""
+        """Runs ``pyswarm compose`` and returns its output. ``up`` gets a default ``--wait-timeout``, as an endless
+        wait would keep its thread, and so the test, from ending.
+        """
         argv = (*argv, "--wait-timeout", "8") if "up" in argv and "--wait-timeout" not in argv else argv
         return await self.pyswarm("compose", *argv, code=code)
 
@@ -55,13 +59,15 @@ class ComposeSwarm:
         return self.store.view.services.find(f"app_{name}")
 
     def running(self) -> dict[str, str]:
-        """The ids of the tasks that run, by their names."""
+        """Returns the IDs of the running tasks, by task name."""
         return {task.name: task.id for task in self.agents.containers.values()}
 
 
 @asynccontextmanager
 async def compose_swarm(parent: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ComposeSwarm]:
-    """Has the nodes h1 and h2. The client's timeouts are shortened."""
+    """Yields a swarm with the fake nodes h1 and h2, and changes into the project's directory. The client's
+    timeouts are shortened.
+    """
     directory = parent / "app"
     directory.mkdir()
     monkeypatch.chdir(directory)

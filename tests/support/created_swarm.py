@@ -34,7 +34,9 @@ _CACHE = '  cache: {<<: *idle, volumes: ["cache:/data"]}\n'
 
 
 class CreatedSwarm(Cluster):
-    """Three managers, whose daemons have ``METRICS_TOKEN``. The project's file is in ``directory``."""
+    """A lab cluster of three managers that runs the Compose project ``shop``, whose file is in ``directory``. The
+    daemons require ``METRICS_TOKEN`` for metrics.
+    """
 
     def __init__(self, lab: Lab, directory: Path) -> None:
         super().__init__(lab, hosts=3, managers=3)
@@ -55,7 +57,7 @@ class CreatedSwarm(Cluster):
             pyswarm(self, "node", "update", "--availability", "active", host)
 
     def write(self, text: str) -> None:
-        """Replaces the orders in both volumes."""
+        """Writes ``text`` to orders.csv in both data volumes."""
         for service in SERVICES.values():
             inside(self, service, f"echo {text} > /data/orders.csv; sync /data/orders.csv")
 

@@ -15,7 +15,9 @@ from support.laptop import Laptop
 
 @contextmanager
 def dashboard(*client: str, env: dict[str, str] | None = None) -> Iterator[str]:
-    """Gives the page's URL, with its token. ``client`` is the command up to the word ``dashboard``."""
+    """Runs the dashboard during the block, and yields its URL, with the token. ``client`` is the command up to the
+    word ``dashboard``.
+    """
     with subprocess.Popen(
         [*client, "dashboard", "--no-open"],
         stdin=subprocess.DEVNULL,
@@ -33,7 +35,9 @@ def dashboard(*client: str, env: dict[str, str] | None = None) -> Iterator[str]:
 
 
 def dashboard_of(lab: Lab, host: str) -> AbstractContextManager[str]:
-    """The dashboard on a host's socket. It runs outside of the host's namespaces, as the browser does."""
+    """Returns a context manager that runs the dashboard against a host's socket and yields its URL. The dashboard
+    runs outside the host's namespaces, as the browser does.
+    """
     return dashboard("pyswarm", "-H", f"unix://{lab.socket(host)}")
 
 

@@ -14,7 +14,9 @@ FOR_BUILD: list[str] = _PROJECT["build-system"]["requires"]
 
 
 def dependencies(**environment: str) -> dict[str, str]:
-    """The version specifiers by name, where these variables of markers differ from this machine's."""
+    """Returns the version specifiers of the project's dependencies, by name. ``environment`` overrides this
+    machine's values in environment markers.
+    """
     return {
         canonicalize_name(each.name): str(each.specifier)
         for each in map(Requirement, _PROJECT["project"]["dependencies"])
@@ -23,13 +25,15 @@ def dependencies(**environment: str) -> dict[str, str]:
 
 
 def all_requirements() -> list[Requirement]:
-    """Those of every platform and extra."""
+    """Returns the project's requirements for every platform and extra."""
     lists = (_PROJECT["project"]["dependencies"], *_PROJECT["project"]["optional-dependencies"].values())
     return [Requirement(text) for each in lists for text in each]
 
 
 def pinned(**environment: str) -> list[str]:
-    """The lines of the constraints without their markers, for where these variables differ from this machine's."""
+    """Returns the pins of the constraints file that apply, without their markers. ``environment`` overrides this
+    machine's values in environment markers.
+    """
     lines = filter(None, (line.partition("#")[0].strip() for line in CONSTRAINTS.read_text().splitlines()))
     pins = (each for each in map(Requirement, lines) if each.marker is None or each.marker.evaluate(environment))
     return [f"{each.name}{each.specifier}" for each in pins]

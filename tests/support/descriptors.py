@@ -11,7 +11,9 @@ SELECT_LIMIT = 1024
 
 @contextmanager
 def low_descriptors_taken() -> Iterator[None]:
-    """Whatever is opened during the block gets a descriptor above the limit."""
+    """Occupies all file descriptors below select()'s limit during the block, so that every new descriptor is above
+    it.
+    """
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     with ExitStack() as stack:
         resource.setrlimit(resource.RLIMIT_NOFILE, (limits[1], limits[1]))

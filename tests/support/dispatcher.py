@@ -42,7 +42,9 @@ def gone(item: Item) -> pb.AssignmentChange:
 
 
 class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
-    """One manager. ``leads`` decides whether it accepts sessions. If not, it sends agents to ``leader_addr``."""
+    """A fake manager that serves the dispatcher's gRPC API, sends what the test assigns, and records what the
+    agent reports. While ``leads`` is false, it redirects agents to ``leader_addr``.
+    """
 
     def __init__(self, pki: Pki, addr: str = "127.0.0.1:0") -> None:
         self.identity = pki.identity("manager")
@@ -218,7 +220,7 @@ class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         return pb.AttachReply(task_id=f"place-on-{request.network}")
 
     async def Leave(self, request: pb.LeaveClusterRequest, context: Any) -> pb.LeaveClusterReply:
-        """Records the last statuses."""
+        """Records that the calling node has left, and the last statuses of its tasks."""
         await self._check(context)
         self.left.append(peer_identity(context).node_id)
         for update in request.updates:

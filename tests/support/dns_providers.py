@@ -23,7 +23,10 @@ _PRIVATE_NETWORKS = tuple(map(ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.1
 
 
 class FakeApi:
-    """``records`` has Cloudflare's fields by id: name, type, content, ttl, and perhaps proxied."""
+    """The base of the mock DNS provider APIs: holds a zone's records, and logs and answers HTTP requests.
+
+    ``records`` has Cloudflare's fields by ID: name, type, content, ttl, and perhaps proxied.
+    """
 
     #: How long each answer takes.
     latency_s = 0.05
@@ -69,7 +72,9 @@ class FakeApi:
 
 
 class Cloudflare(FakeApi):
-    """Has one object for each value. The zone is a new one of the free plan."""
+    """A mock of Cloudflare's DNS API, which has one record object for each value. The zone has the limits of a new
+    zone on the free plan.
+    """
 
     max_records = 200
     #: One request more within the period blocks all requests for a whole period.
@@ -145,7 +150,9 @@ class Cloudflare(FakeApi):
 
 
 class Hetzner(FakeApi):
-    """Has record sets with relative names. A change is an action, and is made only when that action ends."""
+    """A mock of Hetzner's DNS API, which has record sets with relative names. A change starts an action, and is
+    applied only when the action ends.
+    """
 
     #: The real service takes 2 to 20 s.
     action_s = 10.0

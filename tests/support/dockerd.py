@@ -20,7 +20,7 @@ IMAGE = "busybox:latest"
 
 
 class Dockerd:
-    """The engine and its host."""
+    """Controls the real Docker Engine on the only host of a lab."""
 
     def __init__(self, lab: Lab) -> None:
         self._lab = lab
@@ -47,7 +47,9 @@ class Dockerd:
         self._lab.kill("h1", "engine")
 
     def stop_with_containers(self) -> None:
-        """Shuts the engine down without live-restore, so that it stops its containers. It starts with it again."""
+        """Shuts the engine down without live-restore, so that it stops its containers. The next start has
+        live-restore again.
+        """
         config = self._lab.datadir / "h1" / "daemon.json"
         config.write_text(json.dumps({**json.loads(config.read_text()), "live-restore": False}))
         self._lab.kill("h1", "engine", "HUP")

@@ -31,7 +31,9 @@ print(b"".join(frames).hex())
 
 @contextmanager
 def encrypted_world(directory: Path) -> Iterator[World]:
-    """Yields the world. Each host has its files below ``directory``, by its id, and a default route for leaks."""
+    """Yields three hosts with running overlays that can use WireGuard. Each host has its files below
+    ``directory``, by its ID, and a default route on which leaked packets would leave.
+    """
     with three_hosts() as net:
         world = World(net)
         try:
@@ -91,7 +93,9 @@ def without_firewall(*hosts: OverlayHost) -> Iterator[None]:
 
 @contextmanager
 def running(space: Space, program: str, *argv: str) -> Iterator[Callable[[], str]]:
-    """Runs a program meanwhile; yields the function that reads its next line."""
+    """Runs Python source code in a namespace during the block, and yields a function that reads the next line of
+    its output.
+    """
     with subprocess.Popen(space.inside(*PYTHON, program, *argv), stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         try:
@@ -102,7 +106,9 @@ def running(space: Space, program: str, *argv: str) -> Iterator[Callable[[], str
 
 @contextmanager
 def captured(space: Space) -> Iterator[bytearray]:
-    """Afterwards, the result has all frames that passed ``eth0``."""
+    """Captures the frames that pass ``eth0`` during the block. The yielded buffer is filled when the block
+    ends.
+    """
     frames = bytearray()
     argv = space.inside(*PYTHON, _CAPTURE)
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:

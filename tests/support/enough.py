@@ -11,10 +11,11 @@ import pytest
 
 
 class FixtureTeardown:
-    """A pytest plugin for one worker. ``used`` are the shared fixtures that the tests of each file use.
+    """A pytest plugin that tears down a worker's shared fixtures as soon as the next test file does not use them.
+    ``used`` has the shared fixtures of each file.
 
-    `sharing.py` gives a worker first the files that use what it has. So what the next file does not use is not
-    needed again. If it were after all, pytest would recreate it.
+    `sharing.py` first gives a worker the files that use the fixtures it already has, so a fixture that the next
+    file does not use is not needed again. If it were, pytest would recreate it.
     """
 
     def __init__(self, used: Mapping[Path, Collection[str]]) -> None:

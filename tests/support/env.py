@@ -23,13 +23,13 @@ def _absent(reason: str) -> None:
 
 
 def require_root() -> None:
-    """For tests that make namespaces, devices or engines."""
+    """Skips the test, or fails it in CI, unless it runs as root."""
     if os.geteuid() != 0:
         _absent("needs root")
 
 
 def require_binary(*names: str) -> None:
-    """For tests that run these programs."""
+    """Skips the test, or fails it in CI, unless all these programs are on PATH."""
     for name in names:
         if shutil.which(name) is None:
             _absent(f"needs the program {name}")

@@ -190,7 +190,7 @@ class EtcdHost:
     def start(
         self, initial: "list[EtcdHost]", state: str = "new", data: str = "etcd", sealed: bool = False
     ) -> None:
-        """Starts etcd here, which answers a little later."""
+        """Starts this host's etcd member, without waiting until it answers."""
         (self.folder / data).mkdir(mode=0o700, exist_ok=True)
         with (self.folder / "etcd.log").open("ab") as log:
             self.process = subprocess.Popen(
@@ -202,7 +202,7 @@ class EtcdHost:
         return (self.folder / "etcd.log").read_text(errors="replace")
 
     def kill(self, how: signal.Signals = signal.SIGKILL) -> None:
-        """Ends etcd here."""
+        """Sends a signal to this host's etcd, if it runs, and waits for it to end."""
         if self.process is not None:
             os.kill(self.process.pid, how)
             self.process.wait(10)

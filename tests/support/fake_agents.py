@@ -32,13 +32,14 @@ _ANY = Resources()
 
 
 class FakeAgents(StoreLoop):
-    """All agents of a cluster. The image decides what a container does.
+    """Simulates all agents of a cluster: runs the store's tasks in memory, and reports their states.
 
-    ``crash`` fails when started, ``once`` completes, and ``missing`` is rejected. ``unhealthy`` is started but
-    never found healthy, and ends for that reason after ``health_s``. All others run until they are told to stop.
+    The image decides what a container does. ``crash`` fails when started, ``once`` completes, and ``missing`` is
+    rejected. ``unhealthy`` is started but never found healthy, and ends for that reason after ``health_s``. All
+    others run until they are told to stop.
 
-    ``containers`` are those that really run, whatever the store says; two of them with one address, or with one
-    port of their host, fail the test.
+    ``containers`` are the containers that really run, whatever the store says. Two containers with one address, or
+    with one port of their host, fail the test.
     """
 
     name = "agents"
@@ -68,7 +69,7 @@ class FakeAgents(StoreLoop):
         self._since: dict[str, tuple[TaskState, float]] = {}
 
     async def add_node(self, name: str, resources: Resources = _ANY, hostname: str = "") -> Node:
-        """A ready node."""
+        """Adds a ready node to the store, and returns it."""
         node = Node(
             id=f"node-{name}",
             description=NodeDescription(
@@ -221,7 +222,7 @@ class FakeAgents(StoreLoop):
                 del self._held[key]
 
     def _alone(self, task: Task) -> list[tuple[str, str | tuple[str, int]]]:
-        """The addresses and ports of a task, which only one container can have at a time."""
+        """Returns the task's addresses and host ports, which only one container can have at a time."""
         addresses = [(attached.network_id, attached.addr) for attached in task.networks]
         return [*addresses, *((task.node_id, port) for port in host_ports(task))]
 

@@ -38,7 +38,7 @@ MANAGER_TOKEN = "SWMTKN-1-" + "w" * 50 + "-" + "2" * 25
 
 
 class FakeControl(FakeServices, FakeVolumes):
-    """The store of one manager, without Raft."""
+    """A fake client of the managers' Control service, which keeps the cluster's objects in memory."""
 
     def __init__(self, node_id: str) -> None:
         FakeServices.__init__(self)
@@ -162,9 +162,8 @@ class FakeControl(FakeServices, FakeVolumes):
         return self.cluster
 
     async def read_logs(self, request: pb.ReadLogsRequest) -> AsyncGenerator[pb.ReadLogsMessage, None]:
-        """Sends what ``log_script`` has for this call.
-
-        Raises an exception in it, and waits at its end if asked to.
+        """Records the request, and plays the next script of ``log_script``: yields its messages, raises an
+        exception among them, and waits forever at a None.
         """
         self.log_requests.append(request)
         for step in self.log_script.pop(0):
@@ -176,7 +175,7 @@ class FakeControl(FakeServices, FakeVolumes):
                 yield step
 
     async def read_backup(self) -> AsyncGenerator[bytes, None]:
-        """Sends the rest of ``backup``. Raises an exception in it."""
+        """Yields and removes the remaining chunks of ``backup``, and raises an exception among them."""
         while self.backup:
             step = self.backup.pop(0)
             if isinstance(step, Exception):
@@ -184,7 +183,7 @@ class FakeControl(FakeServices, FakeVolumes):
             yield step
 
     async def read_audit(self, filters: Filters) -> list[ClusterEvent]:
-        """Returns ``audit`` once more with the filters and the origin of this request."""
+        """Returns the events in ``audit``, and one more event that holds this request's filters and origin."""
         origin = ORIGIN.get()
         asked = {**{name: ",".join(values) for name, values in filters.items()}}
         if origin is not None:
@@ -197,7 +196,7 @@ class FakeControl(FakeServices, FakeVolumes):
     async def watch_events(
         self, since_ns: int, *, with_tasks: bool = False
     ) -> AsyncGenerator[list[ClusterEvent], None]:
-        """Sends the events that ``happen`` gets, since that time and from now on."""
+        """Yields the recorded events since ``since_ns``, and then each new event that is passed to ``happen``."""
         if self.events_error is not None:
             self.events_refused += 1
             raise self.events_error

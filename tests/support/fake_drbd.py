@@ -35,7 +35,9 @@ SIZE_BYTES = MIN_SIZE_BYTES["btrfs"]
 
 
 class FakeDrbd(Drbd):
-    """One resource, whose device is its disk. It replicates nothing. Commands named in ``failing`` fail."""
+    """A fake of the DRBD tools for one resource, whose device is simply its disk. It records commands and
+    replicates nothing. Commands named in ``failing`` fail.
+    """
 
     def __init__(self, run_dir: Path) -> None:
         super().__init__()
@@ -48,7 +50,7 @@ class FakeDrbd(Drbd):
         self._on_change: Callable[[str], None] = lambda _name: None
 
     def change(self, **fields: Any) -> None:
-        """Changes the state, with an event."""
+        """Changes fields of the resource's state, and notifies the follower as a DRBD event would."""
         self.resource = self.resource._replace(**fields)
         self._on_change("")
 
@@ -122,7 +124,9 @@ class FakeDrbd(Drbd):
 
 
 class SynchronousHost:
-    """Node ``a`` with the volume ``data``, and its managers, who answer with ``verdict`` unless that is None."""
+    """The agent of synchronous volumes on node ``a``, with fake DRBD and fake managers, for the volume ``data``.
+    The managers answer fence requests with ``verdict``, and are unavailable if that is None.
+    """
 
     def __init__(self, directory: Path, run_dir: Path) -> None:
         self.engine, self.drbd = FakeEngine(), FakeDrbd(run_dir)
@@ -150,7 +154,7 @@ class SynchronousHost:
         self.agent.take_orders([SyncOrder(uid="u1", name="data", size_bytes=size_bytes, state=self.state)])
 
     async def until(self, probe: Callable[[DrbdCopy], object]) -> None:
-        """Waits for such a report on the last order."""
+        """Waits until the agent reports a copy that has the last order's roles and satisfies ``probe``."""
         await until(
             lambda: any(r.copy.roles == self.state.roles and probe(r.copy) for r in self.reports), "the report"
         )

@@ -43,7 +43,9 @@ from support.fake_images import FakeImageStore
 
 
 class FakeEngine:
-    """Keeps containers and networks as an engine does. ``calls`` are all calls in order."""
+    """A Docker Engine in memory, with containers, networks, images and volumes. ``calls`` records the calls in
+    order.
+    """
 
     def __init__(self) -> None:
         self.images = {"busybox:latest"}
@@ -128,11 +130,11 @@ class FakeEngine:
             stream.put_nowait(None)
 
     def come_back(self) -> None:
-        """Answers again."""
+        """Makes the engine answer again after ``go_down``."""
         self.up = True
 
     def reload(self, **labels: str) -> None:
-        """Reads its configuration again, which now has these labels."""
+        """Sets the engine's labels, and sends the event of a reloaded configuration."""
         self.labels = labels
         self._happened("", RELOADED)
 
@@ -210,7 +212,9 @@ class FakeEngine:
     async def ensure_image(
         self, image: str, auth: RegistryAuth = NO_AUTH, otherwise: Otherwise | None = None
     ) -> None:
-        """Only finds what is in ``images`` and ``image_store``, whatever the credentials."""
+        """Succeeds if the image is in ``images`` or ``image_store``, whatever the credentials. Otherwise calls
+        ``otherwise``, or raises NoSuchImage without it.
+        """
         await self._asked("image", image)
         self.shown_to_registry.append(auth)
         if image in self.images or image in self.image_store.images:
@@ -324,7 +328,7 @@ class FakeEngine:
             self.exit(found, 143)
 
     async def kill(self, name: str, signal: int) -> None:
-        """Any signal ends the container."""
+        """Ends a running container with the exit code 128 + ``signal``, whatever the signal is."""
         await self._asked("kill", name)
         if self.found[found := self._name(name)].running:
             self.exit(found, 128 + signal)
@@ -423,11 +427,11 @@ class FakeEngine:
         del self.stored[name]
 
     async def mount_users(self) -> Sequence[MountUser]:
-        """Returns ``bound``."""
+        """Returns the users of mounts that the test has put in ``bound``."""
         return self.bound
 
     async def volume_sizes(self) -> Mapping[str, int]:
-        """Returns ``sizes``."""
+        """Returns the sizes of volumes that the test has put in ``sizes``."""
         await self._asked("volume_sizes")
         return self.sizes
 
@@ -436,7 +440,7 @@ class FakeEngine:
 
 
 class BlockedEngine(FakeEngine):
-    """Calls that are named in ``blocked`` do not return until they are released."""
+    """A fake engine whose calls that are named in ``blocked`` hang until ``release`` is called."""
 
     def __init__(self, *blocked: str) -> None:
         super().__init__()
@@ -457,7 +461,9 @@ class BlockedEngine(FakeEngine):
 
 
 class FlakyEngine(FakeEngine):
-    """For each task, every call fails ``times`` times with a lost connection before it works."""
+    """A fake engine on which each call about an object, such as a container, fails ``times`` times with a lost
+    connection before it works.
+    """
 
     def __init__(self, times: int) -> None:
         super().__init__()

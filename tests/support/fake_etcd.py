@@ -10,7 +10,9 @@ _CLUSTER = 7
 
 
 class FakeEtcd:
-    """While ``down`` is set, it refuses everybody. ``asked`` counts all calls, also refused ones."""
+    """An etcd server in memory, with keys, revisions and a history for watches. While ``down`` is set, it refuses
+    all calls. ``asked`` counts all calls, also refused ones.
+    """
 
     def __init__(self) -> None:
         self.kvs: dict[bytes, KeyValue] = {}
@@ -27,7 +29,7 @@ class FakeEtcd:
         self.notify()
 
     def come_back(self) -> None:
-        """Answers again, with all data."""
+        """Makes etcd answer again after ``go_down``, with all its data."""
         self.down = False
 
     def compact(self) -> None:
@@ -70,7 +72,7 @@ class FakeClient(EtcdClient):
     async def txn(
         self, compares: Sequence[Compare], puts: Sequence[tuple[bytes, bytes]], deletes: Sequence[bytes]
     ) -> TxnResult:
-        """Applies all changes or none."""
+        """Applies the puts and deletes in one revision if all comparisons hold, and otherwise changes nothing."""
         await self._asked()
         etcd = self._etcd
         for compare in compares:

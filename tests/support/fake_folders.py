@@ -7,10 +7,10 @@ from pyswarm.common.docker.secret_archives import FileInMemory
 
 
 class FakeFolders:
-    """``found`` are the existing folders: task id -> its files by path. ``placeholders`` are the paths in
-    those of tasks that have ended.
+    """Keeps the tasks' folders of secrets and configs in dictionaries instead of file systems.
 
-    ``failure`` is raised by the next build.
+    ``found`` has each existing folder's files by path, by task ID. ``placeholders`` has the paths in the folders
+    of tasks that have ended. The next build raises ``failure``.
     """
 
     def __init__(self) -> None:
@@ -24,7 +24,7 @@ class FakeFolders:
         return Path("/run/lab/files") / name
 
     def is_complete(self, name: str) -> bool:
-        """Whether the folder exists, as each one is complete."""
+        """Returns whether the folder exists, as a fake folder is never incomplete."""
         return name in self.found
 
     def build(self, name: str, files: Sequence[FileInMemory], *, can_execute: bool = False) -> None:

@@ -23,13 +23,15 @@ def digest_of(layer: bytes) -> str:
 
 
 def a_configuration(*layers: bytes, created: str = "2026-01-01T00:00:00Z", **config: Any) -> bytes:
-    """The configuration file of an image with these layers."""
+    """Returns the configuration file of an image with these layers."""
     image = {"architecture": architecture(os.uname().machine), "os": "linux", "created": created, "config": config}
     return json.dumps({**image, "rootfs": {"type": "layers", "diff_ids": list(map(digest_of, layers))}}).encode()
 
 
 def saved(configuration: bytes, layers: Sequence[bytes]) -> bytes:
-    """An archive as engines before release 25 save it: nothing in it names the digests of layers."""
+    """Returns an image's tar archive as engines before release 25 save it, without layer digests in its paths or
+    manifest.
+    """
     made = io.BytesIO()
     with tarfile.open(fileobj=made, mode="w") as archive:
 
@@ -88,7 +90,7 @@ class FakeImageStore:
         return self._assumed.get(digest_of(configuration)) or content_configured(json.dumps(shown).encode())
 
     def key(self, name: str) -> str:
-        """The key of an image's content; empty if there is none."""
+        """Returns the key of the named image's content, or an empty string if there is no such image."""
         return self._content(self.images[name][0]).key if name in self.images else ""
 
     # --- the protocol ---
@@ -116,7 +118,7 @@ class FakeImageStore:
     async def parts(
         self, image: LocalImage, wanted: Container[str], folder: Path
     ) -> AsyncGenerator[SavedLayer | bytes, None]:
-        """Raises ``failure`` after the first part."""
+        """Yields the parts of the image's saved archive. If ``failure`` is set, raises it after the first part."""
         archive = saved(*self.images[image.names[0] if image.names else image.id])
         for part in parts_of(io.BytesIO(archive), image.content.layers, wanted, folder):
             yield part
@@ -151,7 +153,7 @@ class FakeImageStore:
         return len(before) - len(self.build_cache)
 
     async def present(self, layers: Sequence[str]) -> int:
-        """Counts the first layers that any image has."""
+        """Returns how many of the leading ``layers`` this store already has in any image."""
         own = {digest_of(layer) for _, present in self.images.values() for layer in present}
         return next((at for at, layer in enumerate(layers) if layer not in own), len(layers))
 

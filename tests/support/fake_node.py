@@ -20,7 +20,9 @@ from support.fake_control import MANAGER_TOKEN, WORKER_TOKEN, FakeControl
 
 
 class FakeNode:
-    """The daemon of a host that may be in a swarm or not."""
+    """A fake of a host's daemon for the gateway, which records requests such as init, join and attach, and changes
+    its membership in memory.
+    """
 
     def __init__(self, engine: str) -> None:
         self.state = NodeInfo(engine=engine, version=VERSION)

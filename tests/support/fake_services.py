@@ -54,7 +54,9 @@ class FakeServices(FakeFiles):
         self.place: Callable[[Task], Task] = self.run_everywhere
 
     def run_everywhere(self, task: Task) -> Task:
-        """Runs every task at once, spread over the nodes. Tasks of jobs have already ended."""
+        """Returns the task as running on one of the nodes, chosen by its slot. A job's task is returned as
+        complete.
+        """
         nodes = list(self.nodes)
         container = ContainerStatus(container_id=new_id() * 2, pid=4711)
         state, message = TaskState.RUNNING, "started"
@@ -64,7 +66,7 @@ class FakeServices(FakeFiles):
         return replace(task, node_id=task.node_id or nodes[task.slot % len(nodes)], status=status)
 
     def keep_pending(self, reason: str) -> Callable[[Task], Task]:
-        """Leaves every task pending, because no node suits it."""
+        """Returns a function for ``place`` that leaves every task pending, with ``reason`` as its error."""
 
         def place(task: Task) -> Task:
             return replace(task, status=TaskStatus(timestamp=NOW, state=TaskState.PENDING, err=reason))
@@ -103,7 +105,9 @@ class FakeServices(FakeFiles):
     async def check_stack(
         self, removed: Sequence[str], networks: Sequence[Any], services: Sequence[Any]
     ) -> tuple[str, str, str]:
-        """Refuses the services that ``create_service`` would refuse."""
+        """Validates the services' specs. Returns the kind, name and error of the first invalid service, or three
+        empty strings.
+        """
         for spec in services:
             try:
                 check_service(spec)
@@ -296,7 +300,7 @@ class FakeServices(FakeFiles):
         del self.networks[network.id]
 
     async def check_networks(self, refs: Sequence[str] = ()) -> NetworkCheck:
-        """Returns ``checked``."""
+        """Returns the result that the test has put in ``checked``. Raises NotFound for an unknown network."""
         for ref in refs:
             await self.get_network(ref)
         return self.checked

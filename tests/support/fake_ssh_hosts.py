@@ -16,7 +16,7 @@ from support.provision import host, node
 
 
 class FakeSwarm:
-    """What the hosts share. ``spec`` is empty until one of them has created the swarm."""
+    """The swarm's state that all fake hosts share. ``spec`` is empty until a host has created the swarm."""
 
     def __init__(self) -> None:
         self.spec: dict[str, Any] = {}
@@ -27,7 +27,7 @@ class FakeSwarm:
 
 
 class FakeHost:
-    """An ``SshHost`` that is its own client."""
+    """A fake ``SshHost`` that answers scripts from memory, and also acts as the API client of its daemon."""
 
     sudo_user = ""
     is_closed = False
@@ -47,11 +47,11 @@ class FakeHost:
 
     @property
     def role(self) -> str:
-        """Empty if the host is in no swarm."""
+        """The host's role in the swarm, or an empty string if it is in no swarm."""
         return str(self._swarm.nodes.get(f"id{self._number}", {}).get("Spec", {}).get("Role", ""))
 
     def examine(self) -> ServerFacts:
-        """What the probe would find."""
+        """Returns the facts that probing the host over SSH would find."""
         return replace(self.facts, swarm=self._info())
 
     def log_in(self) -> None:
@@ -59,7 +59,7 @@ class FakeHost:
             raise CliError("SSH failed")
 
     def close(self) -> None:
-        """There is no connection."""
+        """Does nothing, as there is no connection."""
 
     def run(self, script: str, _files: object = None, _on_line: object = None) -> Output:
         if "install.sh" in script:

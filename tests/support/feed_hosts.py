@@ -1,4 +1,4 @@
-"""What the hosts of component tests share whose agents listen to the leader, for logs or for queries."""
+"""Helpers for component tests whose agents listen to the leader for requests of logs or for queries."""
 
 import asyncio
 from collections.abc import Callable
@@ -15,7 +15,9 @@ from pyswarm.manager.consensus.state import Transaction
 
 
 class FeedHost:
-    """A node with one feed of its agent."""
+    """A test node that runs only one part of an agent: the feed that serves the leader's requests for logs, or its
+    queries.
+    """
 
     def __init__(self, identity: TLSIdentity, feed: LogFeed | QueryFeed) -> None:
         self.identity = identity
@@ -40,7 +42,7 @@ def all_ready(tx: Transaction) -> None:
 
 
 def query_feed(*features: Callable[[QueryHandlers], None]) -> QueryFeed:
-    """The feed of a node that has only these features, each given as the function that registers its queries."""
+    """Returns a query feed that answers only the queries that these functions register."""
     handlers = QueryHandlers()
     for register in features:
         register(handlers)

@@ -31,7 +31,7 @@ __all__ = ["PATH", "FakeControl", "FakeNode", "Rig", "run", "running_gateway"]
 
 
 class FakeEngineApi:
-    """The few endpoints of the engine that are used, with a record of the requests."""
+    """A fake of the few HTTP endpoints of Docker Engine that the gateway uses. It records requests in ``seen``."""
 
     def __init__(self) -> None:
         self.networks: list[dict[str, Any]] = [
@@ -152,7 +152,9 @@ class FakeEngineApi:
         return response
 
     async def _stats(self, request: web.Request) -> web.StreamResponse:
-        """A stream of stats never ends, and has the coming events as its samples."""
+        """Answers a request for a container's stats. A stream of stats never ends, and has ``coming_events`` as
+        its samples.
+        """
         return await (self._events if request.query.get("stream") == "True" else self._any)(request)
 
     async def _any(self, request: web.Request) -> web.Response:
@@ -180,7 +182,7 @@ class LeaderlessControl:
 
 
 class Rig:
-    """A gateway on ``socket``, and everything behind it."""
+    """The sockets of a gateway under test, and the fake daemon, manager and engine behind it."""
 
     def __init__(self, folder: Path, engine_socket: Path | None = None) -> None:
         self.socket = folder / "docker.sock"

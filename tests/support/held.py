@@ -4,5 +4,5 @@ from collections.abc import Collection
 
 
 def most_held(owner: object) -> int:
-    """The size of the largest collection among an object's attributes."""
+    """Returns the size of the largest collection among an object's attributes."""
     return max(len(each) for each in vars(owner).values() if isinstance(each, Collection))

@@ -58,7 +58,7 @@ nc -ll -p 80 -e /tmp/echo & wait
 #: Image and command of a web server on port 80. ``/hostname`` names its container, and ``/cgi-bin/env`` lists the
 #: request's headers. ``/cgi-bin/slow?SECONDS`` sends its headers, and ``done`` after that time.
 WEB_SERVER = ("busybox:latest", "sh", "-c", _WEB)
-#: Likewise, of a server that returns each message of a WebSocket.
+#: Image and command of a server that returns each message of a WebSocket.
 WEBSOCKET_SERVER = ("busybox:latest", "sh", "-c", _ECHO)
 
 
@@ -70,7 +70,7 @@ class Reply(NamedTuple):
 
 @dataclass
 class Load:
-    """The results of the requests so far."""
+    """The successes and failures so far of the requests that ``HttpsClient.load`` keeps sending."""
 
     #: How many got status 200, by host.
     succeeded: Counter[str] = field(default_factory=Counter)
@@ -88,7 +88,8 @@ class Load:
 
 
 class HttpsClient:
-    """Asks for ``name`` from the lab's switch, and trusts only ``root_pem``. It repeats no request.
+    """An HTTPS client on the lab's switch, which requests the domain ``name`` from a chosen host and trusts only
+    ``root_pem``. It retries no request.
 
     A ``host`` is a name such as h1, or an IPv6 address.
     """
@@ -209,7 +210,7 @@ def create_service(cluster: Cluster, name: str, *options: str, server: Sequence[
 
 
 def proxy_listens(lab: Lab, host: str) -> bool:
-    """Whether something listens on port 80 or 443 of a host."""
+    """Returns whether something listens on port 80 or 443 of a host."""
     return bool(lab.sh(host, "ss", "-Hltn", "sport = :80 or sport = :443").stdout)
 
 

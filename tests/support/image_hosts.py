@@ -44,7 +44,7 @@ class Host(FeedHost):
         self.connect(cluster.managers[0].addr)
 
     async def task(self, service: Service) -> Task:
-        """A task of the service on this host."""
+        """Stores a new task of the service on this host, and returns it."""
         image = service.spec.task_template.container_spec.image
         # Each is of another version, as a node does not ask again at once for what was absent.
         self.version += 1
@@ -54,7 +54,9 @@ class Host(FeedHost):
         return task
 
     async def bring(self, service: Service) -> str:
-        """Starts a task there whose image no registry gives. Returns the host that had it."""
+        """Makes a task of the service on this host, and fetches its image from the swarm as if the registry had
+        refused it. Returns the host that supplied the image.
+        """
         return (await self.images.bring(await self.task(service), REFUSED)).giver
 
     async def run(self, service: Service, *, keyed: bool = True, reason: str = "") -> tuple[str, str]:
@@ -67,7 +69,7 @@ class Host(FeedHost):
 
 
 class Hosts:
-    """Workers w1, w2, ..., and the managers' hosts m1, ..."""
+    """The test hosts by name: the workers w1, w2, ..., and the managers m1, m2, ..."""
 
     def __init__(self, cluster: TestCluster, hosts: dict[str, Host]) -> None:
         self.cluster = cluster
@@ -81,7 +83,7 @@ class Hosts:
         self[name].connect(self.cluster.managers[0].addr)
 
     async def service(self, image: str = APP, **changes: Any) -> tuple[Service, list[str]]:
-        """A new service, and the warnings about it."""
+        """Creates a service with this image, and returns it with the manager's warnings."""
         made, warnings = service_spec(**changes), list[str]()
         container = replace(made.task_template.container_spec, image=image)
         spec = replace(made, task_template=replace(made.task_template, container_spec=container))

@@ -38,7 +38,9 @@ def client_folder(folder: Path, password: str, registry: str = ADDRESS) -> str:
 
 @contextmanager
 def image_registries(lab: Lab, hosts: list[str], folder: Path) -> Iterator[None]:
-    """Runs the registries."""
+    """Runs a registry that needs a password on each host's loopback address during the block. All share the images
+    in ``folder``.
+    """
     with _serving(lab, hosts, folder, {"addr": ADDRESS}):
         for host in hosts:
             wait_until(lambda host=host: _asks_who_is_there(lab, host), 20, f"the registry of {host} answers")

@@ -61,9 +61,11 @@ _PATH = "/run/stand-ins:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
 
 
 def wheel(folder: Path, release: str, tested_with: str = "") -> Path:
-    """Makes a wheel of pyswarm that only contains these programs.
+    """Makes a fake wheel of pyswarm, with stub scripts for ``pyswarm`` and ``pyswarmd`` and a systemd unit, and
+    returns its path.
 
-    In a release called ``broken``, they do not start. With the constraint ``tested_with``, it needs ``library``.
+    The stub of ``systemctl`` fails to restart a release called ``broken``. With the constraint ``tested_with``,
+    the wheel depends on ``library``.
     """
     name = f"pyswarm_cluster-{release.partition('-')[0]}"
     files = {
@@ -98,7 +100,9 @@ def _pack(folder: Path, name: str, files: dict[str, str]) -> Path:
 
 
 class InstallHost:
-    """The host. ``close`` removes it with everything that was done on it."""
+    """A disposable host for tests of the installer: an overlay of this machine's files, in namespaces of its own.
+    ``close`` removes it with all changes.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -152,7 +156,7 @@ class InstallHost:
         )
 
     def told(self) -> list[str]:
-        """Returns the recorded calls since the last time."""
+        """Returns the calls that the stub programs have recorded, and clears the record."""
         log = self.root / "run/told"
         lines = log.read_text().splitlines() if log.exists() else []
         log.unlink(missing_ok=True)

@@ -36,12 +36,14 @@ class JobHost(FeedHost):
         super().__init__(identity, query_feed(self.jobs.register_queries))
 
     def on_job(self, action: str, handler: Handler[bytes, bytes]) -> None:
-        """Does the jobs of that name with the bytes that are sent, as a node of any release sees them."""
+        """Registers a handler for the jobs named ``action``. It gets and returns raw bytes, as a node of any
+        release sees them.
+        """
         self.jobs.register(JobKind(action, bytes, bytes), handler)
 
 
 class JobCluster:
-    """The hosts h1, h2 and so on, and the leader's loop."""
+    """A test cluster that runs the leader's loop of operations, with the hosts h1, h2, ... doing the jobs."""
 
     def __init__(self, cluster: TestCluster, hosts: list[JobHost], kinds: Mapping[str, Kind]) -> None:
         self.cluster, self.hosts, self.store = cluster, hosts, cluster.store
@@ -51,7 +53,9 @@ class JobCluster:
         cluster.owner.spawn(self.store.follow(self._end_backups), "records")
 
     def lead(self) -> None:
-        """Starts a loop that knows only what is stored, as that of a new leader does."""
+        """Starts or replaces the loop of operations. The new loop knows only what is stored, as after an
+        election.
+        """
         if self._leading is not None:
             self._leading.cancel()
         manager, self.collectors = self.cluster.managers[0], CollectorRegistry()
@@ -60,13 +64,15 @@ class JobCluster:
         self._leading = self.cluster.owner.spawn(self.loop.run(), "operations")
 
     async def _end_backups(self, watch: Watch) -> None:
-        """Stands for the catalog, as these hosts have no stores to write records to."""
+        """Finishes the operations that wait for their backup records to be written. It stands in for the catalog,
+        as these hosts have no backup stores.
+        """
         async for _ in watch:
             for operation_ids in records.awaiting_records(self.store.view).values():
                 await self.store.update(partial(records.finish, operation_ids, ""))
 
     async def ended(self, op: Operation) -> Operation:
-        """The operation once it has ended."""
+        """Waits until the operation has ended, and returns its stored state."""
         await eventually(lambda: self.store.view.operations.find(op.id).state.ended, "the operation ends")
         return self.store.view.operations.find(op.id)
 

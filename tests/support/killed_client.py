@@ -16,7 +16,10 @@ from pyswarm.cli.start import main
 
 
 def kill_after_new_changes(journal: Path) -> None:
-    """Changes count by their path and name, as ids differ when an object is made again."""
+    """Patches the API client so that the process kills itself after the first change that ``journal`` does not
+    list yet, and adds the change there. Changes are identified by path and name, as IDs differ when an object is
+    recreated.
+    """
     request = Client.request
     locks: dict[str, str] = {}
 

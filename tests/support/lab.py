@@ -16,7 +16,7 @@ from lab.processes import clean_environment, enter
 from support.names import own
 
 LAB = Path(__file__).resolve().parents[2] / "deploy" / "lab" / "lab"
-#: Long enough for any machine, as these only end what hangs.
+#: The timeouts of the lab tool. They are only meant to end a hang, so they are long enough for any machine.
 UP_LIMIT_S = 300.0
 VERB_LIMIT_S = 180.0
 

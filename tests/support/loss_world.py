@@ -26,7 +26,9 @@ def node(name: str, *, gib: int = 4, **fields: Any) -> Node:
 
 
 def service(name: str, *sources: str, gib: int = 0, stack: str = "shop", **fields: Any) -> Service:
-    """A service of a Compose project that mounts volumes and host paths, and reserves ``gib`` of memory."""
+    """Returns a service of a Compose project that mounts these volumes and host paths, and reserves ``gib`` GiB of
+    memory.
+    """
     found = status_world.service(name, stack=stack, **fields)
     mounts = (Mount(type="bind" if "/" in each else "volume", source=each, target=f"/{each}") for each in sources)
     template = replace(
@@ -39,7 +41,7 @@ def service(name: str, *sources: str, gib: int = 0, stack: str = "shop", **field
 
 
 def running(of: Service, *hosts: str) -> list[Service | Task]:
-    """The service, with a task on each of the hosts."""
+    """Returns a list of the service and one running task on each of the hosts."""
     task = replace(status_world.running(of), service_labels=of.spec.labels, ports=of.endpoint.ports)
     return [of, *(replace(task, id=f"{of.id}.{n}", slot=n, node_id=host) for n, host in enumerate(hosts, 1))]
 

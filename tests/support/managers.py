@@ -90,7 +90,7 @@ class Seat:
 
 @dataclass
 class InstantRaft:
-    """Applies each entry to every manager's store at once. The test decides who leads."""
+    """A stand-in for Raft that applies each entry to every manager's store at once. The test decides who leads."""
 
     stores: list[Store] = field(default_factory=list)
     leader: Seat | None = None
@@ -122,7 +122,7 @@ class InstantRaft:
 
 @dataclass(frozen=True)
 class RaftSeat:
-    """What one manager sees of ``InstantRaft``."""
+    """One manager's interface to ``InstantRaft``, in place of its Raft node."""
 
     raft: InstantRaft
     node_id: str
@@ -152,7 +152,9 @@ class RaftSeat:
 
 
 async def _no_answer(_addr: str, _limit_s: float) -> TcpProbeResult:
-    """The addresses of these swarms' nodes are made up."""
+    """Reports every address as unreachable without probing it, as the addresses of these swarms' nodes are made
+    up.
+    """
     return TcpProbeResult.UNREACHABLE
 
 
@@ -346,7 +348,7 @@ class TestCluster:
         await self.store.update(build)
 
     async def add_worker(self, hostname: str = "w1") -> TLSIdentity:
-        """A worker that joined, with its certificate."""
+        """Adds a worker's node to the store, and returns the worker's TLS identity."""
         identity = self.pki.identity("worker")
         node = Node(id=identity.node_id, description=NodeDescription(hostname=hostname))
         await self.store.update(lambda tx: tx.create(node))
@@ -380,7 +382,7 @@ async def running_cluster(
     group: Callable[[RaftSeat], RaftMembers] | None = None,
     cache_limits: LayerCacheLimits | None = None,
 ) -> AsyncIterator[TestCluster]:
-    """Managers on loopback, stopped at the end; their stores' invariants are checked then."""
+    """Yields a cluster of managers on loopback. At the end, stops them and checks their stores' invariants."""
     cluster = TestCluster(Pki(), group, cache_limits)
     try:
         await cluster.start(managers, heartbeat_s or pace())

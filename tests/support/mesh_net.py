@@ -82,7 +82,7 @@ def put_egress_bridge(container: Space, host: OverlayHost, addr: str) -> None:
 
 
 class Server:
-    """Answers over TCP and UDP in a container."""
+    """A process in a container that answers each TCP or UDP client with its own name and the client's address."""
 
     def __init__(self, container: Space, name: str, port: int) -> None:
         argv = container.inside(*PYTHON, _SERVER, name, str(port))
@@ -91,7 +91,7 @@ class Server:
         assert self._process.stdout.readline() == "ready\n"
 
     def stop(self) -> None:
-        """Ends it."""
+        """Kills the server's process."""
         self._process.kill()
         self._process.wait()
         assert self._process.stdout is not None
@@ -122,14 +122,18 @@ def ask_often(
 def ask(
     space: Space, addr: str, port: int, *, kind: str = "tcp", source: int = 0, timeout_s: float = 2.0
 ) -> Answer:
-    """Returns the answer to one connection."""
+    """Connects once from a namespace. Returns the server's name and the client's address as the server saw it, or
+    "error" and the exception's name.
+    """
     return ask_often(space, addr, port, 1, kind=kind, source=source, timeout_s=timeout_s)[0]
 
 
 def mesh_state(
     containers: dict[str, tuple[str, bool]], ports: list[tuple[str, int, int]], nodes: tuple[str, ...]
 ) -> dict[str, Any]:
-    """The cluster's state: address -> (node, ready), and a service with these ports (protocol, published, to)."""
+    """Returns an overlay state with one service that publishes ``ports``, each as (protocol, published, target).
+    ``containers`` maps each task's address to (node, is ready).
+    """
     what = state({addr: node for addr, (node, _) in containers.items()}, nodes)
     for node in what["nodes"]:
         node["mesh_index"] = int(node["node_id"][1:])
@@ -148,7 +152,9 @@ def mesh_state(
 
 
 def traces(host: OverlayHost) -> str:
-    """Returns everything of the mesh that is on a host."""
+    """Returns a host's nftables rules, routing rules, routes, devices and the sysctls that the mesh changes, as
+    text without counters.
+    """
     kept: list[str] = [
         host.sh("nft", "list", "ruleset"),
         host.ip("rule"),

@@ -28,7 +28,9 @@ def endpoint(host: int, node: int, *, ready: bool = True, service: str = "web") 
 
 
 def state(*endpoints: EndpointEntry, nodes: int = 3, **ports: tuple[PublishedPort, ...]) -> OverlayState:
-    """Endpoints that do not say how they were published have the ports of their service."""
+    """Returns an overlay state with these endpoints, and a service with published ports for each keyword in
+    ``ports``, by default ``web``. Endpoints without ports of their own get those of their service.
+    """
     services = ports or {"web": (WEB,)}
     endpoints = tuple(
         replace(e, ports=services.get(e.service_id, ())) if e.ports is msgspec.UNSET else e for e in endpoints
@@ -45,7 +47,9 @@ def state(*endpoints: EndpointEntry, nodes: int = 3, **ports: tuple[PublishedPor
 
 
 def desired(what: OverlayState, node: str = "n1", **egress_addrs: str) -> Mesh:
-    """A task at 10.0.0.5 has the address 172.18.0.5 on the egress bridge by default."""
+    """Returns the routing mesh that ``node`` should have in this state. By default a task at 10.0.0.5 has the
+    address 172.18.0.5 on the egress bridge.
+    """
     ways = {e.endpoint_id: e.addr.replace("10.0.0.", "172.18.0.") for e in what.endpoints.values()}
     here = MeshHost(node, UNDERLAY, Vxlan(), {**ways, **egress_addrs}, ("172.18.0.1/16",))
     return desired_mesh(what, here)

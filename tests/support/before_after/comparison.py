@@ -95,7 +95,9 @@ def _announcements_of_move_in(question: Question, old: str, new: str, source: st
 
 
 def _announcements_of_move_out(question: Question) -> list[str]:
-    """Back under Docker Compose, all is as before, except for what Docker Compose itself chooses anew."""
+    """Returns patterns for the plan's lines that would announce this difference after moving out. Back under
+    Docker Compose, only anonymous volumes and ports, which Docker Compose itself chooses again, may differ.
+    """
     about, subject = _about(question.service), re.escape(question.subject)
     number = subject.partition("/")[0]
     by_kind = {

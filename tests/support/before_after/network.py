@@ -77,7 +77,9 @@ def _serve(selector: selectors.BaseSelector, is_over: threading.Event) -> None:
 
 
 def ask_port(netns: str, protocol: str, address: str, port: int) -> str:
-    """Returns the label with which a port answers a client in that namespace, or else a constant."""
+    """Connects to a port from a network namespace. Returns the label with which the probe answers there,
+    ``OWN_PROGRAM`` if another program listens, or ``NO_ANSWER``.
+    """
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with entered(netns):
         client = socket.socket(family, _KINDS[protocol])

@@ -28,7 +28,9 @@ _MAX_PARALLEL = 64
 
 
 class Question(NamedTuple):
-    """Something that can be observed."""
+    """One property of a project that the probe observes, such as a variable in a container, or a port as one
+    client sees it.
+    """
 
     kind: Literal["replicas", "process", "hostname", "variable", "name", "port", "mount", "content", "change"]
     #: The service that is concerned.
@@ -56,7 +58,9 @@ class _Client(NamedTuple):
 
 
 class Probe:
-    """Create it while Docker Compose runs the project on the ``server``."""
+    """Observes a project's containers: their processes, mounts, names and ports. Create the probe while Docker
+    Compose runs the project on ``server``, as it takes its questions from those containers.
+    """
 
     def __init__(self, lab: Lab, hosts: Sequence[str], server: str, project: str, services: Sequence[str]) -> None:
         self._lab, self._hosts, self._server = lab, hosts, server

@@ -45,7 +45,9 @@ _IN_TWO_PARTS = (*_CONNECTS, *_PROMOTIONS, DrbdStep.DISCONNECT)
 
 
 def actions(world: World) -> Iterator[tuple[str, World]]:
-    """All that can happen next."""
+    """Yields every action that the leader, an agent or a kernel can take next, as its description and the
+    resulting state.
+    """
     if not any(kind in (Outage.QUORUM, Outage.SLOW_LEADER) for kind, _ in world.outages):
         yield from _leader(world)
     for index, volume in enumerate(world.volumes):
@@ -117,14 +119,16 @@ def _of_volume(volume: Volume, outages: Outages) -> list[tuple[str, Volume]]:
 
 
 def ask(volume: Volume, host: int, *, is_for_connect: bool) -> tuple[Volume, FenceVerdict]:
-    """The managers get a request."""
+    """Lets the leader decide a host's fence request. Returns the volume with the updated record, and the
+    verdict.
+    """
     request = FenceRequest(is_for_connect=is_for_connect, generation=volume.agents[host].roles.generation)
     record, verdict = decisions.fence(volume.record, NODES[host], request)
     return with_record(volume, record), verdict
 
 
 def receive(volume: Volume, host: int, report: SyncReport) -> Volume:
-    """The leader gets a report."""
+    """Returns the volume's state after the leader has received a host's report."""
     volume = replace(volume, reports=put(volume.reports, host, report))
     return with_record(volume, decisions.rediscovered(volume.record, report))
 

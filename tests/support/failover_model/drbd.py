@@ -17,7 +17,7 @@ NO_PEER = -1
 
 
 class Handler(enum.IntEnum):
-    """The fence-peer handler."""
+    """The state of DRBD's fence-peer handler on a host."""
 
     NONE = 0
     ASKING = 1
@@ -26,7 +26,7 @@ class Handler(enum.IntEnum):
 
 
 class Device(msgspec.Struct, frozen=True, cache_hash=True, gc=False):
-    """A host's disk and kernel."""
+    """The modelled DRBD state of one host, on its disk and in its kernel."""
 
     #: What the protocol must never rely on: whether the image has every acknowledged write.
     has_all: bool = False
@@ -57,7 +57,9 @@ Devices = tuple[Device, ...]
 
 
 def changed(devices: Devices, host: int, **fields: Any) -> Devices:
-    """With a state change of one host, and the flags that ``__drbd_set_state`` saves."""
+    """Returns the devices with these fields of one host changed, and with the metadata flags that
+    ``__drbd_set_state`` saves.
+    """
     new = replace(devices[host], **fields)
     if new.disk not in WITHOUT_DISK:
         new = replace(
@@ -71,13 +73,13 @@ def changed(devices: Devices, host: int, **fields: Any) -> Devices:
 
 
 def cut(devices: Devices, host: int) -> Devices:
-    """The host's connection stops working, which nobody has noticed yet."""
+    """Returns the devices with the host's connection broken, which neither end has noticed yet."""
     peer = devices[host].peer
     return devices if peer == NO_PEER else changed(changed(devices, host, peer=NO_PEER), peer, peer=NO_PEER)
 
 
 def down(devices: Devices, host: int) -> Devices:
-    """Only the disk is left, as after a power cut."""
+    """Returns the devices with the host reduced to what is on its disk, as after a power cut."""
     old = devices[host]
     new = Device(old.has_all, old.uuids, old.saved_disk, old.saved_peer_outdated, old.saved_primary)
     devices = cut(devices, host)
@@ -85,7 +87,9 @@ def down(devices: Devices, host: int) -> Devices:
 
 
 def attach(devices: Devices, host: int) -> Devices:
-    """``drbd_adm_attach``."""
+    """Returns the devices after the host has attached its disk as a secondary, with the states from its metadata
+    (``drbd_adm_attach``).
+    """
     me = devices[host]
     disk = (
         DrbdDisk.UP_TO_DATE if me.saved_disk is DrbdDisk.CONSISTENT and me.saved_peer_outdated else me.saved_disk
@@ -95,14 +99,19 @@ def attach(devices: Devices, host: int) -> Devices:
 
 
 def detach(devices: Devices, host: int) -> Devices:
-    """The disk fails or is detached. Neither side calls the handler, and the metadata has no trace of it."""
+    """Returns the devices after the host's disk has failed or was detached. Neither side calls the handler, and
+    the metadata has no trace of it.
+    """
     me = devices[host]
     devices = changed(devices, host, disk=DrbdDisk.DISKLESS, exposed=me.uuids if me.role is Role.PRIMARY else ())
     return devices if me.peer == NO_PEER else changed(devices, me.peer, peer_disk=DrbdDisk.DISKLESS)
 
 
 def disconnect(devices: Devices, host: int, to: DrbdConnection) -> Devices:
-    """``conn_disconnect`` and ``sanitize_state``: a primary freezes unless it knows that the peer is behind."""
+    """Returns the devices after the host's connection has ended in the state ``to`` (``conn_disconnect`` and
+    ``sanitize_state``). A connected primary with an up-to-date disk freezes and calls the fence-peer handler,
+    unless it knows that the peer is behind.
+    """
     me = devices[host]
     devices = changed(cut(devices, host), host, connection=to)
     if to is DrbdConnection.STANDALONE:
@@ -115,21 +124,27 @@ def disconnect(devices: Devices, host: int, to: DrbdConnection) -> Devices:
 
 
 def outdate_by_hand(devices: Devices, host: int) -> Devices:
-    """A plain ``drbdadm disconnect`` on a secondary outdates its disk, and calls no handler."""
+    """Returns the devices after a plain ``drbdadm disconnect`` on a secondary, which outdates its disk and calls
+    no handler.
+    """
     peer = devices[host].peer
     devices = changed(changed(devices, host, disk=DrbdDisk.OUTDATED), peer, peer_disk=DrbdDisk.OUTDATED)
     return disconnect(disconnect(devices, host, DrbdConnection.STANDALONE), peer, DrbdConnection.CONNECTING)
 
 
 def handler_exits(devices: Devices, host: int) -> Devices:
-    """``conn_try_outdate_peer`` after exit code 4. A promotion that has called the handler completes."""
+    """Returns the devices after the host's fence-peer handler has exited with 4 (``conn_try_outdate_peer``): the
+    peer counts as outdated, and I/O resumes. A promotion that called the handler completes.
+    """
     devices = changed(devices, host, handler=Handler.NONE, peer_disk=DrbdDisk.OUTDATED, is_suspended=False)
     has_disk = devices[host].disk in (DrbdDisk.CONSISTENT, DrbdDisk.UP_TO_DATE)
     return changed(devices, host, role=Role.PRIMARY, disk=DrbdDisk.UP_TO_DATE) if has_disk else devices
 
 
 def promote(devices: Devices, host: int, *, force: bool) -> Devices:
-    """``drbd_set_role``. Unchanged if it is refused."""
+    """Returns the devices after an attempt to make the host primary (``drbd_set_role``), which may first call the
+    fence-peer handler. They are unchanged if the promotion is refused.
+    """
     me = devices[host]
     if me.disk in WITHOUT_DISK or (me.peer != NO_PEER and devices[me.peer].role is Role.PRIMARY):
         return devices
@@ -143,7 +158,9 @@ def promote(devices: Devices, host: int, *, force: bool) -> Devices:
 
 
 def handshake(devices: Devices, one: int, other: int) -> Devices:
-    """``drbd_sync_handshake`` of two hosts that are connecting. If they disagree, both become StandAlone."""
+    """Returns the devices after two connecting hosts have met (``drbd_sync_handshake``). They become connected, or
+    both StandAlone if they disagree.
+    """
     a, b = devices[one], devices[other]
     refused = disconnect(disconnect(devices, one, DrbdConnection.STANDALONE), other, DrbdConnection.STANDALONE)
     if a.secret != b.secret or a.role is b.role is Role.PRIMARY:
@@ -183,7 +200,9 @@ def _vanished(disk: DrbdDisk) -> DrbdDisk:
 
 
 def _source(a: Device, b: Device) -> int | None:
-    """``drbd_uuid_compare``: 1 if ``a`` sends, -1 if ``b`` does, 0 if they are equal, None for a conflict."""
+    """Returns the direction of the resynchronization (``drbd_uuid_compare``): 1 if ``a`` sends, -1 if ``b`` does,
+    0 if they are equal, None for a conflict.
+    """
     if a.uuids and b.uuids and a.uuids[0] != b.uuids[0]:
         return None
     if (a.disk is DrbdDisk.INCONSISTENT) != (b.disk is DrbdDisk.INCONSISTENT):
@@ -202,7 +221,9 @@ def _has_crashed(device: Device) -> bool:
 
 
 def resynchronize(devices: Devices, host: int) -> Devices | None:
-    """The next event of a resynchronization to or from the host. Its target hears of the end first."""
+    """Returns the devices after the host has learnt that a resynchronization to or from it has ended, or None if
+    there is nothing to learn. The target learns of the end first.
+    """
     me = devices[host]
     if me.peer == NO_PEER:
         return None
@@ -221,7 +242,9 @@ def resynchronize(devices: Devices, host: int) -> Devices | None:
 
 
 def written_disks(devices: Devices, host: int) -> tuple[int, ...]:
-    """The whole disks that get a write which the host acknowledges now; empty if it acknowledges none."""
+    """Returns the hosts whose up-to-date disks get a write that ``host`` acknowledges now. Empty if it
+    acknowledges no writes.
+    """
     me = devices[host]
     if me.role is Role.DOWN:
         return (host,) if me.is_mounted else ()
@@ -234,7 +257,9 @@ def written_disks(devices: Devices, host: int) -> tuple[int, ...]:
 
 
 def with_new_uuid(devices: Devices, host: int, first: int) -> Devices:
-    """``drbd_uuid_new_current``, for the only disk that a primary writes to. ``first`` is for new metadata."""
+    """Returns the devices after the only disk that a primary writes to has got a new current UUID, if it needs one
+    (``drbd_uuid_new_current``). ``first`` is the UUID for new metadata.
+    """
     me = devices[host]
     others = (each.uuids for index, each in enumerate(devices) if index != host)
     if not me.uuids or any(uuids[: len(me.uuids)] == me.uuids for uuids in others):

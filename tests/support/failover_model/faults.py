@@ -29,7 +29,7 @@ Successors = Iterator[tuple[str, World]]
 
 
 class Event(enum.Enum):
-    """Something that happens once."""
+    """A kind of momentary fault or user command in the model, as opposed to an outage, which lasts."""
 
     #: The connection between the hosts breaks, and can be made again at once.
     RESET = enum.auto()
@@ -53,7 +53,7 @@ Fault = Outage | Event
 
 
 def begin(world: World, fault: Fault) -> Successors:
-    """Every way in which that fault can begin now."""
+    """Yields every way in which the fault can begin now, as a description and the resulting state."""
     if isinstance(fault, Outage):
         for host in (NO_PEER,) if fault in (Outage.QUORUM, Outage.SLOW_LEADER) else world.hosts:
             if (fault, host) not in world.outages and not world.suffers(host, Outage.POWER):
@@ -70,7 +70,7 @@ def begin(world: World, fault: Fault) -> Successors:
 
 
 def endings(world: World) -> Successors:
-    """An outage ends, or the late message arrives."""
+    """Yields the states, with descriptions, in which one outage has ended or the delayed message has arrived."""
     for kind, host in sorted(world.outages):
         yield f"end of {kind.name} {host}", replace(world, outages=world.outages - {(kind, host)})
     if world.volumes[0].late is not None:
@@ -187,7 +187,9 @@ def _overruled(world: World, record: Synchronous) -> Iterator[World]:
 
 
 def _restored(volume: Volume) -> Volume:
-    """The counter has gone back. Unless it then skips far ahead, the agents' orders may have the same one."""
+    """Returns the volume after the swarm was restored from its backup. The record's counter has gone back, so
+    unless it then skips far ahead, the agents' orders may have the same counter.
+    """
     record = volume.backup and decisions.restored(volume.backup)
     counter = COUNTER if record and record.counter < COUNTER + 1000 else 0
     volume = with_record(replace(volume, record=None, late=None, reports=(None,) * len(volume.reports)), record)

@@ -19,7 +19,9 @@ MAX_ACTIONS = 400
 
 
 class Bounds(NamedTuple):
-    """Each fault may begin between any two actions, and end between any two later ones."""
+    """The limits of a search: which faults are tried, and in which orders the actions are. Each fault may begin
+    between any two actions, and end between any two later actions.
+    """
 
     #: The kinds of the first fault, of the second, and so on.
     faults: Sequence[Sequence[Fault]]
@@ -28,7 +30,9 @@ class Bounds(NamedTuple):
 
 
 def explore(start: World, bounds: Bounds, invariant: Callable[[World], bool] = lambda _: True) -> int:
-    """Returns the number of states. Raises Violation with a shortest history."""
+    """Visits every state that is reachable within the bounds, checks safety and recovery in each, and returns the
+    number of states. Raises Violation with a shortest history that leads to the failure.
+    """
     parents: dict[tuple[World, int], tuple[tuple[World, int], str] | None] = {(start, 0): None}
     queue, recovering = deque(parents), set[World]()
     while queue:
@@ -51,7 +55,7 @@ def explore(start: World, bounds: Bounds, invariant: Callable[[World], bool] = l
 
 
 def settled(world: World) -> World:
-    """The state in which nothing more happens, while the outages last."""
+    """Applies actions until none is possible, without ending any outage, and returns that state."""
     for _ in range(MAX_ACTIONS):
         if (action := next(actions(world), None)) is None:
             return world
@@ -71,7 +75,9 @@ def _successors(world: World, used: int, bounds: Bounds) -> Iterator[tuple[str, 
 
 
 def _require_reason(world: World) -> None:
-    """With only hosts or disks lost, a volume that nobody can write says why."""
+    """Raises Violation if a volume has no writer although no volume is in doubt or has its standby turned off.
+    Checks only states whose outages are all of power or disks.
+    """
     if any(kind not in (Outage.POWER, Outage.DISK) for kind, _ in world.outages):
         return
     members = [member_of(world, volume) for volume in world.volumes if volume.record]
@@ -81,7 +87,9 @@ def _require_reason(world: World) -> None:
 
 
 def _require_recovery(world: World, recovering: set[World]) -> None:
-    """Once all outages end, each volume is written and has the standby that it should have, without a user."""
+    """Raises Violation unless, once all outages end, each volume gets a writer and its wanted standby without a
+    user's help. ``recovering`` caches the states that are known to recover.
+    """
     world = replace(
         world, outages=frozenset(), volumes=tuple(replace(v, late=None, backup=None) for v in world.volumes)
     )

@@ -19,7 +19,7 @@ COUNTER = 1
 
 
 class Violation(Exception):
-    """A property does not hold."""
+    """Raised when the model breaks a safety or recovery property."""
 
 
 class Outage(enum.IntEnum):
@@ -41,7 +41,7 @@ class Outage(enum.IntEnum):
 
 
 class Agent(msgspec.Struct, frozen=True, cache_hash=True, gc=False):
-    """A host's files and its loop for one volume."""
+    """The modelled state of one host's agent for one volume: its files, its last order and its pending step."""
 
     roles: Roles = Roles()
     has_image: bool = False
@@ -55,7 +55,9 @@ class Agent(msgspec.Struct, frozen=True, cache_hash=True, gc=False):
 
 
 class Volume(msgspec.Struct, frozen=True, cache_hash=True, gc=False):
-    """One volume on all hosts."""
+    """The modelled state of one volume: the managers' record, and each host's DRBD device, agent and last
+    report.
+    """
 
     record: Synchronous | None
     devices: Devices
@@ -71,7 +73,9 @@ class Volume(msgspec.Struct, frozen=True, cache_hash=True, gc=False):
 
 
 class World(msgspec.Struct, frozen=True, cache_hash=True, gc=False):
-    """Everything."""
+    """One complete state of the model: all volumes, the current outages, the hosts marked down, and the user's
+    settings.
+    """
 
     volumes: tuple[Volume, ...]
     outages: frozenset[tuple[Outage, int]] = frozenset()
@@ -88,7 +92,9 @@ class World(msgspec.Struct, frozen=True, cache_hash=True, gc=False):
 
 
 def ordinary_volumes(count: int, hosts: int) -> World:
-    """Volumes with data on the first host, which are to get a standby on the second."""
+    """Returns an initial state with ``count`` volumes that have data on the first host, and are to get a standby
+    on the second.
+    """
     devices = (Device(has_all=True, is_mounted=True), *[Device()] * (hosts - 1))
     agents = (Agent(has_image=True), *[Agent()] * (hosts - 1))
     return World((Volume(None, devices, agents, (None,) * hosts),) * count)
@@ -103,7 +109,9 @@ def with_agent(volume: Volume, host: int, **fields: Any) -> Volume:
 
 
 def with_record(volume: Volume, record: Synchronous | None) -> Volume:
-    """Stores a record. If its counter is new, all orders and reports have an earlier one."""
+    """Returns the volume with this record of the managers. If the record's counter is new, all existing orders and
+    reports are marked as older.
+    """
     if record is None or (volume.record is not None and record.counter == COUNTER):
         return replace(volume, record=record)
     late = volume.late and (volume.late[0], replace(volume.late[1], counter=0))
@@ -157,14 +165,16 @@ def member_of(world: World, volume: Volume) -> GroupMember:
 
 
 def writers(volume: Volume) -> list[int]:
-    """The hosts that acknowledge writes."""
+    """Returns the hosts that acknowledge writes to the volume, except those whose writes a user has given up."""
     mounted = (host for host, device in enumerate(volume.devices) if device.is_mounted)
     return [h for h in mounted if drbd.written_disks(volume.devices, h) and not volume.agents[h].is_overruled]
 
 
 @cache
 def after_writes(volume: Volume) -> Volume:
-    """Whoever can write does so at once, which is the worst case. Checks the two safety properties."""
+    """Returns the volume after every host that can write has done so, which is the worst case. Raises Violation
+    for two writers, or for a writer whose disks lack an acknowledged write.
+    """
     devices, hosts = volume.devices, writers(volume)
     for host, device in enumerate(devices):
         if device.role is not drbd.Role.DOWN and len(disks := drbd.written_disks(devices, host)) == 1:
@@ -182,6 +192,8 @@ def after_writes(volume: Volume) -> Volume:
 
 
 def accepted(volume: Volume, host: int) -> Volume:
-    """A user has accepted that host's image as the volume."""
+    """Returns the volume after a user has accepted this host's image as its data: only that image counts as having
+    all writes.
+    """
     devices = tuple(replace(device, has_all=each == host) for each, device in enumerate(volume.devices))
     return replace(volume, devices=devices)
