@@ -1,4 +1,4 @@
-"""``python -m pyswarm.daemon``."""
+"""Starts the daemon for ``python -m pyswarm.daemon``."""
 
 from pyswarm.daemon.start import main
 

@@ -1,4 +1,6 @@
-"""Chooses the address that a node advertises, also when the user gives none or an interface."""
+"""Chooses and checks a node's advertise, listen and data-path addresses. The user may give an address, the name of
+an interface, or nothing.
+"""
 
 import ipaddress
 import socket
@@ -18,7 +20,7 @@ _OTHER_PORTS = (2379, 2380, 9323)
 
 
 def host_addresses() -> tuple[HostAddress, ...]:
-    """Returns the IPv4 addresses at which others may reach this host."""
+    """Returns the IPv4 addresses at which other hosts may reach this host."""
     return candidates(links())
 
 
@@ -28,9 +30,9 @@ def port_of(listen_addr: str) -> int:
 
 
 def endpoint_of(text: str) -> tuple[str, int]:
-    """Returns host and port of ``HOST:PORT``; an IPv6 address has brackets.
+    """Returns the host and the port of ``HOST:PORT``, without the brackets of an IPv6 address.
 
-    Raises ValueError, whose text says what it must be.
+    Raises ValueError, whose message shows the expected form.
     """
     host, _, port = text.rpartition(":")
     if not host or not is_number(port) or len(port) > 5 or not 0 < int(port) <= _LAST_PORT:
@@ -39,7 +41,11 @@ def endpoint_of(text: str) -> tuple[str, int]:
 
 
 def addrs_for_joining(remote_addrs: Sequence[str], listen_addr: str = "") -> tuple[HostAddress, ...]:
-    """Returns the addresses among which a host chooses when it joins these managers. Blocks to resolve names."""
+    """Returns the addresses that this host could advertise when it joins the managers at ``remote_addrs``.
+
+    Of several addresses, only the address that leads to the managers is returned, if ``leading_to_managers`` finds
+    it. Blocks to resolve names.
+    """
     found = host_addresses()
     if len(found) < 2:
         return found
@@ -56,9 +62,12 @@ def addrs_for_joining(remote_addrs: Sequence[str], listen_addr: str = "") -> tup
 def leading_to_managers(
     found: Sequence[HostAddress], sources: Mapping[str, str], listen_ip: str = _EVERYWHERE
 ) -> tuple[HostAddress, ...]:
-    """Returns the one address from which this host reaches the managers, or all ``found`` if that is a bad choice.
+    """Narrows ``found``, this host's addresses, down to the address from which the host reaches the managers.
+    Pure.
 
-    ``sources`` has the address from which this host sends to each manager, by the manager's address. Pure.
+    ``sources`` maps each manager's address to the address from which this host sends to that manager. All of
+    ``found`` is returned if there is no single such source in ``found``, if ``listen_ip`` excludes the source, or
+    if the source is behind NAT.
     """
     chosen = {source for source in sources.values() if source}
     if len(chosen) != 1 or listen_ip not in (_EVERYWHERE, *chosen):
@@ -73,11 +82,12 @@ def leading_to_managers(
 def choose_manager_addrs(
     advertise_addr: str, listen_addr: str, found: Sequence[HostAddress], *, alone: bool = False
 ) -> tuple[str, str]:
-    """Returns the address to advertise and the ``ip:port`` to listen on, from what the user gave for them.
+    """Returns the address to advertise and the ``ip:port`` to listen on, given the user's ``--advertise-addr`` and
+    ``--listen-addr`` and this host's addresses (``found``).
 
-    Others reach a manager at the port on which it listens. So when a port is given with only the address to
-    advertise, the manager listens on it too: stock clients always send the usual address to listen on, whether or
-    not anybody gave one. Raises InvalidArgument.
+    Other nodes reach a manager at the port on which it listens. So if only ``advertise_addr`` has a port other
+    than the default, the manager listens on that port: Docker's clients always send the default listen address,
+    even if the user gave none. ``alone`` allows a loopback address. Raises InvalidArgument.
     """
     listen = check_listen_addr(listen_addr, found)
     _, colon, port = advertise_addr.rpartition(":")
@@ -95,11 +105,12 @@ def choose_advertise_addr(
     port: int = DEFAULT_PORT,
     alone: bool = False,
 ) -> str:
-    """Returns the address to advertise: ``wanted`` or, if that is empty, this host's only one.
+    """Returns the IP address to advertise: the address that ``wanted`` names or, if ``wanted`` is empty, the only
+    address in ``found``.
 
-    ``wanted`` is an address or an interface, with ``:port`` or without. ``option`` is what the user calls
-    it. The manager listens on ``port``. When it is ``alone``, a loopback address will do. Raises InvalidArgument,
-    which lists the candidates in Docker's words.
+    ``wanted`` is an address or an interface, optionally followed by ``:port``, which must equal the manager's
+    ``port``. ``option`` is the option's name for error messages. ``alone`` allows a loopback address, for a swarm
+    of one host. Raises InvalidArgument; for several candidates, the message lists them in Docker's words.
     """
     if wanted:
         return _named(wanted, found, option, port, alone)
@@ -119,6 +130,9 @@ def choose_advertise_addr(
 
 
 def _named(wanted: str, found: Sequence[HostAddress], option: str, port: int, alone: bool) -> str:
+    """Returns the IP address that ``wanted``, an address or an interface with an optional port, stands for. Raises
+    InvalidArgument.
+    """
     host, colon, given = wanted.rpartition(":")
     if colon and ":" not in host:
         if given != str(port):
@@ -147,8 +161,10 @@ def _named(wanted: str, found: Sequence[HostAddress], option: str, port: int, al
 
 
 def choose_data_path_addr(wanted: str, advertised: str, found: Sequence[HostAddress]) -> str:
-    """Returns the address that ``wanted``, an address or an interface, names for containers' traffic. It is empty
-    if that is the ``advertised`` one. Raises InvalidArgument."""
+    """Returns the IP address for containers' traffic that ``wanted``, an address or an interface, names.
+
+    The result is empty if ``wanted`` is empty or names the ``advertised`` address. Raises InvalidArgument.
+    """
     if not wanted:
         return ""
     option = "--data-path-addr"
@@ -165,9 +181,11 @@ def choose_data_path_addr(wanted: str, advertised: str, found: Sequence[HostAddr
 def check_listen_addr(
     listen_addr: str, found: Sequence[HostAddress] = (), *, option: str = "--listen-addr", given: str = ""
 ) -> str:
-    """Returns a listen address as ``ip:port``; an interface may be given in place of its address.
+    """Checks a listen address, and returns it as ``ip:port``. The name of an interface in ``found`` may stand for
+    its address.
 
-    Raises InvalidArgument, which names what was ``given`` by ``option``.
+    Raises InvalidArgument. The message names ``option``, and quotes ``given`` if that is set and else
+    ``listen_addr``.
     """
     host, colon, port = (listen_addr or _EVERYWHERE).rpartition(":")
     if not colon:

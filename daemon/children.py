@@ -1,8 +1,8 @@
 """Supervises child processes: restarts them when they exit, and stops them with the daemon.
 
 A child inherits one end of a socket pair, whose other end only the daemon holds. However the daemon ends, the
-child reads the end of the stream and exits. In the other direction, a child that is being replaced reports that
-the next one can start.
+child reads the end of the stream and exits. In the other direction, a child that is being replaced sends a byte to
+report that its successor can start.
 """
 
 import asyncio
@@ -30,10 +30,13 @@ _STOP_TIMEOUT_S = 10.0
 
 
 class Child:
-    """One supervised process: ``python -m MODULE ARGS --parent-pipe FD``. It also inherits ``fds``.
+    """Runs a child process as ``python -m MODULE ARGS --parent-pipe FD``, and restarts it when it exits. The
+    process also inherits ``fds``.
 
-    One that ends with ``EXIT_IDLE`` is started again when ``needed`` returns. ``on_failed`` is called with the
-    reason whenever it has ended unasked, and ``on_crash_loop`` if that was soon after its start again.
+    - After ``EXIT_IDLE``, the process is started again only when ``needed`` returns.
+    - After ``EXIT_FATAL``, the process is not restarted, and ``on_fatal`` is called.
+    - ``on_failed`` is called with the reason for each failure. ``on_crash_loop`` is called too from the third
+      quick failure in a row.
     """
 
     def __init__(
@@ -61,7 +64,7 @@ class Child:
         self._on_failed = on_failed
         self._owner = TaskGroupOwner(name)
         self._process: ChildProcess | None = None
-        #: Set when the process has ended, or has released what the next one needs.
+        #: Set when the process has ended, or has released what its successor needs.
         self._released = asyncio.Event()
         #: Replaced processes that are finishing their users' connections.
         self._draining: set[ChildProcess] = set()
@@ -85,20 +88,26 @@ class Child:
         await self._owner.stop()
 
     def restart(self, timeout_s: float = _STOP_TIMEOUT_S) -> None:
-        """Ends the process in the same way. It is then started again with new arguments."""
+        """Begins to end the process, with a kill after ``timeout_s``. The supervisor then starts it again with
+        current arguments.
+        """
         if self._process is not None and self._process.runs:
             self._expected = True
             self._owner.spawn(self._end(self._process, timeout_s), "end")
 
     async def replace(self, timeout_s: float = _STOP_TIMEOUT_S) -> None:
-        """Like ``restart``, but the old process may stay to finish its users' connections. Returns once the next
-        one can start."""
+        """Restarts the process gracefully: the old process may stay to finish its users' connections. Returns once
+        the new process can start.
+        """
         if self._process is not None and self._process.runs:
             self._expected = True
             self._owner.spawn(self._ask_to_release(self._process, self._released, timeout_s), "replace")
             await self._released.wait()
 
     async def _ask_to_release(self, process: ChildProcess, released: asyncio.Event, timeout_s: float) -> None:
+        """Signals the process to make way for its successor, and kills it if it has not done so after
+        ``timeout_s``.
+        """
         process.send_signal(REPLACE_SIGNAL)
         try:
             await asyncio.wait_for(released.wait(), timeout_s)
@@ -153,7 +162,9 @@ class Child:
         return self._last_failure() if ended else ""
 
     def _last_failure(self) -> str:
-        """Returns the reason that the process wrote down before it ended."""
+        """Returns the reason that the process wrote to its failure file before it ended, or else a hint to read
+        its log.
+        """
         try:
             text = self._failure_file.read_text().strip() if self._failure_file is not None else ""
         except OSError:
@@ -161,8 +172,9 @@ class Child:
         return text or "its log says why"
 
     async def _run_once(self) -> int | None:
-        """Runs the process until the next can start. Returns its exit code, 0 if it is still finishing
-        connections, or None when it could not be started."""
+        """Starts the process, and waits until it has ended or has made way for its successor. Returns its exit
+        code, 0 if it is still finishing connections, or None if it could not be started.
+        """
         try:
             process, pipe = await self._start_process()
         except OSError as exc:
@@ -190,7 +202,9 @@ class Child:
         self._draining.remove(process)
 
     async def _start_process(self) -> tuple[ChildProcess, socket.socket]:
-        """Returns the process, and the end of the pipe that is to be closed after it. Raises OSError."""
+        """Starts the process. Returns the process and the daemon's end of the socket pair, which must stay open
+        until the process has ended. Raises OSError.
+        """
         if self._failure_file is not None:
             self._failure_file.unlink(missing_ok=True)
         ours, theirs = socket.socketpair()

@@ -1,4 +1,6 @@
-"""``pyswarmd --clean``: removes from a host what pyswarm made there, also when it never left its swarm."""
+"""Implements ``pyswarmd --clean``, which removes what pyswarm created on a host, even if the host never left its
+swarm.
+"""
 
 import asyncio
 import contextlib
@@ -48,6 +50,7 @@ async def clean(folders: Folders, engine_url: str, *, force: bool) -> None:
 
 
 async def _stopped_daemons_lock(folders: Folders) -> int:
+    """Takes the daemon's lock, and returns its file descriptor. Raises FailedPrecondition if a daemon runs."""
     try:
         return await take_lock(folders.data / "lock", "pyswarmd", _LOCK_LIMIT_S)
     except Unavailable as exc:
@@ -56,7 +59,7 @@ async def _stopped_daemons_lock(folders: Folders) -> int:
 
 def _refuse_manager(folders: Folders) -> None:
     membership = load_membership(folders)
-    # A manager's folder on a host in no swarm was put there by somebody, to go on with it.
+    # A manager's folder on a host in no swarm was put there by an operator who wants to recover the swarm.
     if folders.raft.exists() or (membership is not None and membership.role == "manager"):
         raise FailedPrecondition(
             "this host is a manager of a swarm, whose state may be lost with it: run 'pyswarm swarm leave' while "
@@ -65,14 +68,16 @@ def _refuse_manager(folders: Folders) -> None:
 
 
 async def _clean_engine(engine_url: str, run_dir: Path) -> str:
-    """Removes what is in the engine. Returns why that failed, or an empty text."""
+    """Removes pyswarm's containers and networks from the Docker Engine. Returns the error's text if the engine is
+    installed but does not answer, and otherwise an empty text.
+    """
     engine = DockerEngine(engine_url)
     try:
         await remove_leftovers(engine, run_dir)
     except EngineUnavailable as exc:
         if shutil.which("dockerd") is not None:
             return str(exc)
-        # No daemon is left that would remove the bridges, or make them again.
+        # Docker is uninstalled, so no engine will remove the bridges or create them again.
         await remove_leftover_bridges()
     finally:
         await engine.close()

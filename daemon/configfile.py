@@ -9,7 +9,7 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.system.text_files import text_of
 from pyswarm.common.text import one_line
 
-#: What the parser says of the two most common mistakes, and what it means.
+#: Clearer texts for the TOML parser's messages about the two most common mistakes.
 _MEANT = {
     "Invalid value": 'this is not a value: a string must be in "quotes"',
     "Cannot overwrite a value": "this key is already in the file",
@@ -20,7 +20,9 @@ _WHERE = re.compile(r" \(at (?:line (\d+), column \d+|end of document)\)$")
 
 
 class ConfigFile:
-    """The parsed file. ``values`` are as TOML has them, and empty without a file."""
+    """A parsed configuration file, which can name the line of a key in an error. ``values`` holds the TOML values,
+    and is empty without a file.
+    """
 
     def __init__(self, path: Path | None = None, text: str = "") -> None:
         self._path = path
@@ -31,6 +33,7 @@ class ConfigFile:
             raise self._unreadable(str(exc)) from exc
 
     def _unreadable(self, said: str) -> InvalidArgument:
+        """Turns the TOML parser's message into an error that names the line."""
         where = _WHERE.search(said)
         line = int(where[1]) if where and where[1] else len(self._lines)
         said = _WHERE.sub("", said)
@@ -39,17 +42,19 @@ class ConfigFile:
         return self._at(line, _MEANT.get(said, said))
 
     def wrong(self, key: str, text: str) -> InvalidArgument:
-        """Returns the error for a ``key`` that the file has, with its line."""
+        """Returns an error with the message ``text``, preceded by the file's path and the line on which ``key`` is
+        set.
+        """
         return self._at(self._line_of(key), text)
 
     def _at(self, line: int, text: str) -> InvalidArgument:
         return InvalidArgument(f"{self._path}, line {line}: {one_line(text, 400)}")
 
     def _line_of(self, key: str) -> int:
-        """Returns the line of a key, which the parser does not tell.
+        """Returns the number of the line on which ``key`` is set, which the TOML parser does not report.
 
-        A key begins after the longest beginning of the file that can be read and lacks it; one that ends within a
-        value cannot be read.
+        Ever longer prefixes of the file are parsed. The key begins after the longest prefix that parses and lacks
+        the key; a prefix that ends within a value does not parse.
         """
         before = 0
         for count in range(1, len(self._lines) + 1):
@@ -64,7 +69,9 @@ class ConfigFile:
 
 
 def read_config(path: Path, *, must_exist: bool) -> ConfigFile:
-    """Reads the file. Raises InvalidArgument when it cannot be read or is not TOML."""
+    """Reads and parses the configuration file. A missing file counts as empty unless ``must_exist``. Raises
+    InvalidArgument when the file cannot be read or is not TOML.
+    """
     try:
         content = path.read_bytes()
     except FileNotFoundError as exc:

@@ -1,7 +1,8 @@
-"""The socket on which containers reach the swarm's API instead of Docker's.
+"""Provides the Unix socket on which containers reach the swarm's API instead of Docker's.
 
-A container keeps the very socket that it was given, whatever has that name later. So a small process holds this
-one, which outlives the daemon and the gateway that answers on it. A caller waits while nobody answers.
+A container keeps the socket that was mounted into it, even if another socket later takes its path. So a small
+process, the keeper, holds the socket open and outlives both the daemon and the gateway that answers on it. A
+client waits while no gateway runs.
 """
 
 import contextlib
@@ -20,10 +21,10 @@ _KEEPER = Path(__file__).with_name("socketkeeper.py")
 
 
 def containers_socket(path: Path, group: str = DOCKER_GROUP) -> socket.socket:
-    """Returns the listening socket at ``path``, for root and ``group``: the one that a keeper holds, or a new one
-    with a new keeper.
+    """Returns the listening socket at ``path``, which root and ``group`` may use.
 
-    Blocks.
+    The socket is fetched from the keeper process that holds it. If no keeper runs, the socket is created and a
+    keeper is started. Blocks.
     """
     path.parent.mkdir(mode=0o755, exist_ok=True)
     control_path = path.with_name("keeper.sock")
@@ -34,7 +35,9 @@ def containers_socket(path: Path, group: str = DOCKER_GROUP) -> socket.socket:
 
 
 def end_keeper(path: Path) -> None:
-    """Ends the process that holds the socket at ``path``. Containers that have it cannot connect from then on."""
+    """Ends the keeper process that holds the socket at ``path`` open. Containers that have this socket mounted
+    cannot connect from then on.
+    """
     control_path = os.fsencode(path.with_name("keeper.sock"))
     for command in Path("/proc").glob("[0-9]*/cmdline"):
         with contextlib.suppress(OSError):  # the process has ended meanwhile
@@ -43,11 +46,13 @@ def end_keeper(path: Path) -> None:
 
 
 def _ask_keeper(control_path: Path) -> socket.socket | None:
+    """Returns the socket that the keeper process holds, or None if no keeper answers."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as asking:
         return next(iter(received_from(control_path, asking, 1)), None)
 
 
 def _start_keeper(path: Path, control_path: Path) -> socket.socket:
+    """Creates the socket at ``path``, starts a keeper process that holds it, and returns the socket."""
     held = bind_socket(path, group="")
     pid = start_holder(_KEEPER, [held], control_path, str(control_path))
     log.info("started the process that holds the API socket for containers", socket=str(path), pid=pid)

@@ -1,4 +1,6 @@
-"""Serves NodeControl on the daemon's own socket, which only root, and so the gateway, can reach."""
+"""Serves the gRPC service NodeControl on the daemon's Unix socket. The gateway is its client, and only root can
+connect.
+"""
 
 from collections.abc import AsyncIterator, Callable, Coroutine
 from pathlib import Path
@@ -15,10 +17,11 @@ from pyswarm.proto.v1 import node_pb2, node_pb2_grpc
 
 
 class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
-    """Translates between the messages of ``node.proto`` and the options of ``common.nodes.control``.
+    """Serves the NodeControl calls by passing them to ``node``, translating between the messages of ``node.proto``
+    and the types of ``common.nodes.control``.
 
-    ``changes`` runs what changes the membership: gRPC cancels a call when its caller is gone, and a gateway that
-    ends must not leave a node that has half joined.
+    Changes of the membership run as tasks of ``changes``. gRPC cancels a call when its caller is gone, and a
+    gateway that ends must not leave a node half joined.
     """
 
     def __init__(self, node: NodeControl, changes: TaskGroupOwner) -> None:
@@ -30,10 +33,11 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
             return await call()
 
     async def _change(self, context: Any, change: Coroutine[Any, Any, Any], name: str) -> Any:
+        """Runs a change of the membership to its end, even if the call is cancelled, and returns its result."""
         return await self._guarded(context, lambda: self._changes.to_the_end(change, name))
 
     async def Info(self, request: node_pb2.NodeInfoRequest, context: Any) -> Any:
-        """Returns what this node is."""
+        """Returns this node's state, role and addresses in its swarm."""
 
         async def call() -> node_pb2.NodeInfo:
             return node_pb2.NodeInfo(**msgspec.structs.asdict(await self._node.info()))
@@ -41,7 +45,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._guarded(context, call)
 
     async def Init(self, request: node_pb2.InitRequest, context: Any) -> Any:
-        """Starts a cluster."""
+        """Starts a cluster with this node as its manager, for ``swarm init``."""
 
         async def call() -> node_pb2.InitReply:
             spec = msgspec.msgpack.decode(request.spec, type=ClusterSpec) if request.spec else ClusterSpec()
@@ -63,7 +67,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._change(context, call(), "init")
 
     async def Restore(self, request_iterator: AsyncIterator[node_pb2.RestoreRequest], context: Any) -> Any:
-        """Starts a swarm again from a backup."""
+        """Restores a swarm from a backup that arrives in pieces, with this node as its only manager."""
         messages = [message async for message in request_iterator]
         first = messages[0] if messages else node_pb2.RestoreRequest()
 
@@ -99,7 +103,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._change(context, call(), "join")
 
     async def Advertise(self, request: node_pb2.AdvertiseRequest, context: Any) -> Any:
-        """Changes the address at which others reach this manager."""
+        """Changes the address at which other nodes reach this manager."""
 
         async def call() -> node_pb2.AdvertiseReply:
             return node_pb2.AdvertiseReply(addr=await self._node.advertise(request.addr))
@@ -115,7 +119,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._change(context, call(), "leave")
 
     async def Unlock(self, request: node_pb2.UnlockRequest, context: Any) -> Any:
-        """Opens this host's manager."""
+        """Unlocks this host's manager with the swarm's unlock key."""
 
         async def call() -> node_pb2.UnlockReply:
             await self._node.unlock(request.key)
@@ -124,7 +128,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._change(context, call(), "unlock")
 
     async def NetworkMap(self, request: node_pb2.NetworkMapRequest, context: Any) -> Any:
-        """Returns who is behind the addresses of a network."""
+        """Returns the addresses in use on an overlay network, and what each address belongs to."""
 
         async def call() -> node_pb2.NetworkMapReply:
             found = await self._node.network_map(request.ref)
@@ -133,7 +137,9 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._guarded(context, call)
 
     async def PruneImages(self, request: node_pb2.PruneHostImagesRequest, context: Any) -> Any:
-        """Prunes this host's images if services need any of them."""
+        """Prunes this host's images, but spares the images that services need. If services need none, prunes
+        nothing and returns an encoded None, so that the caller leaves the pruning to the engine.
+        """
 
         async def call() -> node_pb2.PruneHostImagesReply:
             pruned = await self._node.prune_images(msgspec.msgpack.decode(request.filter, type=ImageFilter))
@@ -142,7 +148,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._guarded(context, call)
 
     async def CheckImageRemoval(self, request: node_pb2.ImageRemovalRequest, context: Any) -> Any:
-        """Says whether an image may be removed from this host."""
+        """Returns whether services need an image, which must then not be removed from this host."""
 
         async def call() -> node_pb2.ImageRemovalReply:
             check = await self._node.check_image_removal(request.ref)
@@ -151,7 +157,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._guarded(context, call)
 
     async def Attach(self, request: node_pb2.AttachNetworkRequest, context: Any) -> Any:
-        """Gives a user's container an address on a network."""
+        """Gives a standalone container an address on an overlay network."""
 
         async def call() -> node_pb2.AttachNetworkReply:
             attachment = await self._node.attach(
@@ -170,7 +176,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._guarded(context, call)
 
     async def Detach(self, request: node_pb2.DetachNetworkRequest, context: Any) -> Any:
-        """Gives such an address back."""
+        """Releases a standalone container's address on an overlay network."""
 
         async def call() -> node_pb2.DetachNetworkReply:
             await self._node.detach(request.place_id)
@@ -180,7 +186,9 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
 
 
 async def serve_node_control(node: NodeControl, socket_path: Path, changes: TaskGroupOwner) -> grpc.aio.Server:
-    """Listens on ``socket_path``, which only root can open."""
+    """Starts and returns a gRPC server for NodeControl on the Unix socket ``socket_path``, which only root can
+    open.
+    """
     socket_path.unlink(missing_ok=True)
     server = grpc.aio.server()
     node_pb2_grpc.add_NodeControlServicer_to_server(NodeControlServicer(node, changes), server)

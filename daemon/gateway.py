@@ -19,12 +19,14 @@ from pyswarm.daemon.state import Folders
 
 #: The gateway ends after this long without a connection.
 IDLE_S = 120.0
-#: A manager's stays longer, so that the commands of one sitting do not wait for its start.
+#: The same timeout on a manager. It is longer so that a user's successive commands do not wait for a restart.
 MANAGER_IDLE_S = 600.0
 
 
 class Gateway:
-    """The API's socket, and the process that answers on it and on the socket for ``containers``."""
+    """Owns the API's socket, and supervises the gateway process that serves this socket and the socket for
+    ``containers``.
+    """
 
     def __init__(
         self,
@@ -51,12 +53,12 @@ class Gateway:
         )
 
     def start(self) -> None:
-        """Starts the first gateway."""
+        """Starts the gateway process, which is from then on restarted when needed."""
         self._child.start()
 
     async def stop(self) -> None:
         """Removes the API's socket, and ends the gateway."""
-        # First, so that no further client waits for a gateway that will not come.
+        # The socket goes first, so that no further client waits for a gateway that will not come.
         self._folders.api_socket.unlink(missing_ok=True)
         await self._child.stop()
         self._api.close()
@@ -72,7 +74,9 @@ class Gateway:
         )
 
     def _refuse(self, reason: str) -> None:
-        """Answers the clients that wait for a gateway which keeps failing."""
+        """Answers all waiting clients with status 503 and ``reason``. It is called while the gateway keeps
+        crashing.
+        """
         message = f"the gateway of pyswarmd on this host does not start: {reason}"
         response = raw_error(HTTPStatus.SERVICE_UNAVAILABLE, message)
         for listener in self._listeners:
@@ -85,7 +89,7 @@ class Gateway:
                     connection.send(response, socket.MSG_DONTWAIT)
 
     async def _needed(self) -> None:
-        """Returns when a connection waits."""
+        """Waits until a client connects to one of the listening sockets."""
         loop, waiting = asyncio.get_running_loop(), asyncio.Event()
         for fd in self._fds:
             loop.add_reader(fd, waiting.set)

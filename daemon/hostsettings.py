@@ -7,17 +7,18 @@ import msgspec
 from pyswarm.agent.host.engine_monitor import ENGINE_TIMEOUT_S
 from pyswarm.common.nodes.control import InitOptions, JoinOptions
 
-#: Stock clients send their defaults whether or not anybody gave them.
+#: Docker's default prefix length for subnets. Docker's clients send it even if the user gave none.
 DOCKERS_SUBNET_SIZE = 24
 _ANYWHERE = InitOptions().listen_addr
 
 
 class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Settings that hold in whatever swarm the host is.
+    """The settings from this host's configuration that apply in whichever swarm the host is.
 
-    ``mtu`` limits the packets of containers on cluster networks; 0: only the interface between hosts does. ``dns``
-    are the name servers for names outside the cluster; empty: the host's own. ``transport`` is ``auto``, ``vxlan``
-    or ``udp``. ``serves_service_metrics``: the metrics port has those of services and nodes.
+    ``mtu`` limits the packets of containers on cluster networks; with 0, only the interface between hosts limits
+    them. ``dns`` are the name servers for names outside the cluster; if empty, the host's own are used.
+    ``transport`` is ``auto``, ``vxlan`` or ``udp``. ``serves_service_metrics`` adds the metrics of services and
+    nodes to the metrics port.
     """
 
     engine_timeout_s: float = ENGINE_TIMEOUT_S
@@ -26,20 +27,23 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     mtu: int = 0
     transport: str = "auto"
     dns: tuple[str, ...] = ()
-    #: Empty: those on the host's interfaces.
+    #: The addresses at which clients reach this host. If empty, the addresses of its interfaces are used.
     public_addrs: tuple[str, ...] = ()
     volume_dir: str = ""
     volume_floor_bytes: int | None = None
 
     def volumes_for(self, data_dir: Path) -> Path:
-        """The directory of volumes and backups. It is outside ``data_dir``, which leaving and cleaning empty."""
+        """Returns the directory for volumes and backups. By default it is beside ``data_dir`` and not inside it,
+        because leaving the swarm and ``--clean`` delete data there.
+        """
         return Path(self.volume_dir or f"{data_dir.absolute()}-volumes")
 
 
 class Defaults(msgspec.Struct, frozen=True, kw_only=True):
-    """Options of ``swarm init`` and ``swarm join`` that hold when the user does not give them, by the same names.
+    """The configured defaults for options of ``swarm init`` and ``swarm join``. The fields have the options'
+    names.
 
-    Stock clients send their own defaults whether or not anybody gave them, so those count as not given.
+    Docker's clients send their own default values even if the user gave none, so these values count as not given.
     """
 
     advertise_addr: str = ""
@@ -48,7 +52,9 @@ class Defaults(msgspec.Struct, frozen=True, kw_only=True):
     subnet_size: int = 0
 
     def of_join(self, given: JoinOptions) -> JoinOptions:
-        """Returns the options of ``swarm join`` with these defaults."""
+        """Returns the options of ``swarm join``, with the configured defaults in place of options that were not
+        given.
+        """
         return msgspec.structs.replace(
             given,
             advertise_addr=given.advertise_addr or self.advertise_addr,
@@ -56,9 +62,10 @@ class Defaults(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def of_init(self, given: InitOptions) -> InitOptions:
-        """Returns the options of ``swarm init`` with these defaults.
+        """Returns the options of ``swarm init``, with the configured defaults in place of options that were not
+        given.
 
-        A subnet size belongs to the pools given with it.
+        The configured subnet size is not applied to address pools that the user gave.
         """
         size = given.subnet_size
         if not given.default_addr_pool and size in (0, DOCKERS_SUBNET_SIZE):

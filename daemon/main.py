@@ -1,4 +1,6 @@
-"""``pyswarmd``, one per host. It contains the agent and the overlay, and starts the gateway, manager and etcd."""
+"""The main program of ``pyswarmd``, which runs once per host. It contains the agent and the overlay, and starts
+the gateway, the manager and etcd.
+"""
 
 import asyncio
 import os
@@ -40,7 +42,8 @@ def main(argv: Sequence[str] | None = None) -> None:
     options = parse_args(sys.argv[1:] if argv is None else argv)
     configure_logging("daemon", options.log_level)
     forbid_core_dumps()
-    # As under systemd. A shell's may be stricter, and would keep the group of the API's socket out of its folder.
+    # This is systemd's umask. A shell's umask may be stricter, and would keep the group of the API's socket out of
+    # the socket's folder.
     os.umask(0o022)
     try:
         check_root()
@@ -56,7 +59,9 @@ def main(argv: Sequence[str] | None = None) -> None:
 
 
 async def run(options: DaemonOptions) -> None:
-    """Runs until SIGTERM or SIGINT, or until a part fails."""
+    """Starts the daemon's components, and runs until SIGTERM or SIGINT. If a component fails, stops the daemon and
+    raises PyswarmError.
+    """
     notify = notify_socket()
     folders = Folders(options.data_dir, options.run_dir)
     folders.create()
@@ -122,7 +127,7 @@ async def run(options: DaemonOptions) -> None:
 
 
 def _change_failed(change: str, error: BaseException) -> None:
-    """Logs the failure, as whoever asked for the change may be gone by now."""
+    """Logs that a change of the membership failed, as the client that asked for it may be gone by now."""
     log.warning("the membership was not changed", change=change, reason=str(error))
 
 
@@ -131,9 +136,10 @@ if __name__ == "__main__":
 
 
 def notify_socket() -> str:
-    """Returns the socket on which systemd is told, or an empty text if it does not wait.
+    """Returns the address of systemd's notification socket, or an empty text if systemd does not wait for a
+    notification.
 
-    Removes it from the environment, because children such as etcd would use it too.
+    Removes ``NOTIFY_SOCKET`` from the environment, because children such as etcd would use it too.
     """
     return os.environ.pop("NOTIFY_SOCKET", "")
 

@@ -11,47 +11,57 @@ from pyswarm.manager.consensus.raft.unlocking import UnlockKeys
 
 
 class ManagerLock:
-    """Has the unlock keys that were given since the daemon started."""
+    """Locks and unlocks this host's manager in a swarm with autolock. It keeps the unlock keys that were given
+    since the daemon started.
+    """
 
     def __init__(self, folders: Folders) -> None:
         self._folders = folders
         self._identity = HostIdentity(folders.certs, folders.run, folders.manager)
-        #: In a file in memory, for the manager process.
+        #: The unlock keys. They are kept in a file in memory, which the manager process inherits.
         self.keys = UnlockKeys()
 
     def keyring(self) -> Keyring:
-        """Returns the data keys in the manager's folder, not loaded yet."""
+        """Returns the keyring of the data keys in the manager's folder. The keyring is not loaded yet."""
         return Keyring(self._folders.raft, Disk(), self.keys)
 
     @property
     def is_closed(self) -> bool:
-        """Whether there is a manager's data that needs the unlock key."""
+        """Whether this host has a manager's data that cannot be read until the unlock key is given."""
         try:
             self.keyring().load()
         except SwarmLocked:
             return True
         except RaftStorageError:
-            # Whoever needs the data says what is wrong with it.
+            # The code that needs the data reports what is wrong with it.
             return False
         return False
 
     def close(self) -> None:
-        """Has this host be a worker until ``unlock``, if the swarm locks its managers. To be called first."""
+        """Switches this host to its worker's certificate, if the swarm locks its managers. Call it before anything
+        else is started; ``open`` switches back.
+        """
         self._identity.lock()
 
     def open(self) -> bool:
-        """Has this host be a manager. Returns False if that needs the unlock key."""
+        """Switches this host back to its manager's certificate. Returns False, and changes nothing, if the unlock
+        key is still needed.
+        """
         if self.is_closed:
             return False
         self._identity.unlock(self.keyring())
         return True
 
     def forget(self) -> None:
-        """Puts this host's certificate on the disk, as it is no manager any more."""
+        """Undoes autolock for this host's certificate, by storing it on the disk unencrypted. Call it when the
+        host is no longer a manager.
+        """
         self._identity.show()
 
     def unlock(self, text: str) -> None:
-        """Takes the unlock key. Raises InvalidArgument, and WrongUnlockKey."""
+        """Checks the unlock key in ``text`` against the manager's data, and remembers the key. Raises
+        InvalidArgument or WrongUnlockKey.
+        """
         key = parse_unlock_key(text)
         if not self.keyring().opens(key):
             raise WrongUnlockKey

@@ -1,4 +1,4 @@
-"""Serves the ``/metrics`` of a node: those of the daemon and its manager."""
+"""Serves a node's ``/metrics``, which combines the metrics of the daemon and of its manager."""
 
 import asyncio
 import hmac
@@ -30,12 +30,15 @@ _MACHINE_ID = Path("/etc/machine-id")
 
 
 class MetricsServer:
-    """Answers on TCP. ``children`` returns the sockets of the processes whose metrics are added while they run.
+    """An HTTP server for ``/metrics``, with the metrics of the daemon and its child processes.
 
-    Each metric's name begins with its process, so the texts are simply joined. With a ``token_file``, only who
-    sends the token in it gets them. It is read for each request, so that the token can be changed at any time.
-    The metrics ``pyswarm_service_*`` and ``pyswarm_node_*`` name users' services, domains and hosts, and are left
-    out unless ``with_services``. Those of volumes stay, as alerts need them, but with a digest for each name.
+    ``children`` returns the metrics sockets of the child processes. No two processes use the same metric name, so
+    their texts are simply joined. With a ``token_file``, a client must send the file's content as a bearer token.
+    The file is read for each request, so that the token can be changed at any time.
+
+    The metrics ``pyswarm_service_*`` and most of ``pyswarm_node_*`` name users' services, domains and hosts, and
+    are left out unless ``with_services``. The metrics of volumes then stay, as alerts need them, but with a digest
+    in place of each name.
     """
 
     def __init__(
@@ -54,10 +57,11 @@ class MetricsServer:
         self._runner: web.AppRunner | None = None
 
     async def start(self, addr: str) -> None:
-        """Listens at ``host:port``, unless that is empty.
+        """Starts to serve at ``addr``, given as ``host:port``. Does nothing if ``addr`` is empty.
 
-        If the port is taken, there are no metrics until the daemon is started again. It does not try again: an
-        engine that has its own metrics on that port, and is being restarted, would not start without it.
+        If the port is taken, logs a warning, and there are no metrics until the daemon is restarted. There is no
+        retry: a Docker Engine that serves its own metrics on that port would fail to restart if the daemon took
+        the port meanwhile.
         """
         if not addr:
             return
@@ -100,6 +104,10 @@ class MetricsServer:
         return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE_LATEST})
 
     def _without_names(self, text: bytes) -> bytes:
+        """Returns the metrics without those that name services or nodes, and with a digest in place of each
+        volume's name.
+        """
+
         def hidden(name: re.Match[bytes]) -> bytes:
             digest = hmac.digest(self._digest_key, b"pyswarm volume " + name[0], "sha256")
             return b"hidden-" + digest[:6].hex().encode()
@@ -107,6 +115,7 @@ class MetricsServer:
         return _VOLUME_LABEL.sub(hidden, _SERVICE_METRICS.sub(b"", text))
 
     async def _child(self, socket_path: Path) -> bytes:
+        """Returns the metrics of the child process at ``socket_path``, or empty bytes if it does not answer."""
         if not socket_path.exists():
             return b""
         try:
@@ -123,7 +132,12 @@ class MetricsServer:
 
 
 def _host_secret() -> bytes:
-    """Keeps others from confirming a guessed name by its digest. It outlasts restarts, so that series do."""
+    """Returns the secret key for the digests of volume names: the machine ID, or random bytes if the host has
+    none.
+
+    The key keeps readers from confirming a guessed name by its digest. The machine ID outlasts restarts, so the
+    time series keep their labels.
+    """
     with suppress(OSError):
         if len(machine_id := _MACHINE_ID.read_bytes().strip()) == 32:
             return machine_id
@@ -131,7 +145,7 @@ def _host_secret() -> bytes:
 
 
 def read_token(path: str) -> bytes:
-    """Returns the token in a file; nothing if there is none."""
+    """Returns the bearer token in the file at ``path``, or empty bytes if the file is empty or cannot be read."""
     try:
         return _token_in(Path(path).read_bytes())
     except (OSError, UnicodeDecodeError):

@@ -38,24 +38,24 @@ _MAX_DNS = 3
 
 
 class DaemonOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """The options of a daemon.
+    """The options of ``pyswarmd``, from its command line and its configuration file.
 
-    Those from ``advertise_addr`` to ``default_addr_pool_mask_length`` are defaults for ``swarm init`` and ``swarm
-    join``. The others are about this host.
+    The fields from ``advertise_addr`` to ``default_addr_pool_mask_length`` are defaults for ``swarm init`` and
+    ``swarm join``. The other fields concern this host.
     """
 
     data_dir: str = "/var/lib/pyswarm"
     run_dir: str = "/run/pyswarm"
-    #: Empty: beside the data directory.
+    #: The directory for volumes and backups. If empty, a directory beside the data directory is used.
     volume_dir: str = ""
-    #: None: it depends on the size of the disk.
+    #: The bytes to keep free on the volumes' disk. With None, the amount depends on the size of the disk.
     volume_min_free: int | None = None
     engine: str = "unix:///var/run/docker.sock"
     engine_timeout: int = int(ENGINE_TIMEOUT_S)
     log_level: str = "info"
     #: Empty: no metrics are served.
     metrics_addr: str = f"0.0.0.0:{METRICS_PORT}"
-    #: Empty: whoever reaches the port may read them.
+    #: The file with the bearer token for the metrics. If empty, whoever reaches the port may read them.
     metrics_token_file: str = ""
     service_metrics: str = "auto"
     #: Who may use the API on this host besides root; empty: nobody.
@@ -65,12 +65,12 @@ class DaemonOptions(msgspec.Struct, frozen=True, kw_only=True):
     tlscacert: str = ""
     tlscert: str = ""
     tlskey: str = ""
-    #: For containers on cluster networks; 0: what the interface between hosts allows.
+    #: The MTU of containers on cluster networks; 0 means what the interface between hosts allows.
     mtu: int = 0
     transport: str = "auto"
-    #: Empty: the name servers of this host.
+    #: The name servers for names outside the swarm. If empty, this host's name servers are used.
     dns: tuple[str, ...] = ()
-    #: Empty: those on this host's interfaces.
+    #: The addresses at which clients reach this host. If empty, the addresses of its interfaces are used.
     public_addr: tuple[str, ...] = ()
     advertise_addr: str = ""
     listen_addr: str = ""
@@ -88,7 +88,7 @@ class DaemonOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def host_settings(self) -> HostSettings:
-        """The settings that hold in whatever swarm this host is."""
+        """The options that apply to this host in whichever swarm it is."""
         return HostSettings(
             engine_timeout_s=self.engine_timeout,
             log_level=self.log_level,
@@ -113,7 +113,9 @@ class DaemonOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def tls(self) -> TLSFiles | None:
-        """The files with which the API over TCP verifies its clients; None if they are the swarm's users."""
+        """The CA, certificate and key files for the API over TCP. None if they are not configured, in which case
+        the API admits the swarm's users.
+        """
         return TLSFiles(self.tlscacert, self.tlscert, self.tlskey) if self.tlscacert else None
 
 
@@ -139,9 +141,10 @@ def _group(text: str) -> str:
 
 
 def _address_or_interface(text: str) -> str:
-    """Checks only the form.
+    """Returns ``text`` if it has the form of an address or an interface name, with an optional port. Raises
+    ValueError otherwise.
 
-    The address is looked up when it is needed, as an interface may come up after the daemon.
+    Its existence is checked only when it is needed, as an interface may come up after the daemon.
     """
     host, colon, port = text.rpartition(":")
     if colon and not (is_number(port) and len(port) <= 5 and 0 < int(port) < 65535):
@@ -197,7 +200,10 @@ def _pool(text: str) -> str:
 
 
 class _Option(NamedTuple):
-    """One option. ``read`` turns a text into its value, or raises ValueError, whose text says what it must be."""
+    """Declares one option of ``pyswarmd``, for both the command line and the configuration file.
+
+    ``read`` turns a text into the option's value, or raises a ValueError that says what is expected.
+    """
 
     name: str
     metavar: str
@@ -216,14 +222,14 @@ class _Option(NamedTuple):
         return f"{self.help} [{default}]" if default else self.help
 
     def parse(self, text: str) -> Any:
-        """Reads the value on the command line."""
+        """Parses the option's value from the command line. Raises ArgumentTypeError."""
         try:
             return self.read(text)
         except ValueError as exc:
             raise argparse.ArgumentTypeError(f'it {exc}, not "{excerpt(text)}"') from exc
 
     def of_toml(self, value: Any) -> Any:
-        """Reads the value in the file. Raises ValueError."""
+        """Checks and converts the option's value from the configuration file. Raises ValueError."""
         if self.many:
             if not isinstance(value, list) or not all(isinstance(each, str) for each in value):
                 raise ValueError('must be a list of strings: ["...", "..."]')
@@ -290,7 +296,7 @@ _RENAMED = {"engine-patience": "engine-timeout"}
 
 
 class _OptionParser(argparse.ArgumentParser):
-    """Reports an error in one line, without the usage."""
+    """An argument parser that reports an error in one line, without the usage."""
 
     def error(self, message: str) -> NoReturn:
         self.exit(2, f"{self.prog}: {message}\n")
@@ -309,7 +315,12 @@ def parse_args(argv: Sequence[str]) -> DaemonOptions:
 
 
 def options_of(argv: Sequence[str]) -> DaemonOptions:
-    """Does the same, but raises InvalidArgument for what is wrong in the file."""
+    """Returns the options from the command line ``argv`` and the configuration file; the command line takes
+    precedence.
+
+    Raises InvalidArgument for an error in the file, or for options that contradict each other. A malformed command
+    line ends the process.
+    """
     given = {name: value for name, value in vars(_parser().parse_args(argv)).items() if value is not None}
     path = given.pop("config", None)
     file = read_config(Path(path or CONFIG_FILE), must_exist=path is not None)
@@ -367,6 +378,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _values_of(file: ConfigFile) -> dict[str, Any]:
+    """Returns the checked values of the configuration file, by option name. Raises InvalidArgument."""
     found = {}
     for key, value in file.values.items():
         option = _BY_NAME.get(_RENAMED.get(key, key))
@@ -384,7 +396,9 @@ def _values_of(file: ConfigFile) -> dict[str, Any]:
 
 
 def _contradictions(options: DaemonOptions) -> Sequence[tuple[str, str]]:
-    """Returns which options do not fit the others, and why."""
+    """Returns the name of the first option that conflicts with other options or cannot be used, with the error
+    message. The result has one such pair, or none.
+    """
     tls = {"tlscacert": options.tlscacert, "tlscert": options.tlscert, "tlskey": options.tlskey}
     if options.api_addr:
         missing = [name for name, value in tls.items() if not value]

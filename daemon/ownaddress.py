@@ -1,9 +1,11 @@
-"""Tracks this host's current address, which may differ from the one it joined with.
+"""Tracks this host's current address, which may differ from the address with which it joined the swarm.
 
-A host keeps the address it joined with for as long as it has it. Once that is gone, for example because DHCP gave
-it another, the host uses the address from which it reaches the managers. The same goes for an address that the
-user gave when joining: the host's tasks keep running, and when the given address is back, as after an interface
-that came up late, it is used again. So nothing of this is stored, and one rule does for all hosts.
+- A host uses the address with which it joined for as long as it has that address.
+- Once that address is gone, for example because DHCP gave it another, the host uses the address from which it
+  reaches the managers. Its tasks keep running.
+- When the original address is back, as after an interface came up late, the host uses it again.
+
+These rules also hold for an address that the user gave when joining, so the current address is never stored.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
@@ -15,18 +17,18 @@ from pyswarm.overlay.api import OverlayError, own_addrs
 
 log = get_logger("node")
 
-#: A host without its address hears nothing, and counts as down after three missed heartbeats.
+#: How often the address is checked. A host that has lost its address counts as down after three missed heartbeats.
 POLL_INTERVAL_S = 1.0
 
 
 def present_addr(
     joined: str, last: str, managers: Sequence[str], here: Collection[str], source: Callable[[str], str]
 ) -> str:
-    """Returns the address at which other hosts reach this one.
+    """Returns the address at which other hosts now reach this host.
 
-    That is the address it joined with, if it is among ``here``, the host's addresses. Otherwise it is one that
-    leads to a manager (``ip:port``), and rather the ``last`` one than another. While the host has none, as between
-    two leases, it is the ``last`` one.
+    That is ``joined``, the address with which the host joined, if the host still has it. Otherwise it is an
+    address from which the host reaches one of ``managers`` (``ip:port``), preferably ``last``, the previous
+    result. If there is no such address, as between two DHCP leases, it is ``last``.
     """
     if joined in here:
         return joined
@@ -37,7 +39,9 @@ def present_addr(
 
 
 def addr_now(joined: str, managers: Sequence[str]) -> str:
-    """The address at which other hosts reach this one, for a daemon that does not follow it."""
+    """Returns the address at which other hosts now reach this host, which joined with the address ``joined``. It
+    is a single lookup, for when no ``OwnAddress`` is running.
+    """
     try:
         return present_addr(joined, joined, managers, own_addrs(), source_towards)
     except OverlayError:
@@ -45,10 +49,10 @@ def addr_now(joined: str, managers: Sequence[str]) -> str:
 
 
 class OwnAddress:
-    """Looks for the address every second.
+    """Keeps this host's current address in ``addr``, and checks it every second.
 
-    ``joined`` returns the address that the host joined with, and ``managers`` those in the leader's last list.
-    ``on_change`` is awaited with each new address.
+    ``joined`` returns the address with which the host joined, and ``managers`` the managers' addresses from the
+    leader's last list. ``on_change`` is awaited with each new address.
     """
 
     def __init__(
@@ -70,7 +74,7 @@ class OwnAddress:
         self.addr = self._poll()
 
     async def run(self) -> None:
-        """Looks until it is cancelled."""
+        """Watches for a change of this host's address, until it is cancelled."""
         while True:
             await self._clock.sleep(POLL_INTERVAL_S)
             addr = self._poll()

@@ -1,9 +1,9 @@
-"""Holds the socket that containers have, as long as the host runs: ``python socketkeeper.py HELD CONTROL PATH``.
+"""A small process that keeps the containers' API socket open across restarts of the daemon: ``python
+socketkeeper.py HELD CONTROL PATH``.
 
 HELD and CONTROL are descriptors of listening sockets, and CONTROL is at PATH. A client of CONTROL receives HELD.
-The process ends when PATH is gone, because nobody can connect any more.
-
-It imports little, and only from the standard library, to need little memory.
+The process ends when PATH is gone, because nobody can connect any more. It imports little, and only from the
+standard library, to need little memory.
 """
 
 import os
@@ -15,7 +15,9 @@ CHECK_INTERVAL_S = 60.0
 
 
 def main(held: int, control: int, path: str) -> None:
-    """Serves one caller after the other."""
+    """Sends the descriptor ``held`` to each client of the listening socket ``control``. Returns once ``path``, the
+    control socket's file, is gone.
+    """
     listener = socket.socket(fileno=control)
     listener.settimeout(CHECK_INTERVAL_S)
     while True:

@@ -4,12 +4,12 @@ import sys
 
 from pyswarm.common.runtime.starting import allow_many_open_files, importing, share_one_arena
 
-#: The daemon uses a few modules of each.
+#: Packages whose ``__init__`` is not run on import, because the daemon uses only a few modules of each.
 _LARGE_PACKAGES = ("pyroute2", "pyswarm.manager.consensus.raft")
 
 
 def main() -> None:
-    # Before the imports, as other systems do not get the daemon's dependencies.
+    # This check precedes the imports, as the daemon's dependencies are not installed on other systems.
     if sys.platform != "linux":
         sys.exit("pyswarmd runs only on Linux: install it on your servers with 'pyswarm swarm create USER@HOST'")
     share_one_arena()

@@ -10,8 +10,9 @@ from pyswarm.common.system.durable import read_struct, remove_durably, remove_tr
 
 
 class Membership(msgspec.Struct, frozen=True, kw_only=True):
-    """A node's place in its cluster. ``managers`` are the ``ip:2377`` of the managers in the leader's last
-    list."""
+    """What a node stores about its membership in a cluster: its ID, role and addresses. ``managers`` are the
+    managers' ``ip:port`` from the leader's last list.
+    """
 
     node_id: str
     cluster_id: str
@@ -25,9 +26,10 @@ class Membership(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def separate_data_path_addr(self) -> str:
-        """The address for containers' traffic, or an empty text if that is the advertised one.
+        """The address for containers' traffic, or an empty text if that traffic uses the advertised address.
 
-        A swarm on the loopback has no other hosts, and must keep working when its machine changes networks.
+        It is always empty for a swarm on a loopback address, which has no other hosts and must keep working when
+        its machine changes networks.
         """
         return "" if ip_address(self.advertise_addr).is_loopback else self.data_path_addr
 
@@ -38,11 +40,13 @@ class Membership(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def manager_addr(self) -> str:
-        """The ``ip:port`` at which others reach this node's manager, if it has one."""
+        """The ``ip:port`` at which other nodes reach this node's manager, or would if the node were a manager."""
         return f"{self.advertise_addr}:{self.listen_addr.rpartition(':')[2]}"
 
     def at(self, addr: str) -> "Membership":
-        """Returns the same node with ``addr`` as the address at which others reach it and its manager."""
+        """Returns a copy of the membership with ``addr`` as the advertised address. The listen address and this
+        node's entry in ``managers`` change too if they had the old address.
+        """
         host, _, port = self.listen_addr.rpartition(":")
         listen = f"{addr}:{port}" if host == self.advertise_addr else self.listen_addr
         data_path_addr = "" if self.data_path_addr == addr else self.data_path_addr
@@ -54,7 +58,7 @@ class Membership(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Folders:
-    """Where a daemon keeps its files: ``data`` survives a reboot, ``run`` does not."""
+    """The paths of a daemon's files and sockets. The folder ``data`` survives a reboot, and ``run`` does not."""
 
     def __init__(self, data: str, run: str) -> None:
         self.data = Path(data)
@@ -62,93 +66,99 @@ class Folders:
 
     @property
     def certs(self) -> Path:
-        """The node's certificate, key and root."""
+        """The folder with the node's certificate, its key and the root certificates."""
         return self.data / "certs"
 
     @property
     def manager(self) -> Path:
-        """The manager's log and snapshots."""
+        """The folder with all data of this host's manager."""
         return self.data / "manager"
 
     @property
     def raft(self) -> Path:
-        """The part of it that is the log and its snapshots."""
+        """The folder with the manager's Raft log and snapshots."""
         return self.manager / "raft"
 
     @property
     def bootstrap(self) -> Path:
-        """The first objects of a new cluster, until its store holds them."""
+        """The file with the first objects of a new cluster, which is kept until the store holds them."""
         return self.manager / "bootstrap.msgpack"
 
     @property
     def counted_in(self) -> Path:
-        """Exists once the manager has become a member of the quorum."""
+        """A marker file that exists once the manager has become a member of the Raft group."""
         return self.manager / "counted-in"
 
     @property
     def rescue_order(self) -> Path:
-        """The order to make this manager the only one, until it is carried out."""
+        """The file that orders this manager to become the swarm's only manager. It exists until the order is
+        carried out.
+        """
         return self.manager / "force-new-cluster"
 
     @property
     def manager_failure(self) -> Path:
-        """Why the manager process last ended, as it says itself."""
+        """The file in which the manager process writes why it failed."""
         return self.run / "manager.failed"
 
     @property
     def etcd(self) -> Path:
-        """etcd's data, which is derived from the store."""
+        """The folder with etcd's data, which is derived from the store."""
         return self.data / "etcd"
 
     @property
     def agent(self) -> Path:
-        """The agent's task database."""
+        """The folder with the agent's data, such as its task database."""
         return self.data / "agent"
 
     @property
     def membership(self) -> Path:
-        """The membership, as this module stores it."""
+        """The file in which this node's ``Membership`` is stored."""
         return self.data / "node.msgpack"
 
     @property
     def refused(self) -> Path:
-        """Has the node's id once this host was refused because another one is that node."""
+        """The file that holds the node's ID once this host was refused because another host has the same ID."""
         return self.data / "refused"
 
     @property
     def former_nodes(self) -> Path:
-        """The proofs of which nodes this host was. They stay when it leaves a swarm."""
+        """The file with the proofs of which nodes this host has been. It stays when the host leaves a swarm."""
         return self.data / "former-nodes.msgpack"
 
     @property
     def api_socket(self) -> Path:
-        """Where Docker's API is served."""
+        """The Unix socket on which the gateway serves Docker's API."""
         return self.run / "docker.sock"
 
     @property
     def containers_socket(self) -> Path:
-        """Where containers reach the API, in place of Docker's socket."""
+        """The Unix socket on which containers reach the API, in place of Docker's socket."""
         return self.run / "containers" / "docker.sock"
 
     @property
     def names_socket(self) -> Path:
-        """Where the resolver's sockets are held while the daemon is replaced."""
+        """The Unix socket of the process that keeps the DNS resolver's sockets open while the daemon restarts."""
         return self.run / "names.sock"
 
     @property
     def node_socket(self) -> Path:
-        """Where the gateway reaches the daemon."""
+        """The Unix socket on which the gateway reaches the daemon."""
         return self.run / "node.sock"
 
     def forget_membership(self) -> None:
-        """Removes all that belongs to the cluster that this node was in."""
+        """Deletes the files that belong to this node's cluster: the membership, the certificates, and the data of
+        the manager, etcd and the agent.
+        """
         remove_durably(self.membership)
         remove_durably(self.refused)
         for folder in (self.certs, self.run / "certs", self.manager, self.etcd, self.agent):
             remove_tree_durably(folder)
 
     def create(self) -> None:
-        """Makes both folders, closed to others. Raises FailedPrecondition when that is impossible."""
+        """Creates the folders ``data``, which only its owner can read, and ``run``. Raises FailedPrecondition when
+        that is impossible.
+        """
         try:
             self.data.mkdir(mode=0o700, parents=True, exist_ok=True)
             self.run.mkdir(mode=0o755, parents=True, exist_ok=True)
@@ -163,5 +173,5 @@ def load_membership(folders: Folders) -> Membership | None:
 
 
 def save_membership(folders: Folders, membership: Membership) -> None:
-    """Replaces the membership on disk in one step."""
+    """Replaces the membership on disk atomically."""
     write_durably(folders.membership, msgspec.msgpack.encode(membership))

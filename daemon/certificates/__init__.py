@@ -1,1 +1,1 @@
-"""This node's certificate: the first one, its renewal, and recovery after it has expired."""
+"""Obtains this node's certificate: issues the first certificate, renews it, and recovers after it has expired."""

@@ -1,5 +1,6 @@
-"""Certificates for managers that no other manager can give one: the first of a swarm, and the only one of a swarm
-that is restored or rescued."""
+"""Issues a certificate for a manager that has no other manager to ask: the first manager of a swarm, or the only
+manager of a swarm that is restored or rescued with ``--force-new-cluster``.
+"""
 
 from datetime import datetime
 
@@ -18,9 +19,11 @@ from pyswarm.manager.cluster.membership.bootstrap import BootstrapFile
 
 
 async def manager_identity(cluster: Cluster, node_id: str, addr: str) -> TLSIdentity:
-    """Returns a new certificate, signed with the key in the swarm's state or by an external CA.
+    """Returns a new key and manager's certificate for a node, signed with the root key in ``cluster`` or by an
+    external CA.
 
-    Raises Unavailable when an external CA does not sign, as it may want to see a certificate of the swarm first.
+    Raises Unavailable when an external CA does not sign. Such a CA may require a client certificate of the swarm,
+    and none is presented here.
     """
     key_pem, csr_pem = new_key_and_request()
     certificate = await certify(cluster, None, csr_pem=csr_pem, node_id=node_id, role="manager", addr=addr)
@@ -28,8 +31,8 @@ async def manager_identity(cluster: Cluster, node_id: str, addr: str) -> TLSIden
 
 
 async def with_external_root(first: BootstrapFile, now: datetime) -> tuple[TLSIdentity, BootstrapFile]:
-    """Returns the first manager's certificate and the new swarm, with the root of the external CA in its settings
-    in place of its own.
+    """Switches a new swarm from its own root certificate to the root of its first external CA. Returns the first
+    manager's identity, signed by that CA, and the changed bootstrap data.
 
     Raises InvalidArgument, and Unavailable when the CA does not sign.
     """

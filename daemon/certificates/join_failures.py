@@ -1,4 +1,6 @@
-"""Names the cause when a request to a manager's join port fails, and blames no firewall for another fault."""
+"""Explains to the user why a request to a manager's join port failed. A firewall is suggested as the cause only if
+the error fits a firewall.
+"""
 
 import asyncio
 import errno
@@ -19,13 +21,16 @@ _VALIDITY_ERRORS = {9: "is not valid yet", 10: "has expired"}
 
 
 async def explain_failure(failure: Exception, who: str, endpoint: str) -> PyswarmError:
-    """Returns the error for a failed request to ``endpoint``, a join port. ``who`` names the manager there."""
+    """Turns the exception of a failed request to ``endpoint``, a manager's join port, into an error that names the
+    likely cause. ``who`` is how the message refers to the manager.
+    """
     if isinstance(failure, aiohttp.ClientConnectorCertificateError):
         return PermissionDenied(f"{who} {_why_unverified(failure.certificate_error)}")
     return Unavailable(f"{who} {await _why_unanswered(failure, endpoint)}")
 
 
 def _why_unverified(error: Exception) -> str:
+    """Returns the end of a message that says why the manager's certificate was rejected."""
     if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _VALIDITY_ERRORS:
         return (
             f"has a certificate that {_VALIDITY_ERRORS[error.verify_code]} by this host's clock: compare "
@@ -35,6 +40,9 @@ def _why_unverified(error: Exception) -> str:
 
 
 async def _why_unanswered(failure: Exception, endpoint: str) -> str:
+    """Returns the end of a message that says why the manager did not answer. After a timeout, it probes the port
+    to tell a silent manager from an unreachable host.
+    """
     host, _, port_text = endpoint.rpartition(":")
     port = int(port_text)
     if isinstance(failure, aiohttp.ClientConnectorDNSError):
@@ -67,7 +75,7 @@ async def _why_unanswered(failure: Exception, endpoint: str) -> str:
 
 
 async def _has_only_ipv6(host: str) -> bool:
-    """Whether the host is an IPv6 address, or a name that has no other kind of address."""
+    """Returns whether ``host`` is an IPv6 address, or a name that resolves only to IPv6 addresses."""
     try:
         async with asyncio.timeout(_PROBE_TIMEOUT_S):
             found = await asyncio.get_running_loop().getaddrinfo(host.strip("[]"), None)

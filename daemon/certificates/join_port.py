@@ -1,6 +1,7 @@
-"""The client of the managers' join port, for hosts without a valid certificate: HTTPS with JSON.
+"""The client of the managers' join port, which serves hosts without a valid certificate by HTTPS with JSON.
 
-The managers have to prove who they are; the host does so in what it sends.
+The manager is authenticated by its TLS certificate. The host is authenticated by what its request contains: a join
+token, or a signature with its old key.
 """
 
 import asyncio
@@ -54,7 +55,9 @@ def join_endpoint(remote_addr: str) -> str:
 
 
 class JoinPort:
-    """That port of one manager. ``shown`` is its address as users know it."""
+    """A client for the join port of one manager. ``shown`` is the manager's address as users know it, for
+    messages.
+    """
 
     def __init__(self, session: aiohttp.ClientSession, remote_addr: str) -> None:
         self._session = session
@@ -63,15 +66,15 @@ class JoinPort:
 
     @staticmethod
     def session() -> aiohttp.ClientSession:
-        """Returns a session with time limits that fit."""
+        """Returns a new HTTP session with the timeouts for requests to a join port."""
         limits = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S, sock_connect=CONNECT_TIMEOUT_S)
         return aiohttp.ClientSession(timeout=limits, trust_env=False)
 
     async def root(self) -> RootReply:
-        """Asks for the swarm's root certificate.
+        """Fetches the swarm's root certificates from the manager.
 
-        The manager is not verified yet, so nothing secret is sent, and the answer proves nothing by itself. Raises
-        Unavailable for any other answer: a refusal could come from anybody.
+        The manager is not verified yet, so nothing secret is sent, and the reply proves nothing by itself. Any
+        other response raises Unavailable, even a refusal, because it could come from anybody.
         """
         unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         unverified.check_hostname = False
@@ -95,8 +98,13 @@ class JoinPort:
         cluster_id: str,
         feature: str = "",
     ) -> T:
-        """Sends a request to the leader, over connections verified against these roots. ``feature`` names what
-        the user asked for, if managers of earlier releases do not serve ``path``."""
+        """Posts ``request`` to ``path`` on the leader, and returns the reply decoded as the type ``answer``.
+
+        The connections are verified against ``roots``. The method follows a manager's redirection to the leader,
+        and retries for up to ``LEADER_WAIT_S`` while no leader is available. A refusal is raised as its error.
+        ``feature`` names what the user asked for, for the error when a manager of an earlier release does not
+        serve ``path``.
+        """
         context = client_context(roots)
         body, endpoint = msgspec.json.encode(request), self._endpoint
         deadline = asyncio.get_running_loop().time() + LEADER_WAIT_S
@@ -119,7 +127,7 @@ class JoinPort:
             if refusal.leader:
                 endpoint = refusal.leader
             else:
-                await asyncio.sleep(0.3)  # an election is on, and nothing else tells when it is over
+                await asyncio.sleep(0.3)  # An election is under way, and no event announces its end.
 
     async def _exchange(
         self,
@@ -130,6 +138,9 @@ class JoinPort:
         body: bytes | None = None,
         server_name: str | None = None,
     ) -> tuple[int, bytes]:
+        """Sends one request, and returns the status and the body of the response. A failure raises an error that
+        names its likely cause.
+        """
         shown = self.shown
         who = f"the manager at {shown}"
         if endpoint != self._endpoint:
@@ -149,9 +160,10 @@ class JoinPort:
 
 
 def trusted_roots(reply: RootReply, known: Iterable[x509.Certificate]) -> tuple[x509.Certificate, ...]:
-    """Returns those of the roots that a manager named which are known, or took the place of a known one.
+    """Returns the root certificates in a manager's reply that are among the ``known`` roots, or are proven
+    successors of a known root.
 
-    Raises PermissionDenied when there is none.
+    Raises PermissionDenied when there is no such root.
     """
     successors = [roots_in(pem.encode())[0] for pem in reply.successors]
     named, known = roots_in((reply.roots_pem or reply.root_ca_pem).encode()), tuple(known)
@@ -161,12 +173,15 @@ def trusted_roots(reply: RootReply, known: Iterable[x509.Certificate]) -> tuple[
 
 
 def cluster_in(reply: RootReply) -> str:
-    """Returns the id of the manager's cluster, which the first release says only in the name of its root."""
+    """Returns the ID of the manager's cluster. A manager of the first release does not send the ID, so it is then
+    read from the subject of the root certificate.
+    """
     names = roots_in(reply.root_ca_pem.encode())[0].subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)
     return reply.cluster_id or (str(names[0].value) if names else "")
 
 
 async def _bounded(response: aiohttp.ClientResponse, shown: str) -> bytes:
+    """Reads the body of a response. Raises Unavailable if the body exceeds ``MAX_REPLY_BYTES``."""
     body = bytearray()
     async for chunk in response.content.iter_chunked(64 * 1024):
         body += chunk
@@ -183,6 +198,7 @@ def _error_reply(body: bytes) -> ErrorReply | None:
 
 
 def _refusal(body: bytes, shown: str) -> PyswarmError:
+    """Returns the error to raise for the body of a failed response."""
     reply = _error_reply(body)
     if reply is None:
         return Unavailable(f"what answers at {shown} is not a pyswarm manager")

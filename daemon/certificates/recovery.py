@@ -1,8 +1,8 @@
 """Gets a new certificate for a node whose certificate the managers no longer accept.
 
-That happens to a node that was offline while the swarm's root was replaced, or until its certificate expired, and
-to one whose certificate was issued while the clocks were ahead. It gets a new certificate by its old key, on the
-port where hosts join. ``manager/ca/returning.py`` says when.
+That happens to a node that was offline while the swarm's root was replaced or until its certificate expired, and
+to a node whose certificate was issued while the clocks were ahead. The node asks on the managers' join port, and
+proves its identity with its old key. ``manager/ca/returning.py`` decides when the managers agree.
 """
 
 import base64
@@ -27,13 +27,18 @@ from pyswarm.daemon.certificates.join_port import JoinPort, trusted_roots
 
 log = get_logger("returning")
 
-#: A node without a session first waits, as the managers may be busy with an election.
+#: How long a node without a session waits before the first attempt, and between further attempts. It waits at
+#: first because the managers may be busy with an election.
 FIRST_S = 5.0
 AGAIN_S = 15.0
 
 
 def is_accepted(identity: TLSIdentity, roots: Sequence[x509.Certificate], now_s: float) -> bool:
-    """Whether managers that trust these roots accept a node's certificate once valid, and the node theirs."""
+    """Returns whether a node and managers that trust ``roots`` accept each other's certificates.
+
+    The node's certificate must be unexpired and issued by one of the roots, and the node must trust all of the
+    roots. Whether the certificate's validity has begun is not checked.
+    """
     certificate = x509.load_pem_x509_certificate(identity.cert_pem)
     if certificate.not_valid_after_utc.timestamp() <= now_s or not issuer_among(certificate, roots):
         return False
@@ -41,11 +46,15 @@ def is_accepted(identity: TLSIdentity, roots: Sequence[x509.Certificate], now_s:
 
 
 async def returned(identity: TLSIdentity, managers: Sequence[str], now_s: float) -> TLSIdentity | None:
-    """Asks the managers for a new certificate. Returns None if they accept the present one.
+    """Asks the managers for a new certificate, with the old key as proof, and returns the new identity. Returns
+    None if the managers still accept the present certificate, or offer only a certificate that is not valid yet
+    either.
 
-    One that accepts it does not speak for the others: a manager that was away names the roots of that time, and so
-    does the one on this host. Raises their refusal: NodeRemoved, or FailedPrecondition when an operator has to
-    decide; or Unavailable. Only managers that have proved who they are can refuse.
+    A manager that accepts the certificate does not end the search: a manager that was offline, such as the manager
+    on this host, names outdated roots.
+
+    Raises NodeRemoved, or FailedPrecondition when an operator has to decide; only verified managers can refuse in
+    these ways. If no manager could be used, raises PermissionDenied or Unavailable.
     """
     failure: PyswarmError = Unavailable("no manager of the swarm is known")
     accepted = False
@@ -65,11 +74,12 @@ async def returned(identity: TLSIdentity, managers: Sequence[str], now_s: float)
             except (FailedPrecondition, NodeRemoved):
                 raise
             except PyswarmError as exc:
-                # Of those who answer, one says more than others who are away.
+                # A manager's refusal tells the user more than another manager's silence, so it is kept.
                 failure = failure if isinstance(failure, PermissionDenied) else exc
                 continue
             if is_usable and begins_s(answer.certificate_pem.encode()) > now_s:
-                accepted = True  # no better: this host's clock is behind, or that manager's ahead
+                # The new certificate is no better: this host's clock is behind, or that manager's clock is ahead.
+                accepted = True
                 continue
             return TLSIdentity(answer.roots_pem.encode(), answer.certificate_pem.encode(), key_pem)
     if accepted:
@@ -78,7 +88,9 @@ async def returned(identity: TLSIdentity, managers: Sequence[str], now_s: float)
 
 
 async def leads_to(identity: TLSIdentity, digest: str, managers: Sequence[str]) -> bool:
-    """Whether the root with this digest is one that a node trusts, or a manager proves that it took its place."""
+    """Returns whether the root certificate with ``digest`` belongs to this node's swarm: the node trusts that
+    root, or one of ``managers`` proves that it succeeds a trusted root.
+    """
     own = roots_in(identity.ca_pem)
     if digest in map(digest_of, own):
         return True
@@ -91,6 +103,7 @@ async def leads_to(identity: TLSIdentity, digest: str, managers: Sequence[str]) 
 
 
 def _request(identity: TLSIdentity, csr_pem: str) -> ReturnRequest:
+    """Returns the request for a new certificate, signed with the node's old key."""
     key = load_pem_private_key(identity.key_pem, password=None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise FailedPrecondition("this node's key is not one of a swarm node")
@@ -99,7 +112,9 @@ def _request(identity: TLSIdentity, csr_pem: str) -> ReturnRequest:
 
 
 def _expired(identity: TLSIdentity, now_s: float) -> str:
-    """Returns what to do when no manager answers a node whose certificate has expired, as theirs may have too."""
+    """Returns advice for the operator if this node's certificate has expired, and otherwise an empty text. It is
+    meant for when no manager answers, as the managers' certificates may have expired too.
+    """
     if expires_s(identity.cert_pem) > now_s:
         return ""
     return (
@@ -109,7 +124,9 @@ def _expired(identity: TLSIdentity, now_s: float) -> str:
 
 
 def _stranded(reason: PyswarmError) -> str:
-    """Returns what to do on a node that does not trust the managers, or that they do not know."""
+    """Returns advice for the operator if ``reason`` is PermissionDenied, and otherwise an empty text. That error
+    means that this node does not trust the managers, or that the managers do not know this node.
+    """
     if not isinstance(reason, PermissionDenied):
         return ""
     return (
@@ -119,9 +136,11 @@ def _stranded(reason: PyswarmError) -> str:
 
 
 class CertificateRecovery:
-    """Looks for a way back whenever this node has no session for a while.
+    """Asks the managers for a new certificate while this node has no session with the leader, or has a certificate
+    that is not valid yet.
 
-    ``take`` stores and uses a new identity. ``on_removed`` is called when the node turns out to be removed.
+    ``take`` stores and uses a new identity. ``on_removed`` is called when the managers say that the node was
+    removed.
     """
 
     def __init__(
@@ -140,11 +159,13 @@ class CertificateRecovery:
         self._clock = clock
         self._take = take
         self._on_removed = on_removed
-        #: What an operator has to do; empty: nothing.
+        #: What an operator has to do before the managers accept this node again; empty if nothing.
         self.refusal = ""
 
     async def run(self) -> None:
-        """Looks until cancelled, or until the node is known to be removed."""
+        """Periodically checks whether the certificate needs recovery, and attempts it. Runs until it is cancelled,
+        or until the managers say that the node was removed.
+        """
         wait_s = FIRST_S
         while True:
             await self._clock.sleep(wait_s * random.uniform(0.8, 1.2))  # noqa: S311 - spreads load, keeps no secret
@@ -169,8 +190,9 @@ class CertificateRecovery:
                 self.refusal = ""
 
     async def ask(self, managers: Sequence[str]) -> None:
-        """Gets a new certificate from these managers, if they do not accept the present one. Raises as
-        ``returned``."""
+        """Gets a new certificate from these managers and starts to use it, if they do not accept the present
+        certificate. Raises the same errors as ``returned``.
+        """
         identity = await returned(self._load(), managers, self._clock.now())
         if identity is not None and await self._take(identity):
             log.info("recovered this node's certificate; reconnecting to the swarm")

@@ -1,5 +1,11 @@
-"""Renews this node's certificate at a random moment between half and four fifths of its life, and when the leader
-names another root."""
+"""Renews this node's certificate.
+
+A new certificate is requested:
+
+- at a random moment between 50 % and 80 % of the present certificate's lifetime;
+- when the leader names a new root certificate;
+- when the node's role changes, or a manager's address.
+"""
 
 import asyncio
 import random
@@ -24,7 +30,8 @@ log = get_logger("renewal")
 RETRY_S = 30.0
 MOVE_RETRY_S = 2.0
 CHECK_S = 3600.0
-#: After this part of a certificate's life, any new one is better than none.
+#: After this fraction of the present certificate's lifetime, a new certificate is accepted even if it is not valid
+#: by this host's clock.
 _LAST_RESORT = 0.95
 
 
@@ -37,11 +44,12 @@ def renewal_due_s(certificate_pem: bytes, now_s: float, fraction: float) -> floa
 
 
 def is_improvement(certificate_pem: bytes, present_pem: bytes, now_s: float) -> bool:
-    """Whether a new certificate may replace the present one, by this host's clock.
+    """Returns whether a new certificate should replace the present certificate: it is valid now by this host's
+    clock, or the present certificate has nearly expired.
 
-    One that is not valid now comes from a manager whose clock is wrong, and would cut this node off. But if no
-    manager had a better one until the present one has nearly expired, this host's clock is more likely to be
-    wrong.
+    A certificate that is not valid now probably comes from a manager whose clock is wrong, and would cut this node
+    off. But if no manager has offered a better certificate until shortly before the expiry, this host's clock is
+    more likely to be wrong.
     """
     certificate = x509.load_pem_x509_certificate(certificate_pem)
     begin, end = certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
@@ -49,12 +57,16 @@ def is_improvement(certificate_pem: bytes, present_pem: bytes, now_s: float) -> 
 
 
 def is_first_roots(certificate_pem: bytes, roots_pem: bytes) -> bool:
-    """Whether a certificate comes from the first of the roots, as it should."""
+    """Returns whether a certificate was issued by the first root in ``roots_pem``, which is the root that signs
+    new certificates.
+    """
     return is_issued_by(x509.load_pem_x509_certificate(certificate_pem), roots_in(roots_pem)[0])
 
 
 class CertificateRenewal:
-    """Renews the certificate whenever that is due: asks a manager, stores the identity, calls ``on_renewed``."""
+    """Renews this node's certificate whenever that is due: asks a manager, stores the new identity, and calls
+    ``on_renewed``.
+    """
 
     def __init__(
         self,
@@ -65,7 +77,9 @@ class CertificateRenewal:
         on_renewed: Callable[[TLSIdentity], None],
         is_worker: bool = False,
     ) -> None:
-        """``is_worker``: this node is meant to be one, not the host of a locked manager."""
+        """``is_worker`` is true if the node's role is worker, and false on a locked manager that only acts as a
+        worker.
+        """
         self._folders = folders
         self._managers = managers
         self._clock = clock
@@ -74,12 +88,12 @@ class CertificateRenewal:
         self._owner = TaskGroupOwner("renewal")
         self._moving = False
         self._wanted_addr = ""
-        #: The roots that the leader named last, and those that this node has followed.
+        #: The root certificates that the leader named last, and the roots to which this node has switched.
         self._roots = self._followed = b""
         self._following = False
-        # Whoever replaces the files builds on what they hold.
+        # This lock serializes changes of the certificate files, because each change builds on their content.
         self._changing = asyncio.Lock()
-        #: Set when the files were replaced.
+        #: Set when the certificate files were replaced.
         self._taken = asyncio.Event()
 
     def start(self) -> None:
@@ -89,7 +103,9 @@ class CertificateRenewal:
         await self._owner.stop()
 
     def move(self, addr: str) -> None:
-        """Gets a certificate that is valid for this address, and tries until that works."""
+        """Starts to get a certificate that is valid for ``addr``, and retries in the background until that
+        works.
+        """
         self._wanted_addr = addr
         if not self._moving:
             self._moving = True
@@ -103,11 +119,16 @@ class CertificateRenewal:
             self._moving = False
 
     async def _certified_for(self, addr: str) -> bool:
+        """Renews the certificate unless it already names ``addr``. Returns whether the certificate names the
+        address now.
+        """
         # The agent asks again until the manager has been restarted with the certificate.
         return addr in TLSIdentity.load(self._folders.certs).addrs or await self._renew(addr=addr)
 
     def follow(self, roots_pem: bytes) -> None:
-        """Trusts exactly these roots, and gets a certificate of the first. Tries until both is done."""
+        """Starts to switch to the root certificates that the leader has named: the node trusts exactly these
+        roots, and gets a certificate from the first root. Retries in the background until both are done.
+        """
         self._roots = roots_pem
         if roots_pem and roots_pem != self._followed and not self._following:
             self._following = True
@@ -124,7 +145,9 @@ class CertificateRenewal:
             self._following = False
 
     async def _tried(self, work: Awaitable[bool]) -> bool:
-        """Returns whether ``work`` succeeded. No descriptor may be free at the moment to read the certificate."""
+        """Awaits ``work`` and returns its result. Logs FailedPrecondition and returns False, because reading the
+        certificate may fail only for the moment, when no file descriptor is free.
+        """
         try:
             return await work
         except FailedPrecondition as exc:
@@ -132,6 +155,9 @@ class CertificateRenewal:
             return False
 
     async def _trust(self, roots: bytes) -> bool:
+        """Replaces the root certificates that this node trusts with ``roots``. Returns whether it trusts exactly
+        these now.
+        """
         async with self._changing:
             identity = TLSIdentity.load(self._folders.certs)
             if set(root_ids(identity.ca_pem)) == set(root_ids(roots)):
@@ -140,11 +166,16 @@ class CertificateRenewal:
             return await self._take(replace(identity, ca_pem=roots))
 
     async def _certified_by(self, roots: bytes) -> bool:
+        """Renews the certificate unless the first of ``roots`` has issued it. Returns whether the node has a
+        certificate of that root now.
+        """
         identity = TLSIdentity.load(self._folders.certs)
         return is_first_roots(identity.cert_pem, roots) or await self._renew(roots=roots)
 
     async def take(self, identity: TLSIdentity) -> bool:
-        """Stores an identity that came in another way, and has this node use it. Returns whether that worked."""
+        """Stores an identity that was obtained without a renewal, such as by recovery, and makes this node use it.
+        Returns False if it cannot be written.
+        """
         async with self._changing:
             return await self._take(identity)
 
@@ -164,10 +195,12 @@ class CertificateRenewal:
                 await self._clock.sleep(RETRY_S)
 
     async def _renew_when_due(self) -> bool:
-        """Returns True once the certificate is renewed. Raises FailedPrecondition if it cannot be read."""
+        """Waits until the renewal is due, and renews the certificate. Returns True once the certificate was
+        renewed, or replaced for another reason. Raises FailedPrecondition if the certificate cannot be read.
+        """
         identity = TLSIdentity.load(self._folders.certs)
         if identity.peer.is_locked and self._is_worker:
-            # A demotion was interrupted, and left what this host had for the time that its manager was locked.
+            # A demotion was interrupted, and left the worker's certificate that a locked manager uses.
             while not await self._renew("worker"):
                 await self._clock.sleep(RETRY_S)
             return True
@@ -177,20 +210,24 @@ class CertificateRenewal:
             await wait_at_most(self._taken, self._clock, min(due_s, CHECK_S) if due_s else RETRY_S)
             self._taken.clear()
             if TLSIdentity.load(self._folders.certs).cert_pem != identity.cert_pem:
-                # Another one has come with a new root, role or address, and may have a shorter life.
+                # Another certificate has come with a new root, role or address, and may have a shorter lifetime.
                 break
         return True
 
     async def renew(self, role: str = "") -> bool:
-        """Renews now. Returns whether that worked; with ``role``, only a certificate of that role counts.
+        """Renews the certificate at once, and returns whether that worked. If ``role`` is given, only a
+        certificate of that role is accepted.
 
-        A change of role does not wait for clocks: if this host's clock differs from most managers', theirs count.
+        A wrong clock does not hold up a change of role: a certificate that is not valid by this host's clock is
+        accepted if most managers issue such a certificate.
         """
         return await self._renew(role)
 
     async def _renew(self, role: str = "", addr: str = "", roots: bytes = b"") -> bool:
-        """Asks the managers in turn for a new certificate: of a role, for an address, or of the first of
-        ``roots``, if these are given."""
+        """Asks the managers in turn for a new certificate, stores it, and returns whether that worked. Where these
+        arguments are given, the certificate must have ``role``, name ``addr``, and come from the first of
+        ``roots``.
+        """
         async with self._changing:
             return await self._ask(TLSIdentity.load(self._folders.certs), role, addr, roots)
 
@@ -208,7 +245,7 @@ class CertificateRenewal:
                     "certificate not renewed; trying the next manager", manager=manager, reason=exc.details()
                 )
                 continue
-            # Which roots to trust is the leader's word alone: this manager may not have heard of the newest.
+            # Only the leader decides which roots to trust, as this manager may not know the newest root.
             renewed = TLSIdentity(identity.ca_pem, reply.certificate_pem, key_pem)
             if roots and not is_first_roots(renewed.cert_pem, roots):
                 log.info("a manager does not sign with the new root yet", manager=manager)

@@ -1,4 +1,6 @@
-"""The process that ``pyswarm doctor`` runs, so that the command line itself does not import all of this."""
+"""The process that ``pyswarm doctor`` starts to check this host. It is a separate process so that the CLI need not
+import the daemon's modules.
+"""
 
 import argparse
 import asyncio
@@ -20,7 +22,9 @@ _WIREGUARD = {
 
 
 def main() -> int:
-    """Prints one line for each problem. Returns 1 if something is broken, otherwise 0."""
+    """Checks this host, and prints a summary and one line for each problem. Returns the exit code: 1 if something
+    is broken or the check cannot run, otherwise 0.
+    """
     parser = argparse.ArgumentParser(
         prog="python -m pyswarm.daemon.doctor", description="Run by 'pyswarm doctor'."
     )
@@ -46,7 +50,9 @@ def main() -> int:
 
 
 def _summary(facts: DoctorFacts) -> list[str]:
-    """Returns what the host is, its engine's settings, its WireGuard and DRBD, which pyswarm does not choose."""
+    """Returns the report's opening lines: the host's name and role, the engine's version and settings, and the
+    available WireGuard and DRBD.
+    """
     lines = [f"{facts.hostname}: {facts.role or 'in no swarm'}"]
     if not facts.engine.error:
         settings = (f"{title}: {', '.join(values)}" for title, values in facts.engine.settings.items())
@@ -65,7 +71,9 @@ def _summary(facts: DoctorFacts) -> list[str]:
 
 
 def run() -> int:
-    """Ends without a traceback when the user interrupts, or reads only the first lines."""
+    """Runs ``main`` and returns its exit code. Avoids a traceback when the user interrupts or closes the output
+    pipe.
+    """
     try:
         code = main()
         sys.stdout.flush()

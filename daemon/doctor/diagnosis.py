@@ -19,20 +19,22 @@ from pyswarm.overlay.mesh.firewall.plan import RequiredPort
 
 MIN_FREE_BYTES = 200 * 1024 * 1024
 MIN_FREE_FILES = 1_000
-#: Certificates are back-dated by an hour, because clocks differ a little.
+#: Clocks that differ by more than this break TLS, as certificates are back-dated by only an hour.
 MAX_APART_S = 3600.0
 NOTED_APART_S = 5.0
 OLDEST_ENGINE = (20, 10)
 _DNS_PORT = 53
-#: Consults the host's own routes after pyswarm's rules, and before those of Tailscale and wg-quick.
+#: A command that makes the kernel consult the host's own routes after pyswarm's rules, and before the rules of
+#: Tailscale and wg-quick.
 _LOCAL_ROUTES_FIRST = "ip rule add priority 5000 lookup main suppress_prefixlength 0"
 _ANYWHERE = ("0.0.0.0", "*", "[::]")  # noqa: S104 - as `ss` prints it
 
 
 class HostProblem(msgspec.Struct, frozen=True):
-    """A problem and its remedy.
+    """A problem that ``pyswarm doctor`` has found, with its remedy in ``text``.
 
-    ``broken``: something does not work until it is mended. Otherwise it may go wrong later.
+    ``broken`` means that something does not work now. Otherwise the problem is a warning: something may go wrong
+    later.
     """
 
     broken: bool
@@ -43,7 +45,7 @@ class HostProblem(msgspec.Struct, frozen=True):
 
 
 def diagnose(facts: DoctorFacts) -> list[HostProblem]:
-    """Returns all problems, those that are ``broken`` first."""
+    """Returns all problems that the facts show, the ``broken`` problems before the warnings."""
     found = [problem for check in _CHECKS for problem in check(facts)]
     return sorted(found, key=lambda problem: not problem.broken)
 
@@ -102,6 +104,7 @@ def _daemon(facts: DoctorFacts) -> Iterator[HostProblem]:
 
 
 def _holder(facts: DoctorFacts, port: str) -> ListeningProcess | None:
+    """Returns the process that listens on ``port``, such as ``2377/tcp``, or None."""
     number, _, protocol = port.partition("/")
     return next((each for each in facts.listeners if (each.protocol, each.port) == (protocol, int(number))), None)
 
@@ -132,7 +135,9 @@ def _wireguard_port(facts: DoctorFacts) -> str:
 
 
 def _runs_wireguard(facts: DoctorFacts) -> bool:
-    """Whether the swarm encrypts or replicates something, as only then its hosts open WireGuard's port."""
+    """Returns whether this node's WireGuard listens on its port. It does only if the swarm encrypts traffic or
+    replicates volumes.
+    """
     holder = _holder(facts, _wireguard_port(facts))
     return bool(facts.role) and holder is not None and (holder.program or "kernel") == facts.wireguard
 
@@ -157,7 +162,9 @@ def _wireguard(facts: DoctorFacts) -> Iterator[HostProblem]:
 
 
 def _replication(facts: DoctorFacts) -> Iterator[HostProblem]:
-    """Only in a swarm with synchronous volumes, as no other needs DRBD."""
+    """Yields warnings about what keeps this host from replicating volumes with DRBD. Yields nothing unless the
+    swarm has synchronous volumes.
+    """
     if not facts.replicates:
         return
     if facts.drbd.error:
@@ -290,7 +297,9 @@ def _narrow_path(addr: str, room_bytes: int, facts: DoctorFacts) -> HostProblem:
 
 
 def _needed_ports(facts: DoctorFacts) -> Iterator[RequiredPort]:
-    """A host in no swarm may become anything."""
+    """Yields the ports that this host's firewall must leave open. A host in no swarm needs a manager's ports too,
+    as it may take any role.
+    """
     managers = tuple(addr for each in facts.managers if _is_ipv4(addr := each.addr.partition(":")[0]))
     if facts.role != "worker":
         yield from (
@@ -335,6 +344,7 @@ def _firewall(facts: DoctorFacts) -> Iterator[HostProblem]:
 
 
 def _names(facts: DoctorFacts) -> Iterator[HostProblem]:
+    """Yields a problem if DNS lookups fail in this host's containers, with the likely cause."""
     if facts.failed_lookups and facts.diverting_device:
         yield _broken(
             f"{facts.failed_lookups[0]}: a route through {facts.diverting_device}, such as a VPN's default route, "

@@ -1,4 +1,4 @@
-"""The facts that ``pyswarm doctor`` collects on a host. The defaults are those of a host on which all is well."""
+"""The facts that ``pyswarm doctor`` collects on a host. The defaults describe a healthy host."""
 
 import msgspec
 
@@ -18,7 +18,9 @@ class ListeningProcess(msgspec.Struct, frozen=True):
 
 
 class FileSystemSpace(msgspec.Struct, frozen=True):
-    """A file system, named by a folder that is on it."""
+    """The size and free space of a file system, in bytes and in inodes (``files``). ``path`` is a folder on the
+    file system.
+    """
 
     path: str
     free_bytes: int
@@ -28,11 +30,11 @@ class FileSystemSpace(msgspec.Struct, frozen=True):
 
 
 class ManagerFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """Another manager, as this host sees it.
+    """The result of checking a manager from this host.
 
-    ``error`` is why it does not answer, and ``clock_ahead_s`` how far its clock is ahead of this host's.
-    ``room_bytes`` is the largest packet that reaches it, or 0 when all that should do so. ``is_refused`` means
-    that its host answered that nothing listens on the port.
+    ``error`` says why the manager does not answer, and ``is_refused`` means that its host answered that nothing
+    listens on the port. ``clock_ahead_s`` is how far the manager's clock is ahead of this host's. ``room_bytes``
+    is the path MTU to the manager if that is too small, and otherwise 0.
     """
 
     addr: str
@@ -43,7 +45,9 @@ class ManagerFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EngineFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """The engine of the host. ``error`` is why it does not answer, or cannot serve pyswarm."""
+    """The version and settings of the host's Docker Engine. ``error`` says why the engine does not answer, or
+    cannot serve pyswarm.
+    """
 
     error: str = ""
     version: str = "28.5.2"
@@ -52,10 +56,10 @@ class EngineFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """All that is known of the host.
+    """Everything that ``pyswarm doctor`` has found out about a host, as the input of the diagnosis.
 
-    ``role`` and the fields after it are of the membership on disk, and empty in no swarm. ``node_error`` is what
-    the daemon itself says is wrong.
+    ``role``, ``advertise_addr`` and ``data_path_addr`` come from the membership on disk, and are empty on a host
+    in no swarm. ``node_error`` is the error that the daemon itself reports.
     """
 
     hostname: str = "h1"
@@ -63,7 +67,7 @@ class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     missing_programs: tuple[tuple[str, str], ...] = ()
     #: The Debian packages that only volumes with a size, backups and moves need.
     missing_volume_packages: tuple[str, ...] = ()
-    #: Whether the host serves domains now.
+    #: Whether the HTTPS proxy runs on this host.
     runs_proxy: bool = False
     missing_features: tuple[str, ...] = ()
     #: What would carry encrypted networks: ``kernel`` or ``wireguard-go``; empty if there is neither.
@@ -83,18 +87,18 @@ class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     manager_port: int = 2377
     data_path_port: int = 4789
     advertise_addr: str = ""
-    #: Empty if it is the advertised one.
+    #: The address for containers' traffic; empty if that is the advertised address.
     data_path_addr: str = ""
-    #: Hosts on that data path that large packets do not reach, and the size of the largest that does.
+    #: The path MTU by address, for the hosts on a separate data path that full-sized packets do not reach.
     narrow_peers: dict[str, int] = {}
     own_addrs: tuple[str, ...] = ()
-    #: Those of them that are other hosts' data-path addresses.
+    #: The addresses of this host that are also other hosts' data-path addresses.
     addrs_of_peers: tuple[str, ...] = ()
     #: The MAC of another machine that answers for this host's data-path address.
     rival_mac: str = ""
     conntrack: ConntrackUsage = ConntrackUsage()
     certificate_left_s: float = 1e9
-    #: Ports that pyswarm needs and others hold, such as ``2377/tcp``, and what it needs them for.
+    #: Ports that pyswarm needs and other programs hold, such as ``2377/tcp``, each with its purpose.
     taken_ports: dict[str, str] = {}
     listeners: tuple[ListeningProcess, ...] = ()
     metrics_addr: str = "0.0.0.0:9323"
@@ -102,7 +106,7 @@ class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     own_pids: tuple[int, ...] = ()
     address_error: str = ""
     pool_error: str = ""
-    #: The MTU that the interface between hosts leaves for containers, and the configured one; 0: not known.
+    #: The MTU that the interface between hosts leaves for containers, and the configured MTU; 0 if there is none.
     overlay_mtu: int = 1450
     configured_mtu: int = 0
     clock_is_kept: bool = True
@@ -117,7 +121,7 @@ class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     saves_routed_table: bool = False
     kernel_release: str = "6.1.0"
     can_filter_bridges: bool = True
-    #: Those by which other hosts' packets may arrive.
+    #: The interfaces on which other hosts' packets may arrive.
     interfaces: tuple[str, ...] = ("eth0",)
     #: What failed when tasks on this host looked up a name.
     failed_lookups: tuple[str, ...] = ()

@@ -1,4 +1,4 @@
-"""What the host's firewalls drop although pyswarm needs it. Pure."""
+"""Finds the traffic that pyswarm needs and the host's firewalls drop. Pure."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -19,7 +19,9 @@ _KERNEL_WITH_LATE_DEVICES = (6, 16)
 
 
 def closed_ports(facts: DoctorFacts, ports: Sequence[RequiredPort]) -> Iterator[BlockedTraffic]:
-    """The ``ports`` that a firewall closes."""
+    """Yields a finding, with its remedy, for each firewall that closes any of ``ports``: iptables, nftables or
+    firewalld.
+    """
     yield from port_blocks(facts.firewall_chains, ports, facts.interfaces)
     if facts.firewalld_ports is None:
         return
@@ -32,7 +34,7 @@ def closed_ports(facts: DoctorFacts, ports: Sequence[RequiredPort]) -> Iterator[
 
 
 def _covers(rule: str, port: RequiredPort) -> bool:
-    """Whether a rule of firewalld, such as ``2377-2380/tcp``, includes a port."""
+    """Returns whether a rule of firewalld, such as ``2377-2380/tcp``, includes ``port``."""
     numbers, _, protocol = rule.partition("/")
     first, _, last = numbers.partition("-")
     is_numeric = first.isdigit() and (last or first).isdigit()
@@ -40,7 +42,9 @@ def _covers(rule: str, port: RequiredPort) -> bool:
 
 
 def blocked_containers(facts: DoctorFacts) -> Iterator[BlockedTraffic]:
-    """Leaves out what the daemon and the engine will allow themselves, once they run."""
+    """Yields a finding for each way in which the host's firewall blocks containers' traffic. A check is skipped
+    while the daemon or the engine is down, as they add the rules for that traffic once they run.
+    """
     if facts.is_filter_unreadable:
         yield UNREADABLE_FILTER
     if facts.role and facts.daemon_runs:
@@ -50,6 +54,8 @@ def blocked_containers(facts: DoctorFacts) -> Iterator[BlockedTraffic]:
 
 
 def fails_at_boot(facts: DoctorFacts) -> bool:
-    """Whether nft will refuse the saved ruleset for the devices of a routed network."""
+    """Returns whether nft will reject the host's saved ruleset at boot. It does if the ruleset has a routed
+    network's table, whose devices do not exist yet, and the kernel is older than 6.16.
+    """
     release = tuple(int(number) for number in re.findall(r"\d+", facts.kernel_release)[:2])
     return facts.saves_routed_table and release < _KERNEL_WITH_LATE_DEVICES

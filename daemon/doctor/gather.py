@@ -67,15 +67,16 @@ _CHILDREN = ("pyswarmd", "gateway", "manager", "etcd")
 #: What ``adjtimex`` returns when nothing keeps the clock right.
 _TIME_ERROR = 5
 _TIMEX_BYTES = 256
-#: A narrow path mostly affects all hosts, and one that is down costs a second.
+#: How many hosts are probed for their path MTU. A small MTU mostly affects all hosts, and probing a host that is
+#: down costs a second.
 _MAX_PROBED_PEERS = 5
 
 
 async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> DoctorFacts:
-    """Returns all facts.
+    """Collects and returns all facts about this host that the diagnosis needs.
 
-    ``config`` is the configuration file that a daemon would use, empty for the usual one. ``managers`` are those
-    of a swarm that this host is to join.
+    ``config`` is the configuration file to read if no daemon runs; empty means the default file. ``managers`` are
+    the addresses of the managers of a swarm that this host is to join.
     """
     daemon_pid = _pid(Path(run_dir) / "pyswarmd.pid")
     config_error = ""
@@ -97,8 +98,8 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> D
     packet_bytes = (min(options.mtu or room_bytes, room_bytes) or 1450) + overhead_bytes(addr)
     others = [each for each in membership.managers if each != membership.manager_addr] if membership else []
     data_path_addr = membership.separate_data_path_addr if membership else ""
-    # With a data path of their own, containers' packets need not fit the path to the managers.
-    # Until the host's address is chosen, the size of its packets is not known.
+    # With a separate data path, containers' packets need not fit the path to the managers. Until the host's
+    # address is chosen, the size of its packets is not known.
     to_managers_bytes = 0 if data_path_addr or not addr else packet_bytes
     peers = await _peer_addrs() if membership else []
     containers = await _running_tasks(options.engine) if info and membership and not engine.error else []
@@ -163,6 +164,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> D
 
 
 def _saves_routed_table() -> bool:
+    """Returns whether the nftables ruleset that is loaded at boot has the table of a routed network."""
     with suppress(OSError):
         return f"\ntable netdev {TABLE_PREFIX}".encode() in b"\n" + Path(SAVED_RULESET).read_bytes()
     return False
@@ -204,6 +206,7 @@ def daemon_arguments(argv: Sequence[str]) -> list[str]:
 
 
 async def _daemon_info(folders: Folders) -> dict[str, Any]:
+    """Returns the daemon's answer to ``GET /info``, or an empty dict if the request fails."""
     try:
         async with (
             aiohttp.ClientSession(
@@ -234,7 +237,7 @@ async def _engine(url: str) -> EngineFacts:
 
 
 async def _running_tasks(url: str) -> list[ContainerInfo]:
-    """Returns the running containers of this host's tasks on overlay networks."""
+    """Returns the running containers of this host's tasks that are on overlay networks."""
     engine, containers = DockerEngine(url), []
     try:
         for listed in await engine.all_of_ours():
@@ -250,7 +253,7 @@ async def _running_tasks(url: str) -> list[ContainerInfo]:
 
 
 async def _failed_lookups(containers: Sequence[ContainerInfo]) -> tuple[str, ...]:
-    """Resolves names from inside the containers, and describes the failures."""
+    """Tests DNS lookups from inside the containers, and returns descriptions of the failures."""
     tasks = []
     for container in containers:
         name = container.name.removesuffix(f".{container.task_id}")
@@ -259,14 +262,18 @@ async def _failed_lookups(containers: Sequence[ContainerInfo]) -> tuple[str, ...
 
 
 def _diverting_device(containers: Sequence[ContainerInfo]) -> str:
-    """Returns the device, such as a VPN's, to which this host wrongly routes the packets for its containers."""
+    """Returns the device, such as a VPN's, to which this host wrongly routes the packets for its containers. The
+    result is empty if the route to the first container with an egress address is right.
+    """
     addrs = [container.egress_addr for container in containers if container.egress_addr]
     device = route_device(addrs[0]) if addrs else ""
     return "" if is_local_interface(device) else device
 
 
 def _address(options: DaemonOptions, membership: Membership | None, managers: Sequence[str]) -> tuple[str, str]:
-    """Returns the address at which containers' traffic reaches this host, or would, and why there is none."""
+    """Returns this host's data-path address and an error text, one of which is empty. For a host in no swarm, the
+    address is what the host would advertise.
+    """
     if membership is not None:
         return membership.effective_data_path_addr, ""
     try:
@@ -289,12 +296,15 @@ async def _peer_addrs() -> list[str]:
 
 
 async def _narrow_peers(peers: Sequence[str], packet_bytes: int) -> dict[str, int]:
-    """Probes hosts on the data path. Returns those that only smaller packets reach, with that size."""
+    """Probes the path MTU to each of ``peers``. Returns the path MTU by address, for the peers that packets of
+    ``packet_bytes`` do not reach.
+    """
     found = await asyncio.gather(*(asyncio.to_thread(narrow_path_bytes, peer, packet_bytes) for peer in peers))
     return {peer: room_bytes for peer, room_bytes in zip(peers, found, strict=True) if room_bytes}
 
 
 async def _pool_error(options: DaemonOptions) -> str:
+    """Returns why the configured address pools cannot be used on this host, or an empty text."""
     try:
         check_pools(options.default_addr_pool, options.default_addr_pool_mask_length, await routes_now())
     except PyswarmError as exc:
@@ -304,7 +314,7 @@ async def _pool_error(options: DaemonOptions) -> str:
 
 def _taken_ports() -> Iterator[tuple[str, str]]:
     """Yields each port that this host needs and something else holds, and what it is needed for."""
-    # Devices of an earlier membership go, or are used again, when the host joins a swarm.
+    # The devices of an earlier membership are removed or reused when the host joins a swarm.
     own_device = any(Path("/sys/class/net").glob("psw*"))
     needed = [("tcp", number, purpose) for number, purpose in preflight.manager_ports(2377)]
     for protocol, number, purpose in needed if own_device else (*needed, ("udp", 4789, "VXLAN")):
@@ -315,7 +325,9 @@ def _taken_ports() -> Iterator[tuple[str, str]]:
 
 
 def _certificate_left_s(folders: Folders) -> float:
-    """Returns for how long the node's certificate is still valid; 0 if it is not valid yet."""
+    """Returns the seconds until the node's certificate expires, which are negative after its expiry. Returns 0 if
+    the certificate is not valid yet or cannot be read.
+    """
     try:
         certificate = x509.load_pem_x509_certificate(TLSIdentity.load(folders.certs).cert_pem)
     except (PyswarmError, ValueError):
@@ -326,12 +338,12 @@ def _certificate_left_s(folders: Folders) -> float:
 
 
 def clock_is_kept() -> bool:
-    """Whether something, mostly NTP, keeps the kernel's clock right."""
+    """Returns whether the kernel reports its clock as synchronized, usually by NTP."""
     return bool(ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES)) != _TIME_ERROR)
 
 
 def _disks(paths: Sequence[str]) -> Iterator[FileSystemSpace]:
-    """Yields each file system once."""
+    """Yields the size and free space of the file systems that hold ``paths``, once for each file system."""
     seen = set()
     for path in paths:
         existing = next((each for each in (Path(path), *Path(path).parents) if each.exists()), Path("/"))
@@ -348,7 +360,11 @@ def _disks(paths: Sequence[str]) -> Iterator[FileSystemSpace]:
 
 
 async def _next_kernel_without_drbd() -> str:
-    """Ubuntu and Debian keep a link to their newest kernel, in different places."""
+    """Returns the release of the newest installed kernel if that kernel lacks the module drbd, and otherwise an
+    empty text.
+
+    Ubuntu and Debian keep a link to their newest kernel, in different places.
+    """
     images = (os.path.realpath(link) for link in ("/boot/vmlinuz", "/vmlinuz"))
     release = next((image.partition("/vmlinuz-")[2] for image in images if "/vmlinuz-" in image), "")
     return release if release and not await module_version(release) else ""

@@ -17,8 +17,9 @@ LIMIT_S = 5.0
 
 
 async def check_manager(addr: str, packet_bytes: int) -> ManagerFacts:
-    """Checks the manager at ``ip:2377`` or ``ip``, which packets of ``packet_bytes`` should reach; 0 for no
-    such check."""
+    """Checks the manager at ``ip:2377`` or ``ip``: whether it answers, how far its clock is off, and whether
+    packets of ``packet_bytes`` reach it. If ``packet_bytes`` is 0, the last check is skipped.
+    """
     try:
         endpoint = join_endpoint(addr)
         clock_ahead_s = await _clock_ahead_s(endpoint)
@@ -34,7 +35,9 @@ async def check_manager(addr: str, packet_bytes: int) -> ManagerFacts:
 
 
 async def _clock_ahead_s(endpoint: str) -> float:
-    """Compares the clocks by the date on an answer, which has whole seconds."""
+    """Returns how many seconds the manager's clock is ahead of this host's. It is measured by the Date header of a
+    response, which has whole seconds.
+    """
     # The time is no secret, and a host that has not joined yet has no certificate to compare with.
     unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     unverified.check_hostname = False
@@ -49,9 +52,9 @@ async def _clock_ahead_s(endpoint: str) -> float:
 
 
 def narrow_path_bytes(addr: str, packet_bytes: int) -> int:
-    """Returns the largest packet that reaches ``addr``, if that is less than ``packet_bytes``.
+    """Returns the path MTU to ``addr`` if it is less than ``packet_bytes``.
 
-    Otherwise returns 0, also when the host answers no echo at all. Blocks.
+    Otherwise returns 0, also when the host answers no ping at all. Blocks.
     """
     host = socket.gethostbyname(addr)
     path_mtu = path_mtus([host], "", packet_bytes).get(host, packet_bytes)

@@ -1,6 +1,5 @@
-"""Asks the host's own programs about its sockets and its firewall.
-
-The functions that read their output are pure.
+"""Runs the host's programs, such as ``ip``, ``nft`` and ``firewall-cmd``, to learn about its kernel features,
+sockets and firewall.
 """
 
 import os
@@ -15,8 +14,8 @@ from pyswarm.overlay.linux.wireguard import kernel_has_wireguard
 
 LIMIT_S = 10.0
 _PROCESS = re.compile(r'\("([^"]*)",pid=(\d+)')
-#: Each command is tried in a network namespace of its own, which is gone afterwards. A list of modules would not
-#: tell as much.
+#: For each kernel feature, a command that fails without it. Each command runs in a temporary network namespace. A
+#: list of modules would not tell as much.
 _FEATURES = {
     "VXLAN and no TAP devices": ("sh", "-c", "ip link add name probe type vxlan id 1 dstport 4789 || "
                                  "ip tuntap add name probe mode tap"),
@@ -30,7 +29,9 @@ _FEATURES = {
 
 
 def output_of(*argv: str) -> str:
-    """Returns what a program prints; empty when it is missing or fails."""
+    """Runs a program and returns its standard output. Returns an empty text if the program is missing, fails or
+    times out.
+    """
     try:
         done = subprocess.run(
             argv,
@@ -57,12 +58,15 @@ def missing_features() -> Iterator[str]:
 
 
 def can_filter_bridges() -> bool:
-    """Whether nftables has the family ``bridge``. True without ``nft``, which is reported by itself."""
+    """Returns whether nftables supports the family ``bridge``. Returns True if ``nft`` is missing, which is
+    reported separately.
+    """
     chain = "add table bridge t; add chain bridge t c { type filter hook prerouting priority 0; }"
     return shutil.which("nft") is None or _works(("nft", chain))
 
 
 def _works(argv: tuple[str, ...]) -> bool:
+    """Returns whether a command succeeds in a temporary network namespace."""
     command = ["unshare", "--net", "--", *argv]
     return not subprocess.run(command, capture_output=True, stdin=subprocess.DEVNULL, check=False).returncode
 
@@ -75,7 +79,7 @@ def wireguard() -> str:
 
 
 def listeners_in(text: str) -> tuple[ListeningProcess, ...]:
-    """Reads the output of ``ss -H -lntup``."""
+    """Parses the output of ``ss -H -lntup``, and returns the listening sockets with their processes."""
     found = []
     for line in text.splitlines():
         fields = line.split(None, 6)
@@ -91,7 +95,7 @@ def listeners_in(text: str) -> tuple[ListeningProcess, ...]:
 
 
 def firewalld_ports() -> tuple[str, ...] | None:
-    """Returns the ports that firewalld opens; None unless it runs."""
+    """Returns the ports that firewalld opens, or None if firewalld does not run."""
     if output_of("firewall-cmd", "--state").strip() != "running":
         return None
     return tuple(output_of("firewall-cmd", "--list-ports").split())

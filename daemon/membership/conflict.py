@@ -1,7 +1,10 @@
-"""What a daemon does when another host is the same node, as the original of a cloned virtual machine is.
+"""Handles a host that the leader has refused because another host has the same node ID, as after cloning a virtual
+machine.
 
-It runs nothing, keeps its data, and reports itself to the leader until it is reset. The refusal outlasts restarts:
-otherwise a copy with old data would take the node whenever the original reboots.
+- The refused host runs no tasks, and keeps its data.
+- It reports itself to the leader until ``swarm leave`` resets it.
+- The refusal outlasts restarts. Otherwise a clone with old data would take over the node whenever the original
+  reboots.
 """
 
 import socket
@@ -36,7 +39,12 @@ _REPORT_TIMEOUT_S = 3.0
 
 
 class Conflict:
-    """Takes the place of the running membership on a host that was refused. ``error`` is empty on any other."""
+    """Records that this host was refused because another host has the same node ID, stops its tasks, and reports
+    it to the leader.
+
+    On such a host it runs instead of the node's usual components. ``error`` explains the refusal, and is empty on
+    a host that was not refused.
+    """
 
     def __init__(self, folders: Folders, engine: DockerEngine, settings: HostSettings, clock: Clock) -> None:
         self._folders = folders
@@ -47,15 +55,21 @@ class Conflict:
         self.error = ""
 
     async def is_known(self, membership: Membership) -> bool:
-        """Whether this host is refused without asking the leader: it was before, or it is a manager's copy."""
+        """Returns whether this host is known to be a duplicate without asking the leader: it was refused before,
+        or it is a clone of a manager that still answers.
+        """
         with suppress(FileNotFoundError):
             if self._folders.refused.read_bytes() == membership.node_id.encode():
                 return True
         return await self._original_answers(membership)
 
     async def _original_answers(self, membership: Membership) -> bool:
-        """Whether this node's manager runs at an address that this host no longer has. It is asked before one
-        starts here, which would vote in its name, or lead a swarm of its own if it is the only one."""
+        """Returns whether this node's manager answers at its advertised address although this host no longer has
+        that address, which shows that this host is a clone.
+
+        The check comes before a manager starts here. That manager would vote in the original's name, or lead a
+        second swarm if the original is the only manager.
+        """
         if membership.role != "manager" or _addr_of(membership) == membership.advertise_addr:
             return False
         identity = TLSIdentity.load(self._folders.certs)
@@ -65,7 +79,9 @@ class Conflict:
             return channel.get_state() is grpc.ChannelConnectivity.READY
 
     def note(self, membership: Membership) -> None:
-        """Records the refusal."""
+        """Sets ``error`` to say that this host was refused as a duplicate of another node, and records the refusal
+        on disk.
+        """
         self.error = (
             f"another host is node {membership.node_id}, as after cloning a disk, so this one runs no tasks. To "
             "reset it, run 'pyswarm swarm leave' here and join again; its volumes stay. If this is the original, "
@@ -78,7 +94,9 @@ class Conflict:
             log.warning("cannot record the refusal, so a restart asks again", reason=exc.strerror)
 
     def start(self, membership: Membership) -> None:
-        """Stops the node's tasks, and begins to report. Nothing of the membership may run."""
+        """Begins to stop the node's tasks and to report this host to the leader, in the background. The node's
+        usual components must not be running.
+        """
         self._owner.spawn(self._stop_tasks(membership), "stop-tasks")
         self._owner.spawn(self._report(membership), "report")
 
@@ -86,13 +104,16 @@ class Conflict:
         await self._owner.stop()
 
     def require_none(self) -> None:
-        """Raises FailedPrecondition on a refused host."""
+        """Raises FailedPrecondition if this host was refused as a duplicate of another node."""
         if self.error:
             raise FailedPrecondition(self.error)
 
     async def reset(self, membership: Membership) -> str:
-        """Removes the node's containers and networks here, and returns a warning or an empty text. It tells and
-        signs nothing: that would be in the name of the other host."""
+        """Removes the node's containers and networks from this host, and returns a warning or an empty text.
+
+        It neither notifies the managers nor signs a proof of the node's identity, as both would happen in the
+        other host's name.
+        """
         await self.stop()
         synchronous, warning = self._synchronous(membership), ""
         await synchronous.fail_frozen_writes()
@@ -116,7 +137,9 @@ class Conflict:
             await synchronous.stop()
 
     def _synchronous(self, membership: Membership) -> SynchronousVolumes:
-        """The copies of volumes with a synchronous standby, without a leader to report to."""
+        """Returns a controller for this host's copies of synchronously replicated volumes. It knows no manager,
+        and so reports to no leader.
+        """
         settings, folders = self._settings, self._folders
         store = VolumeStore(settings.volumes_for(folders.data), self._clock, settings.volume_floor_bytes)
         nobody = SynchronousClient(lambda: TLSIdentity.load(folders.certs), list)
@@ -124,6 +147,7 @@ class Conflict:
         return SynchronousVolumes(membership.node_id, self._engine, volumes, nobody, self._clock)
 
     async def _report(self, membership: Membership) -> None:
+        """Tells the leader every ``REPORT_INTERVAL_S`` that this host was refused, until it is cancelled."""
         identity = TLSIdentity.load(self._folders.certs)
 
         async def report(addr: str) -> None:

@@ -1,4 +1,4 @@
-"""``swarm init`` of a new swarm: checks this host, and writes what its manager starts with."""
+"""Prepares ``swarm init`` of a new swarm: checks this host, and writes the data with which its manager starts."""
 
 import msgspec
 
@@ -46,7 +46,9 @@ async def prepare_first_node(
     lock: ManagerLock,
     clock: Clock,
 ) -> tuple[Membership, TLSIdentity]:
-    """Returns the membership and the certificate of a new swarm's first manager."""
+    """Checks the options and this host, removes the leftovers of an earlier swarm, and writes a new swarm's
+    bootstrap file. Returns the first manager's membership and TLS identity.
+    """
     check_root()
     own_etcd = not check_etcd_endpoints(options.etcd_endpoints)
     check_programs(manager=True, own_etcd=own_etcd)

@@ -1,4 +1,6 @@
-"""Keeps the proofs of which nodes this host was (``common.security.node_proof``). They outlast ``swarm leave``."""
+"""Stores the signed proofs of which nodes this host has been (``common.security.node_proof``). They outlast
+``swarm leave``, so that a host that joins again gets its volumes back.
+"""
 
 from datetime import datetime
 
@@ -17,8 +19,9 @@ _REMEDY = "after this host joins again, choose its volumes with 'pyswarm volume 
 
 
 def save_proof(folders: Folders, now: datetime) -> str:
-    """Stores the proof for the node that leaves now. Returns a warning if that fails, which must not keep the host
-    from leaving."""
+    """Signs and stores a proof that this host was the node that now leaves the swarm. Returns an empty text, or a
+    warning if that fails: a failure must not keep the host from leaving.
+    """
     try:
         proof = sign_proof(TLSIdentity.load(folders.certs), now)
         earlier = [other for other in _load(folders) if other.node_id != proof.node_id]
@@ -29,7 +32,9 @@ def save_proof(folders: Folders, now: datetime) -> str:
 
 
 def proofs_for(folders: Folders, cluster_id: str) -> list[NodeProof]:
-    """The proofs for one swarm. The managers of another swarm must not learn them."""
+    """Returns the stored proofs of which nodes this host was in one swarm. The managers of another swarm must not
+    learn them.
+    """
     return [proof for proof in _load(folders) if proof.cluster_id == cluster_id]
 
 

@@ -1,4 +1,17 @@
-"""This node's membership: starts a cluster, joins one, leaves it, and resumes it after a restart."""
+"""Changes this node's membership: starts a swarm, joins or leaves a swarm, and resumes the membership after a
+restart.
+
+- Only one change of the membership runs at a time.
+- A host that is in a swarm cannot start or join another. Neither can a host that holds a manager's data, except to
+  recover that swarm with ``--force-new-cluster``.
+- A joining host must have a manager's programs and free ports, because it cannot read its role from the token.
+- If a new or restored swarm does not become ready in time, the membership is undone. A node that has joined stays
+  a member after such a timeout, and keeps trying in the background.
+- A manager leaves only with ``--force``, unless it was already removed from the swarm. ``leaving.py`` has the
+  details.
+- Leaving removes the node's containers, certificates and state, and restores the host's settings. Volumes stay.
+- A host that was refused as another node's duplicate leaves without telling the managers.
+"""
 
 import asyncio
 import socket
@@ -61,7 +74,8 @@ if TYPE_CHECKING:
 log = get_logger("node")
 
 READY_TIMEOUT_S = 30.0
-#: A new swarm cannot go on in the background if this host is slow, as a node that joins can.
+#: How long a new swarm may take to become ready. It is longer than for joining, because a new swarm is undone
+#: after the timeout, while a joining node keeps trying in the background.
 BOOTSTRAP_TIMEOUT_S = 120.0
 
 _ALREADY_MEMBER = (
@@ -70,7 +84,9 @@ _ALREADY_MEMBER = (
 
 
 class NodeService:
-    """Implements ``common.nodes.control.NodeControl``. Makes one change of membership at a time."""
+    """Carries out ``swarm init``, ``join``, ``leave`` and the gateway's other requests to this node. It implements
+    ``common.nodes.control.NodeControl``, and makes one change of membership at a time.
+    """
 
     def __init__(
         self,
@@ -108,7 +124,9 @@ class NodeService:
         self._pending = False
 
     async def start(self) -> None:
-        """Resumes the membership on disk, if there is one."""
+        """Resumes the swarm membership that is stored on disk. Without a membership, removes the files of former
+        tasks, unless their containers may still exist.
+        """
         membership = load_membership(self._folders)
         self._lock.close()
         settle(self._folders.manager, done=membership is not None)
@@ -125,30 +143,35 @@ class NodeService:
             await asyncio.to_thread(remove_leftover_files, self._folders.run)
 
     def _refused(self) -> None:
-        # Noted at once, so that a leave that comes first is already a local one.
+        """Handles the leader's refusal of this host as a duplicate of another node."""
+        # The refusal is recorded at once, so that a leave that runs before the stand-down does not tell the
+        # managers.
         if (membership := self._current.membership) is not None:
             self._conflict.note(membership)
             self._owner.spawn(self._stand_down(), "stand-down")
 
     async def _stand_down(self) -> None:
+        """Stops the node's components on a refused host, and lets ``Conflict`` take over."""
         async with self._changing:
             if self._conflict.error and (membership := self._current.membership) is not None:
                 await self._roles.stop()
-                with suppress(PyswarmError):  # but for the resolver, ``Conflict`` removes the same and retries
+                # ``Conflict`` removes the same things, except for the resolver, and retries.
+                with suppress(PyswarmError):
                     await self._current.overlay.leave_mesh()
                 await self._current.halt()
                 self._conflict.start(membership)
 
     async def _has_containers(self) -> bool:
-        """Whether tasks of a former swarm may still run here. They use their secrets, and a restored swarm takes
-        them over."""
+        """Returns whether containers of a former swarm may still exist here; True if the engine does not answer.
+        Such containers still use their secrets, and a restored swarm takes them over.
+        """
         try:
             return bool(await self._engine.all_of_ours())
         except EngineError:
             return True
 
     async def stop(self) -> None:
-        """Stops what runs. Containers and the data plane stay."""
+        """Stops this node's components when the daemon exits. Containers and their networks keep running."""
         await self._owner.stop()
         await self._conflict.stop()
         await self._roles.stop()
@@ -156,7 +179,7 @@ class NodeService:
         await self._engine.close()
 
     async def info(self) -> NodeInfo:
-        """Returns what this node is now."""
+        """Returns this node's current state, role, addresses and errors."""
         current = self._current
         membership, error = current.present, self._conflict.error or current.error
         trouble = current.trouble and f"the manager does not run: {current.trouble}"
@@ -196,28 +219,38 @@ class NodeService:
         )
 
     async def network_map(self, ref: str) -> NetworkMap:
-        """Returns who is behind the addresses of a network, as this host knows it."""
+        """Returns the addresses in use on an overlay network and what each address belongs to, as far as this host
+        knows.
+        """
         return await self._current.overlay.network_map(ref)
 
     async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
-        """Prunes this host's images if services need any of them."""
+        """Prunes this host's images, but spares the images that services need. Returns None and prunes nothing if
+        services need none, so that the caller leaves the pruning to the engine.
+        """
         removal = self._image_removal()
         return await removal.prune_if_any_is_needed(wanted) if removal is not None else None
 
     async def check_image_removal(self, ref: str) -> RemovalCheck:
-        """Says whether an image may be removed from this host."""
+        """Returns whether services need the image ``ref``, which must then not be removed from this host."""
         removal = self._image_removal()
         return await removal.check(ref) if removal is not None else RemovalCheck()
 
     def _image_removal(self) -> ImageRemoval | None:
-        """None while this host is in no swarm, or has not started."""
+        """Returns the agent's component that removes images, or None if no agent runs or the node was removed from
+        its swarm.
+        """
         try:
             return None if self._current.is_removed else self._current.agent.image_removal
         except FailedPrecondition:
             return None
 
     async def init(self, options: InitOptions) -> str:
-        """Starts a new cluster with this node as its first manager. Returns the node's id."""
+        """Starts a new cluster with this node as its first manager, and returns the node's ID.
+
+        With ``force_new_cluster``, it instead makes this node the only manager of the existing swarm whose data
+        this host has.
+        """
         async with self._changing:
             present = self._current.membership
             self._refuse_blocked()
@@ -246,10 +279,10 @@ class NodeService:
             return membership.node_id
 
     async def restore(self, backup: bytes, options: InitOptions) -> str:
-        """Starts a swarm again from a backup, with this node as its only manager. Returns the node's id.
+        """Restores a swarm from a backup, with this node as its only manager. Returns the node's ID.
 
-        Only this host's addresses are taken from the options, and ``force_new_cluster``:
-        start it even if a manager of the swarm still answers.
+        Of the options, only the addresses, ``hosts_lost`` and ``force_new_cluster`` are used. The last restores
+        the swarm even if one of its managers still answers.
         """
         async with self._changing:
             self._refuse_member()
@@ -270,10 +303,10 @@ class NodeService:
         )
 
     async def join(self, options: JoinOptions) -> NodeInfo:
-        """Joins the cluster that the token belongs to.
+        """Joins the cluster that the token belongs to, and returns the node's new state.
 
-        If this node already is in that cluster but finds no manager, it looks for them at the given addresses:
-        after all have moved, nobody else can tell it.
+        If this node is already in that cluster but has no session, it only looks for the managers at the given
+        addresses. After all managers have changed their addresses, the node has no other way to find them.
         """
         async with self._changing:
             if await has_lost_managers(self._current, self._folders, options):
@@ -321,7 +354,9 @@ class NodeService:
             return await self.info()
 
     async def advertise(self, addr: str) -> str:
-        """Has the other nodes reach this manager at ``addr``, or at the address that the host has now."""
+        """Changes this manager's advertised address to ``addr``, or to the host's current address if ``addr`` is
+        empty. Returns the address once the leader has accepted it.
+        """
         async with self._changing:
             membership, present = self._current.membership, self._current.present
             if membership is None or present is None:
@@ -364,7 +399,9 @@ class NodeService:
             return tuple(warning for warning in warnings if warning)
 
     async def unlock(self, key: str) -> None:
-        """Starts this host's manager, which is locked."""
+        """Unlocks this host's manager with the unlock key, and starts the manager. On a host in no swarm that
+        holds a manager's locked data, only remembers the key. Raises FailedPrecondition if nothing is locked.
+        """
         async with self._changing:
             self._conflict.require_none()
             if self._current.is_locked:
@@ -374,31 +411,33 @@ class NodeService:
                     await self._current.run()
                 log.info("the manager is unlocked")
             elif self._current.membership is None and self._lock.is_closed:
-                # A lost manager's folder, which somebody has put here for --force-new-cluster.
+                # An operator has put a lost manager's folder here for --force-new-cluster.
                 await asyncio.to_thread(self._lock.unlock, key)
             else:
                 raise FailedPrecondition("swarm is not locked")
 
     async def attach(self, options: AttachOptions) -> ContainerAttachment:
-        """Gives a user's container an address on a network of the cluster."""
+        """Gives a standalone container an address on an overlay network."""
         return await self._current.agent.attach(options)
 
     async def detach(self, place_id: str) -> None:
-        """Gives such an address back."""
+        """Releases a standalone container's address on an overlay network."""
         self._current.agent.detach(place_id)
 
     async def _leave_managers(self, membership: Membership, force: bool) -> str:
-        """Stops being a manager.
+        """Asks the managers to remove this manager from the Raft group, where that is needed and possible. Returns
+        a warning about the remaining managers, or an empty text.
 
-        Raises WrongMembership without ``force``. Returns a warning about the other managers.
+        Without ``force`` it raises WrongMembership, or SwarmLocked on a locked manager, unless the node was
+        already removed from the swarm.
         """
         if self._current.is_removed:
-            # The others go on without this manager already, so there is nothing to be careful about.
+            # The other managers already work without this manager, so its leaving endangers nothing.
             return ""
         if self._current.is_locked:
             if not force:
                 raise SwarmLocked
-            # A worker, as which this host goes on, may not ask how many managers there are.
+            # A locked manager acts as a worker, and a worker may not ask how many managers there are.
             return leave_warning(membership.node_id, None, counted_out=False)
         identity = TLSIdentity.load(self._folders.certs)
         reach = await managers_reached(identity, membership)
@@ -424,8 +463,9 @@ class NodeService:
 
     @contextmanager
     def _restarting(self) -> Iterator[None]:
-        """Within it, what runs here is stopped and started. A failure may leave nothing running, but not for
-        good."""
+        """Wraps a restart of this node's components. If the block fails and leaves nothing running, the start is
+        retried in the background, and the error is raised.
+        """
         try:
             yield
         except Exception:
@@ -433,6 +473,7 @@ class NodeService:
             raise
 
     def _refuse_blocked(self) -> None:
+        """Raises an error if this host was refused as another node's duplicate, or if its manager is locked."""
         self._conflict.require_none()
         if self._current.is_locked:
             raise SwarmLocked
@@ -442,9 +483,11 @@ class NodeService:
             raise WrongMembership(self._conflict.error or _ALREADY_MEMBER)
 
     async def _begin(self, membership: Membership, identity: TLSIdentity, *, bootstrap: bool) -> None:
-        """Stores the new membership and runs it, and undoes both when that fails.
+        """Stores a new membership and identity, starts the node's components, and waits until they are ready.
+        After a failure, the membership is undone.
 
-        Only a node that has joined a cluster, and has no session with it yet, goes on trying.
+        The exception is a timeout without ``bootstrap``, that is after joining: Unavailable is raised, but the
+        node stays a member and keeps trying.
         """
         limit_s = BOOTSTRAP_TIMEOUT_S if bootstrap else READY_TIMEOUT_S
         identity.save(self._folders.certs)
@@ -477,12 +520,15 @@ class NodeService:
             raise
 
     async def _take_back(self) -> None:
+        """Stops the node's components and deletes its membership. Containers keep running."""
         await self._current.halt()
         self._current.forget()
         self._conflict.error = ""
 
     async def _end_tasks_and_forget(self) -> str:
-        """Returns a warning for the user, or an empty text."""
+        """Removes this node's containers, deletes its membership, and restores the host's settings. Returns a
+        warning for the user, or an empty text.
+        """
         warning = await self._current.leave()
         await self._take_back()
         await restore_host_settings(self._folders.run)

@@ -1,6 +1,5 @@
-"""Checks the options of ``swarm init`` and ``swarm join``.
-
-Pure: returns a value, or raises an error of one line.
+"""Checks the options of ``swarm init`` and ``swarm join``. An invalid option raises InvalidArgument with a message
+of one line. Pure.
 """
 
 from collections.abc import Sequence
@@ -18,7 +17,9 @@ MIN_DATA_PATH_PORT, MAX_DATA_PATH_PORT = 1024, 49151
 
 
 def check_availability(value: str) -> NodeAvailability:
-    """Reads ``active``, ``pause`` or ``drain``. Raises InvalidArgument."""
+    """Parses a node's availability: ``active``, ``pause`` or ``drain``. Empty means ``active``. Raises
+    InvalidArgument.
+    """
     try:
         return NodeAvailability(value or "active")
     except ValueError as exc:
@@ -28,9 +29,9 @@ def check_availability(value: str) -> NodeAvailability:
 
 
 def check_etcd_endpoints(endpoints: Sequence[str]) -> tuple[str, ...]:
-    """Checks the URLs of an etcd that the user runs. Raises InvalidArgument.
+    """Checks the URLs of an external etcd that the user runs, and returns them. Raises InvalidArgument.
 
-    Without a scheme, an endpoint would mean the etcd of a manager.
+    Each URL needs the scheme http or https, because an endpoint without a scheme would mean a manager's own etcd.
     """
     for endpoint in endpoints:
         parts = urlsplit(endpoint)
@@ -56,10 +57,11 @@ def check_init_data_path_port(port: int) -> None:
 def check_pools(
     pools: Sequence[str], subnet_size: int, routes: Sequence[HostRoute] = ()
 ) -> tuple[tuple[str, ...], int]:
-    """Returns the address pools for overlay networks and the prefix length of each network.
+    """Checks and returns the address pools for overlay networks, and the prefix length of each network.
 
-    Empty and 0 mean the defaults. If ``routes`` of this host lead into a pool, the rest of it is used. Raises
-    InvalidArgument when nothing is left.
+    Empty ``pools`` and a ``subnet_size`` of 0 mean the defaults. A pool may partly overlap with this host's
+    ``routes``. Raises InvalidArgument if a route covers a whole pool, if pools overlap, or if a pool or the size
+    is invalid.
     """
     size = subnet_size or DEFAULT_SUBNET_SIZE
     if not 0 < size <= MAX_SUBNET_SIZE:

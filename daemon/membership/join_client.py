@@ -1,4 +1,13 @@
-"""Joins a cluster: verifies it against the token, then asks for a certificate."""
+"""Joins a cluster: verifies a manager against the join token, and then asks it for this node's certificate.
+
+- The managers are tried in the given order. An unavailable manager is skipped, and any other error ends the
+  attempt.
+- Only the root certificate whose digest is in the token is trusted, and its proven successors.
+- The token is sent only over a connection that was verified against these roots.
+- The node's private key is created on this host, and never leaves it.
+- Without ``--advertise-addr``, a host with several addresses advertises the address from which it reaches the
+  managers.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -24,7 +33,7 @@ from pyswarm.overlay.api import own_addrs
 
 @dataclass(frozen=True)
 class JoinResult:
-    """A verified answer, and the identity that it makes with the key, which never left this host."""
+    """The result of joining a cluster: the manager's verified reply, and this node's new TLS identity."""
 
     reply: CertificateReply
     identity: TLSIdentity
@@ -54,7 +63,9 @@ async def choose_joining_addrs(options: JoinOptions) -> tuple[str, str]:
 
 
 async def _require_any_manager(remote_addrs: Sequence[str]) -> None:
-    """Raises the last failure if none of these managers answers."""
+    """Checks that at least one of the managers answers on its join port. Otherwise raises Unavailable with the
+    last failure.
+    """
     failure: Unavailable | None = None
     async with JoinPort.session() as session:
         for remote in remote_addrs:
@@ -79,11 +90,13 @@ async def join_cluster(
     availability: str,
     check_data_path_port: Callable[[int], None] = lambda _port: None,
 ) -> JoinResult:
-    """Asks the managers at ``remote_addrs`` in turn for a certificate.
+    """Joins a cluster by asking the managers at ``remote_addrs`` in turn for a certificate. Returns the first
+    reply, and the node's new identity.
 
     The root certificate is fetched first and compared with the digest in the token; the token itself is sent only
-    over a connection verified against that root. If ``check_data_path_port`` raises, this host has not joined.
-    Raises InvalidArgument, PermissionDenied, Unavailable.
+    over a connection verified against that root. ``check_data_path_port`` is called with the swarm's VXLAN port
+    before the token is sent, so this host has not joined if it raises. Raises InvalidArgument, PermissionDenied or
+    Unavailable.
     """
     digest = token_digest(token)
     for remote in remote_addrs:
@@ -128,7 +141,9 @@ async def join_cluster(
 
 
 def _with_usual_port(failure: Unavailable, remote: str) -> Unavailable:
-    """The failure, and the port that the user may have meant, such as instead of a manager's other ones."""
+    """Returns ``failure``, extended by a hint to try the default port if ``remote`` has another port. The user may
+    have given one of the manager's other ports by mistake.
+    """
     host, _, port = manager_endpoint(remote).rpartition(":")
     if int(port) == DEFAULT_PORT:
         return failure

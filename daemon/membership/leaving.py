@@ -1,4 +1,13 @@
-"""How this manager's leaving affects the quorum, and how it notifies the other managers."""
+"""Works out what this manager's leaving does to the Raft quorum, and asks the managers to remove it from the Raft
+group.
+
+- Without ``--force``, a manager is refused. The refusal says whether it is the last manager, or whether the swarm
+  would lose its quorum.
+- With ``--force``, the manager leaves even if no other manager can be notified.
+- A manager that could not be removed from the Raft group still counts towards the majority that the remaining
+  managers need.
+- The user is warned if the remaining managers have no quorum, or still count this manager.
+"""
 
 import asyncio
 from typing import NamedTuple
@@ -17,7 +26,7 @@ from pyswarm.proto.v1 import control_pb2, control_pb2_grpc, raft_pb2, raft_pb2_g
 log = get_logger("node")
 
 REACH_LIMIT_S = 2.0
-#: The limits for each manager that is asked to remove this one, and for all of them together.
+#: The timeouts for each manager that is asked to remove this manager, and for all attempts together.
 COUNT_OUT_LIMIT_S, COUNT_OUT_LIMIT_ALL_S = 10.0, 20.0
 
 _PARTICIPATES = "You are attempting to leave the swarm on a node that is participating as a manager. "
@@ -28,14 +37,14 @@ _RECOVERY_HINT = (
 
 
 class ReachedManagers(NamedTuple):
-    """How many other managers are reached, and how many managers there are with this one."""
+    """The number of other managers that are reachable, and the total number of managers including this node."""
 
     others: int
     managers: int
 
     @property
     def loss(self) -> str:
-        """Says in Docker's words that the other managers cannot decide any more."""
+        """Docker's message that the remaining managers will have no quorum."""
         return (
             f"Removing this node leaves {self.others} managers out of {self.managers}. "
             "Without a Raft quorum your swarm will be inaccessible. "
@@ -52,7 +61,12 @@ def leave_refusal(reach: ReachedManagers | None) -> str:
 
 
 def leave_warning(node_id: str, reach: ReachedManagers | None, *, counted_out: bool) -> str:
-    """Returns what a manager that left with ``--force`` means for the others; empty when they are well."""
+    """Returns the warning for a manager that left with ``--force``: the remaining managers have no quorum, or
+    still count this manager. The result is empty if neither applies.
+
+    ``counted_out`` says whether this manager was removed from the Raft group. ``reach`` is None if the managers
+    could not be counted.
+    """
     if reach is not None:
         # A manager that could not be removed still counts in the majority that the others need.
         voters = reach.managers - 1 if counted_out else reach.managers
@@ -68,10 +82,11 @@ def leave_warning(node_id: str, reach: ReachedManagers | None, *, counted_out: b
 
 
 async def managers_reached(identity: TLSIdentity, membership: Membership) -> ReachedManagers | None:
-    """Returns how many managers are reached, as the leader says, or None when no manager answers.
+    """Returns how many managers the swarm has and how many of the other managers are reachable, according to the
+    leader. Returns None when no manager answers.
 
-    Any manager may pass the question on, as this node's own may be the one that fails. While nobody leads, the
-    first manager that answers says what it sees itself.
+    All managers are asked to forward the query, as this node's own manager may be failing. Without a leader, the
+    result is the local view of the first manager that answers.
     """
     for stale in (False, True):
         asked = (_reach(identity, membership.node_id, *endpoint, stale) for endpoint in _endpoints(membership))
@@ -82,7 +97,9 @@ async def managers_reached(identity: TLSIdentity, membership: Membership) -> Rea
 
 
 def _endpoints(membership: Membership) -> list[tuple[str, str]]:
-    """Returns the addresses of the managers, each with who must answer there; this node's own is the first."""
+    """Returns each manager's address with the node ID or role that its certificate must have. This node's own
+    manager comes first.
+    """
     others = [addr for addr in membership.managers if addr != membership.manager_addr]
     return [(membership.manager_addr, membership.node_id), *((addr, "manager") for addr in others)]
 
@@ -90,6 +107,9 @@ def _endpoints(membership: Membership) -> list[tuple[str, str]]:
 async def _reach(
     identity: TLSIdentity, node_id: str, addr: str, expect: str, stale: bool
 ) -> ReachedManagers | None:
+    """Counts the managers in the list of nodes that the manager at ``addr`` returns. Returns None if the call
+    fails.
+    """
     request = control_pb2.ListRequest(kind="node", stale=stale)
     nodes: list[Node] = []
     try:
@@ -107,9 +127,9 @@ async def _reach(
 
 
 async def leave_raft(identity: TLSIdentity, membership: Membership) -> bool:
-    """Asks the managers, this node's own first, to remove it from their quorum.
+    """Asks the managers in turn, this node's own manager first, to remove this node from the Raft group.
 
-    Returns whether one of them did.
+    Returns whether the node was removed, or is no longer a manager anyway.
     """
     reason: str | None = "there is no other manager"
     try:

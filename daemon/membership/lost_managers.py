@@ -1,4 +1,6 @@
-"""``swarm join`` on a node that is in the swarm, but finds none of its managers at the addresses that it knows."""
+"""Handles ``swarm join`` on a node that is already in the swarm, but finds no manager at the addresses that it
+knows.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -14,16 +16,20 @@ from pyswarm.daemon.state import Folders
 
 
 async def has_lost_managers(current: RunningMembership, folders: Folders, options: JoinOptions) -> bool:
-    """Whether this node belongs to the cluster of the token, and has lost touch with its managers."""
+    """Returns whether this node already belongs to the join token's cluster, and is running without a session with
+    the leader.
+    """
     if current.membership is None or current.error or not current.runs or current.agent.connected:
         return False
-    # After the root was replaced while this node was away, the token names one that it does not know yet.
+    # If the root was replaced while this node was offline, the token names a root that the node does not know yet.
     identity = TLSIdentity.load(folders.certs)
     return await leads_to(identity, token_digest(options.token), options.remote_addrs)
 
 
 async def find_managers(current: RunningMembership, remote_addrs: Sequence[str], timeout_s: float) -> None:
-    """Returns once the node has a session again. Raises Unavailable."""
+    """Adds ``remote_addrs`` to the addresses at which this node looks for managers, and waits until it has a
+    session again. Raises Unavailable after ``timeout_s``.
+    """
     managers = [manager_endpoint(addr) for addr in remote_addrs]
     try:
         async with asyncio.timeout(timeout_s):

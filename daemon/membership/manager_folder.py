@@ -1,4 +1,6 @@
-"""A manager's data directory on a host that is in no swarm."""
+"""Protects a manager's data directory that an operator has put on a host in no swarm, in order to recover a swarm
+from it.
+"""
 
 import shutil
 from collections.abc import Iterator
@@ -12,7 +14,9 @@ from pyswarm.manager.consensus.raft.meta import is_set_up
 
 
 def refuse_data(folders: Folders) -> None:
-    """Raises FailedPrecondition if somebody put a manager's data here, as this host is in no swarm."""
+    """Raises FailedPrecondition if this host holds a manager's Raft data. It is called on a host in no swarm,
+    before that data could be overwritten.
+    """
     if is_set_up(folders.raft, Disk()):
         raise FailedPrecondition(
             f"{folders.manager} holds a manager's data, and this host is in no swarm. To recover that swarm "
@@ -22,7 +26,9 @@ def refuse_data(folders: Folders) -> None:
 
 @contextmanager
 def put_aside(folder: Path) -> Iterator[None]:
-    """Moves a folder aside. Deletes it afterwards, or moves it back after a failure."""
+    """Renames a folder for the duration of the block, so that a new folder can take its place. Deletes the old
+    folder if the block succeeds, and restores it if the block fails.
+    """
     aside = _aside(folder)
     folder.rename(aside)
     try:
@@ -35,7 +41,9 @@ def put_aside(folder: Path) -> Iterator[None]:
 
 
 def settle(folder: Path, *, done: bool) -> None:
-    """Finishes what a crash within ``put_aside`` interrupted."""
+    """Cleans up after a crash within ``put_aside``. If the work was ``done``, deletes the old folder that was put
+    aside; otherwise moves it back in place of ``folder``.
+    """
     aside = _aside(folder)
     if not aside.exists():
         return

@@ -1,4 +1,6 @@
-"""What a node runs while it belongs to a cluster: agent, overlay, the watch on etcd, and on a manager etcd."""
+"""The components that a node runs while it belongs to a cluster: the agent, the overlay, the etcd watcher and, on
+a manager, etcd itself.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -29,7 +31,9 @@ log = get_logger("member")
 
 
 class MemberServices:
-    """Runs while this node is in a cluster and its daemon runs. Containers go on when it stops."""
+    """Creates, connects and runs a node's agent, overlay and etcd watcher, and etcd on a manager. Containers keep
+    running when these components stop.
+    """
 
     def __init__(
         self,
@@ -117,7 +121,7 @@ class MemberServices:
 
     @property
     def etcd_trouble(self) -> str:
-        """Why this manager runs no etcd; otherwise empty."""
+        """Why etcd does not run on this manager, or an empty text if nothing is wrong."""
         if self._etcd_refusal:
             return self._etcd_refusal
         return f"etcd does not run here: {self._etcd.trouble}" if self._etcd.trouble else ""
@@ -127,7 +131,9 @@ class MemberServices:
         return ".".join(map(str, release)) if release else ""
 
     async def start(self) -> None:
-        """Starts everything; the data plane first, so that containers that already run stay reachable."""
+        """Starts the overlay, the etcd watcher and the agent. The overlay comes first, so that containers that
+        already run stay reachable.
+        """
         await self.overlay.start()
         self._watcher.start()
         await self.agent.start()
@@ -139,17 +145,19 @@ class MemberServices:
         await self._etcd.stop()
 
     async def move(self, present: Membership) -> None:
-        """Takes the host's new address. Containers and their networks stay."""
+        """Switches etcd, the agent and the overlay to the host's new addresses in ``present``. Containers and
+        their networks stay.
+        """
         self._etcd.move(present.advertise_addr)
         self.agent.move(present.advertise_addr, present.separate_data_path_addr)
         await self.overlay.move(present.effective_data_path_addr)
 
     def renew_trust(self) -> None:
-        """Has this node's etcd trust the roots that are on disk now."""
+        """Restarts this node's etcd, so that it trusts the root certificates that are on disk now."""
         self._etcd.restart()
 
     def set_identity(self, identity: TLSIdentity) -> None:
-        """Uses a renewed certificate from now on, and a new WireGuard key with it."""
+        """Makes the agent and the etcd watcher use a renewed certificate, and rotates the WireGuard key."""
         self.overlay.rotate_key()
         self._identity = identity
         self.agent.set_identity(identity)
@@ -160,6 +168,9 @@ class MemberServices:
         await self._watcher.stop()
 
     def _session(self, message: dispatcher_pb2.SessionMessage) -> None:
+        """Applies a session message from the leader: this node's role and address, the root certificates, the
+        managers, and the etcd configuration.
+        """
         node = msgspec.msgpack.decode(message.node, type=Node)
         self._on_role(node.spec.role.value)
         if self._identity.role == "manager" and node.underlay_addr not in self._identity.addrs:

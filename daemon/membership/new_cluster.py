@@ -31,7 +31,9 @@ from pyswarm.manager.cluster.membership.bootstrap import BootstrapFile
 
 
 def refuse_settings(options: InitOptions) -> None:
-    """Raises InvalidArgument for options of a new swarm that are given with ``--force-new-cluster``."""
+    """Raises InvalidArgument if ``options`` has a setting that only a new swarm accepts. It is called for
+    ``--force-new-cluster``, with which the swarm keeps its settings.
+    """
     for name, given in (
         ("--default-addr-pool", options.default_addr_pool),
         ("--default-addr-pool-mask-length", options.subnet_size not in (0, DOCKERS_SUBNET_SIZE)),
@@ -45,12 +47,14 @@ def refuse_settings(options: InitOptions) -> None:
 
 
 def rescued_membership(membership: Membership, options: InitOptions) -> Membership:
-    """Returns the membership of a manager after ``--force-new-cluster``.
+    """Returns the membership that this manager has after ``--force-new-cluster``: it is the only manager, at the
+    addresses in ``options`` if any are given.
 
-    Raises InvalidArgument for options of a new swarm.
+    Raises InvalidArgument for an invalid address, or for an option that only a new swarm accepts.
     """
     refuse_settings(options)
-    # Only a swarm that has such an address already is known to have no node of an earlier release.
+    # Earlier releases do not support a separate data-path address. Only a swarm that already has such an address
+    # is known to have no node of those releases.
     if options.data_path_addr and not membership.separate_data_path_addr:
         raise InvalidArgument(
             "--data-path-addr cannot be given with --force-new-cluster on a manager that has none: "
@@ -81,7 +85,8 @@ def new_cluster(
     host: NodeDescription,
     options: InitOptions,
 ) -> tuple[Membership, TLSIdentity, BootstrapFile]:
-    """Returns the first node's membership and certificate, and what its manager puts into the store.
+    """Creates a new cluster's IDs, root CA and join tokens in memory. Returns the first node's membership, its TLS
+    identity, and the first objects for the manager's store.
 
     Writes nothing.
     """

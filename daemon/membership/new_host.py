@@ -15,7 +15,9 @@ log = get_logger("node")
 
 
 async def clean_host(engine: DockerEngine, run: Path) -> None:
-    """Removes what an earlier membership left, so that it is not in the way of a new one."""
+    """Checks that the engine is usable, and removes the containers and networks that an earlier swarm membership
+    left on this host.
+    """
     await engine.check_usable()
     await remove_leftovers(engine, run)
 

@@ -1,5 +1,6 @@
-"""A manager signs its own certificate when no other manager may be able to. Its process must not run meanwhile,
-as the swarm's key is read from its log."""
+"""Lets a manager issue its own certificate when the present certificate is invalid and no other manager may be
+able to help. The manager process must not run meanwhile, as the swarm's root key is read from its Raft log.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -22,20 +23,28 @@ CHECK_S, RETRY_S = 15.0, 300.0
 
 
 def _is_from_the_future(identity: TLSIdentity, now_s: float) -> bool:
-    """Whether a certificate is not valid yet, although its root is. So a new one would be."""
+    """Returns whether the node's certificate is not valid yet although its root certificate is. A newly issued
+    certificate would then be valid.
+    """
     return roots_in(identity.ca_pem)[0].not_valid_before_utc.timestamp() <= now_s < begins_s(identity.cert_pem)
 
 
 def is_safe_to_replace(identity: TLSIdentity, now_s: float) -> bool:
-    """Whether a certificate is from the future by no more than its lifetime, as one is that was renewed while the
-    clock was ahead. Beyond that the clock may be behind, and its correction would find a new one expired."""
+    """Returns whether the node's certificate is not valid yet, and becomes valid within one certificate lifetime.
+
+    Such a certificate was probably issued while the clock was ahead. If the gap is larger, the clock may be behind
+    instead, and a replacement would have expired once the clock is corrected.
+    """
     begin_s, end_s = begins_s(identity.cert_pem), expires_s(identity.cert_pem)
     return _is_from_the_future(identity, now_s) and begin_s - now_s <= end_s - begin_s
 
 
 async def replace_invalid(folders: Folders, membership: Membership, unlock_keys: UnlockKeys, clock: Clock) -> None:
-    """Replaces a certificate that has expired, as when a whole swarm was off for long, or is from the far future.
-    Only an operator may decide that."""
+    """Issues and stores a new certificate for this manager if the present certificate has expired or is not valid
+    yet, as after the whole swarm was off for a long time.
+
+    Call it only on an operator's request, as for ``--force-new-cluster``.
+    """
     present, now_s = TLSIdentity.load(folders.certs), clock.now()
     if expires_s(present.cert_pem) > now_s and not _is_from_the_future(present, now_s):
         return
@@ -45,7 +54,7 @@ async def replace_invalid(folders: Folders, membership: Membership, unlock_keys:
 
 
 class FutureCertificate:
-    """Replaces a manager's certificate that was issued while the clock was ahead."""
+    """Replaces a manager's certificate that is not valid yet because it was issued while the clock was ahead."""
 
     def __init__(
         self, folders: Folders, membership: Callable[[], Membership | None], unlock_keys: UnlockKeys, clock: Clock
@@ -56,13 +65,19 @@ class FutureCertificate:
         self._clock = clock
 
     async def replace_before_start(self) -> None:
-        """Does nothing on a worker, or with a certificate that is valid."""
+        """Replaces this manager's certificate on disk if it is not valid yet and safe to replace. Call it before
+        the manager process starts. Does nothing on a worker.
+        """
         if (membership := self._affected()) and (identity := await self._replacement(membership)):
             with suppress(OSError):  # ``watch`` tries again, and says why that fails
                 identity.save(self._folders.certs)
 
     async def watch(self, manager: Child, take: Callable[[TLSIdentity], Awaitable[bool]]) -> None:
-        """For a clock that is corrected while ``manager`` runs. ``take`` stores and uses the new identity."""
+        """Periodically checks whether this manager's certificate is not valid yet, as after the clock was set
+        back. If so, stops the ``manager`` process, issues a new certificate, and starts the process again.
+
+        ``take`` stores and uses the new identity. Runs until it is cancelled.
+        """
         while True:
             await self._clock.sleep(CHECK_S)
             if membership := self._affected():
@@ -74,6 +89,9 @@ class FutureCertificate:
                     await self._clock.sleep(RETRY_S)
 
     def _affected(self) -> Membership | None:
+        """Returns the membership if this node is a manager whose certificate should be replaced, and otherwise
+        None.
+        """
         membership = self._membership()
         if membership is not None and membership.role == "manager":
             with suppress(FailedPrecondition):  # no descriptor may be free at the moment
@@ -84,7 +102,8 @@ class FutureCertificate:
     async def _replacement(self, membership: Membership) -> TLSIdentity | None:
         try:
             present = TLSIdentity.load(self._folders.certs)
-            # If the clock is behind instead, its correction must not end the new certificate before this one.
+            # If the clock is behind instead, the new certificate must not expire earlier than the present
+            # certificate.
             left_s = expires_s(present.cert_pem) - self._clock.now()
             new = await _issue(self._folders, membership, self._unlock_keys, self._clock, left_s)
         except (OSError, PyswarmError) as exc:
@@ -97,6 +116,9 @@ class FutureCertificate:
 async def _issue(
     folders: Folders, membership: Membership, unlock_keys: UnlockKeys, clock: Clock, at_least_s: float = 0.0
 ) -> TLSIdentity:
+    """Issues a certificate for this manager, with the CA that is stored in its Raft log. The certificate has the
+    swarm's usual lifetime, which is extended to ``at_least_s`` but at most doubled.
+    """
     # These import most of the manager, for which the daemon would pay with memory on every host.
     from pyswarm.daemon.certificates.first import manager_identity
     from pyswarm.daemon.membership.restore import state_of

@@ -25,7 +25,9 @@ _ETCD_PORTS = ((2379, "etcd clients"), (2380, "etcd peers"))
 
 
 class CheckableEngine(Protocol):
-    """The engine of this host."""
+    """The part of the Docker Engine client that the preflight checks need: a test of whether the engine is
+    usable.
+    """
 
     async def check_usable(self) -> None:
         """Raises an error for the user when the engine cannot serve a pyswarm node."""
@@ -33,7 +35,7 @@ class CheckableEngine(Protocol):
 
 
 def missing_programs(*, manager: bool, own_etcd: bool = True) -> Iterator[tuple[str, str]]:
-    """Yields each program that is missing, with its package."""
+    """Yields the name and Debian package of each required program that is not installed."""
     for program, package, managers_only in _PROGRAMS:
         if managers_only and not (manager and own_etcd):
             continue
@@ -66,19 +68,22 @@ def check_local_address(addr: str, option: str) -> None:
 
 
 def local_data_path_addr(wanted: str, advertised: str) -> str:
-    """Returns what `choose_data_path_addr` does. Raises InvalidArgument unless this host has that address."""
+    """Returns the data-path address that ``wanted``, an address or an interface, names. The result is empty if
+    ``wanted`` is empty or names the ``advertised`` address. Raises InvalidArgument if this host does not have the
+    address.
+    """
     if addr := choose_data_path_addr(wanted, advertised, host_addresses()):
         check_local_address(addr, "--data-path-addr")
     return addr
 
 
 def manager_ports(port: int, *, own_etcd: bool = True) -> tuple[tuple[int, str], ...]:
-    """Returns the TCP ports of a manager that others reach at ``port``, each with its purpose."""
+    """Returns the TCP ports that a manager with the main port ``port`` listens on, each with its purpose."""
     return (port, "cluster management"), (port + 1, "joining nodes"), *(_ETCD_PORTS if own_etcd else ())
 
 
 async def check_manager_ports(engine: CheckableEngine, port: int, *, own_etcd: bool = True) -> None:
-    """Raises FailedPrecondition that names the first port in use that a manager at ``port`` needs.
+    """Raises FailedPrecondition if a TCP port is in use that a manager with the main port ``port`` needs.
 
     If the engine is in Docker's own swarm, which then holds the port, the error says that instead.
     """

@@ -1,4 +1,6 @@
-"""``swarm init --force-new-cluster`` on this node: its manager becomes the only one of its swarm."""
+"""Implements ``swarm init --force-new-cluster`` on a manager, which the code calls a rescue: the manager becomes
+the only manager of its swarm.
+"""
 
 import asyncio
 import contextlib
@@ -29,10 +31,10 @@ async def force_new_cluster(
     timeout_s: float,
     unlock_keys: UnlockKeys,
 ) -> str:
-    """Makes this manager the only one of its swarm. Returns the node's id.
+    """Makes this manager the only manager of its swarm, and returns the node's ID.
 
-    If it is interrupted at any point, it can be asked for again. Raises Unavailable when the manager is not ready
-    after ``timeout_s``.
+    After an interruption at any point, the command can be repeated. Raises Unavailable when the manager is not
+    ready after ``timeout_s``.
     """
     if membership.role != "manager":
         raise NotAManager(ONLY_A_WORKER)
@@ -59,7 +61,9 @@ async def force_new_cluster(
 
 
 async def _give_up(current: RunningMembership, membership: Membership, folders: Folders) -> None:
-    """Restores the node after a rescue that never began, as its swarm may be well."""
+    """Withdraws the order to force a new cluster, and restarts the node with its former ``membership``. It is
+    called if the attempt failed before the manager began to carry it out, as the swarm may still be healthy.
+    """
     await current.halt()
     with contextlib.suppress(OSError):
         remove_durably(folders.rescue_order)
@@ -71,6 +75,9 @@ async def _give_up(current: RunningMembership, membership: Membership, folders: 
 async def _until_rescued(
     current: RunningMembership, membership: Membership, rescued: Membership, timeout_s: float
 ) -> None:
+    """Waits until the manager answers and the agent has a session, and renews the certificate if the address has
+    changed. Raises Unavailable after ``timeout_s``.
+    """
     try:
         async with asyncio.timeout(timeout_s):
             await current.manager_ready()

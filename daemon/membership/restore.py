@@ -56,14 +56,14 @@ from pyswarm.manager.tasks.dispatcher.underlay import require_data_path_support
 
 log = get_logger("node")
 
-#: More than there are elections in the life of a swarm. The swarm may have gone on after the backup, and an etcd
-#: that the user runs refuses a leader of an earlier term than it has seen.
+#: How many Raft terms a restored swarm skips: more than there are elections in a swarm's life. The swarm may have
+#: gone on after the backup, and an external etcd refuses a leader of an earlier term than it has seen.
 _LATER_TERMS = 1_000_000
 _PROBE_TIMEOUT_S = 1.5
 
 
 class EngineContents(Protocol):
-    """What the engine of this host has."""
+    """The part of the Docker Engine client that lists this host's containers and volumes."""
 
     async def all_of_ours(self) -> Sequence[ContainerInfo]:
         """Returns every container that pyswarm made for a task."""
@@ -77,7 +77,9 @@ class EngineContents(Protocol):
 
 
 class FormerNode(NamedTuple):
-    """The node of the swarm that this host was, if any, and whether containers of it are still here."""
+    """The node that this host was in the restored swarm, or None, and whether that node's containers are still on
+    the host.
+    """
 
     node: Node | None
     has_containers: bool
@@ -106,15 +108,18 @@ class SwarmRestore:
         self._begin = begin
 
     async def from_folder(self, options: InitOptions) -> str:
-        """Starts a swarm from the folder of a manager that is gone, which somebody has put in place here. Returns
-        the node's id."""
+        """Restores a swarm from a lost manager's data directory, which an operator has copied to this host.
+        Returns the node's ID.
+        """
         refuse_settings(options)
         backup = await asyncio.to_thread(backup_of_folder, self._folders.raft, self._clock, self._lock.keys)
         with put_aside(self._folders.manager):
             return await self.from_backup(backup, options)
 
     async def from_backup(self, backup: SwarmBackupFile, options: InitOptions) -> str:
-        """Starts a swarm from a backup. Returns the node's id."""
+        """Checks this host, restores the swarm from a backup with this node as its only manager, and starts the
+        node. Returns the node's ID.
+        """
         check_root()
         view, cluster = await asyncio.to_thread(state_of, backup, self._clock)
         own_etcd = not cluster.etcd_endpoints
@@ -154,7 +159,9 @@ class SwarmRestore:
 
 
 def state_of(backup: SwarmBackupFile, clock: Clock) -> tuple[View, Cluster]:
-    """Returns the swarm's state. Raises InvalidArgument for one that this release cannot read."""
+    """Loads a backup, and returns a view of its objects and its cluster object. Raises InvalidArgument if the
+    backup holds no swarm, or data that this release cannot read.
+    """
     store = Store(clock)
     try:
         store.restore(backup.state, backup.head.index)
@@ -169,8 +176,11 @@ def state_of(backup: SwarmBackupFile, clock: Clock) -> tuple[View, Cluster]:
 
 
 def restored_data_path_addr(wanted: str, advertised: str, view: View, former: Node | None) -> str:
-    """Returns the data-path address that the user gave, or else the ``former`` node's if this host still has it.
-    Raises InvalidArgument and FailedPrecondition."""
+    """Returns the data-path address that the user gave, or else the ``former`` node's data-path address if this
+    host still has it. An empty result means the advertised address.
+
+    Raises InvalidArgument or FailedPrecondition.
+    """
     if not wanted and former is not None and any(own.addr == former.data_path_addr for own in host_addresses()):
         return local_data_path_addr(former.data_path_addr, advertised)
     if addr := local_data_path_addr(wanted, advertised):
@@ -179,7 +189,9 @@ def restored_data_path_addr(wanted: str, advertised: str, view: View, former: No
 
 
 def managers_elsewhere(view: View, own_addrs: Collection[str]) -> dict[str, str]:
-    """Returns ``ip:port`` and name of each host where the swarm had a manager, except for this one."""
+    """Returns the hostnames of the swarm's managers by their ``ip:port``, except for a manager at one of this
+    host's ``own_addrs``.
+    """
     return {
         node.manager_status.addr: node.description.hostname
         for node in view.nodes.managers()
@@ -200,10 +212,10 @@ async def refuse_second_swarm(managers: Mapping[str, str]) -> None:
 
 
 async def find_former_node(engine: EngineContents, view: View, hostname: str) -> FormerNode:
-    """Finds out which node of the swarm this host was.
+    """Returns which node of the restored swarm this host was, and whether that node's containers are still here.
 
-    Containers carry the id of their node. Without any, it is the node with this host's name, as ``node_of_name``
-    finds it. If volumes were missing here, the host would get tasks whose data is gone.
+    Containers carry the ID of their node. Without containers, ``node_of_name`` decides by the hostname and the
+    volumes: if volumes were missing here, the host would get tasks whose data is gone.
     """
     if await engine.all_of_ours():
         for node in view.nodes.values():
@@ -213,11 +225,16 @@ async def find_former_node(engine: EngineContents, view: View, hostname: str) ->
 
 
 def node_of_name(view: View, hostname: str, volumes: Collection[str]) -> Node | None:
-    """Returns the only node called ``hostname``, if it kept data and all its volumes are here, or if it kept none
-    and was a manager. A worker without data may still run, under the same name as this host.
+    """Returns the node whose place a host with this ``hostname`` and these ``volumes`` may take in a restored
+    swarm, or None.
 
-    Standbys and backups count as data: on a new host, the swarm would rely on copies that are not there. A host
-    that does have them is asked for them as a new node.
+    Exactly one node must have the hostname, and one of these rules must hold:
+
+    - The node had volumes, and all of them are among ``volumes``.
+    - The node was a manager without volumes, standbys or backups. On a new host, the swarm would rely on copies
+      that are not there; a host that does have such copies is asked for them as a new node.
+
+    A worker without volumes is never chosen, as it may still run elsewhere under the same hostname.
     """
     named = [node for node in view.nodes.values() if node.description.hostname == hostname]
     if len(named) != 1:
@@ -232,7 +249,9 @@ def node_of_name(view: View, hostname: str, volumes: Collection[str]) -> Node | 
 async def restored_node(
     cluster: Cluster, known: Node | None, addr: str, listen: str, host: NodeDescription
 ) -> tuple[Membership, TLSIdentity, RescueOrder]:
-    """Returns the only manager's membership, its certificate, and the order to be the only one. Writes nothing."""
+    """Returns the membership and TLS identity of a restored swarm's only manager, and the order that makes it the
+    only manager. The manager keeps the ID of the ``known`` node, or else is a new node. Writes nothing.
+    """
     node_id = known.id if known is not None else new_id()
     membership = Membership(
         node_id=node_id,
@@ -258,9 +277,10 @@ async def restored_node(
 def write_manager(
     folders: Folders, backup: SwarmBackupFile, membership: Membership, order: RescueOrder, keys: Keyring
 ) -> None:
-    """Writes the data of a manager that has run before and is ordered to be the only one, encrypted with ``keys``.
+    """Writes a manager's data directory from a backup: a Raft log with the backup's state, encrypted with
+    ``keys``, and the ``order`` to become the only manager.
 
-    Raises FailedPrecondition.
+    Raises FailedPrecondition if writing fails.
     """
     head = backup.head
     me = Member(membership.node_id, membership.manager_addr)

@@ -1,4 +1,10 @@
-"""Changes this node's role when the leader does: after a promotion or a demotion."""
+"""Changes this node's role after the leader has promoted or demoted it.
+
+- The node gets a certificate of the new role before it stops anything.
+- A promotion first checks that a manager can run on this host.
+- A manager's data is removed at a demotion, and any leftovers again before a promotion.
+- A failed step is retried with backoff until the node runs in the role that the leader named last.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -16,61 +22,68 @@ from pyswarm.daemon.state import Membership
 log = get_logger("node")
 
 ROLE_RETRY_S = 1.0
-#: The reason may last until somebody reads of it and mends it.
+#: The longest delay between attempts. The cause of a failure may last until an operator reads about it and fixes
+#: it.
 _LONGEST_RETRY_S = 30.0
-#: After so many refused renewals the node reports them. Fewer only mean that a manager does not know the new role
-#: yet, or is being replaced.
+#: The node reports an error after this many failed renewals. Fewer failures may only mean that a manager does not
+#: know the new role yet, or is being replaced.
 _TOLD_AFTER_RENEWALS = 4
 
 
 class CurrentMembership(Protocol):
-    """The membership in effect, which ``daemon.membership.running.RunningMembership`` implements."""
+    """What ``RoleFollower`` needs in order to read and change this node's membership, and to stop and start its
+    components. ``daemon.membership.running.RunningMembership`` implements it.
+    """
 
     @property
     def membership(self) -> Membership | None:
-        """What this node is."""
+        """This node's ID, role and addresses; None if the node is in no swarm."""
         ...
 
     @property
     def present(self) -> Membership | None:
-        """The membership with the address that the host has now."""
+        """The membership, with the host's current address as its advertised address."""
         ...
 
     @property
     def runs(self) -> bool:
-        """Whether everything runs that the membership needs."""
+        """Whether the node's components, such as the agent and the manager, have been started."""
         ...
 
     def adopt(self, membership: Membership) -> None:
-        """Stores the membership as this node's. After an OSError nothing has changed."""
+        """Saves ``membership`` to disk and makes it this node's membership. After an OSError nothing has
+        changed.
+        """
         ...
 
     async def run(self) -> None:
-        """Starts what the membership needs. After a failure nothing of it runs."""
+        """Starts the components that the node needs in its role. After a failure none of them runs."""
         ...
 
     async def halt(self) -> None:
-        """Stops what runs."""
+        """Stops the node's components. Containers keep running."""
         ...
 
     async def renew(self, role: str) -> bool:
-        """Gets a certificate of that role. Returns whether that worked."""
+        """Gets a new certificate for ``role``, and returns whether that worked."""
         ...
 
     def remove_manager_data(self) -> None:
-        """Removes what a manager stored."""
+        """Deletes the data of this host's manager and etcd."""
         ...
 
     def set_role_error(self, reason: str) -> None:
-        """Tells those who look at this node why its role does not change; empty: it has changed."""
+        """Sets the reason why this node cannot take its new role yet, which users then see. An empty text clears
+        it.
+        """
         ...
 
 
 class RoleFollower:
-    """Tries until the node has the role that the leader last said.
+    """Switches this node to the role that the leader named last, and retries until that works.
 
-    Each step that can fail is either taken before anything is stopped, or made up for by the next attempt, so that
-    a node is never left with nothing running.
+    Each step that can fail either comes before anything is stopped, or is repeated by the next attempt, so that a
+    node is never left with nothing running.
 
     ``changing`` is held while the membership changes. ``on_failure`` is called with unexpected errors.
     ``check_manager`` raises FailedPrecondition when a manager cannot run here.
@@ -97,15 +110,18 @@ class RoleFollower:
         await self._owner.stop()
 
     def set_role(self, role: str) -> None:
-        """Takes the role that the leader says this node has, which changes by promotion and demotion."""
+        """Records the role that the leader says this node has. If the node has another role, starts to switch in
+        the background.
+        """
         self._wanted = role
         membership = self._current.membership
         if membership is not None and membership.role != role:
             self._begin()
 
     def start_again(self) -> None:
-        """Repeats a start that has failed until it succeeds. Nobody else would: without a session, no leader says
-        a role."""
+        """Retries starting the node's components in the background, if a failure has left them stopped. Nothing
+        else would start them: without a session, no message from the leader calls ``set_role``.
+        """
         membership = self._current.membership
         if membership is not None and not self._current.runs:
             self._wanted = membership.role
@@ -129,13 +145,15 @@ class RoleFollower:
             self._refused_renewals = 0
 
     async def _pause(self, seconds: float) -> None:
-        """Waits, but only until another role is wanted."""
+        """Sleeps for ``seconds``, but returns early if the wanted role changes."""
         wanted, until = self._wanted, self._clock.monotonic() + seconds
         while self._wanted == wanted and (left := until - self._clock.monotonic()) > 0:
             await self._clock.sleep(min(left, ROLE_RETRY_S))
 
     async def _settle(self) -> bool:
-        """Takes the wanted role, with a certificate for it. Returns False when that has to be tried again."""
+        """Makes one attempt to get the node running in the wanted role. Returns False if another attempt is
+        needed.
+        """
         async with self._changing:
             membership, role = self._current.membership, self._wanted
             if membership is None:
@@ -156,7 +174,9 @@ class RoleFollower:
         return membership is None or membership.role == role
 
     async def _change(self, membership: Membership, role: str) -> bool:
-        """Gets a certificate and a membership of the new role, and stops what ran with the old one."""
+        """Gets a certificate for the new role, stores the role in the membership, and stops the components of the
+        old role. Returns False if no manager issued the certificate.
+        """
         if role == "manager":
             await self._check_manager()
         if not await self._current.renew(role):

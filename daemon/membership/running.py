@@ -1,4 +1,6 @@
-"""This node's active membership, and what runs because of it: agent, data plane, manager and renewal."""
+"""Holds this node's current swarm membership, and runs the components that it needs: the agent, the overlay, the
+manager process and the certificate's renewal.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -38,12 +40,14 @@ POLL_S = 0.1
 
 
 class RunningMembership:
-    """Runs what the membership needs, but decides nothing. Callers hold the lock under which a membership changes.
+    """Holds this node's swarm membership, and starts and stops the node's components: the agent, the overlay, the
+    manager process and the certificate's renewal.
 
-    ``error`` is why this node's manager cannot run at all, or that the node was removed from the cluster.
-    ``lock`` opens the manager's data. While it does not, this host goes on as a worker.
-    ``on_role`` is called with the role that the leader says this node has, with each of its messages, and
-    ``on_conflict`` when it refuses this host because another one is the same node.
+    Callers decide when the membership changes, and hold the lock for such changes. ``error`` says why this node's
+    manager cannot run at all, or that the node was removed from the cluster. ``lock`` unlocks the manager's data;
+    while the data is locked, this host acts as a worker. ``on_role`` is called with this node's role for each
+    session message of the leader. ``on_conflict`` is called when the leader refuses this host because another host
+    has the same node ID.
     """
 
     def __init__(
@@ -87,18 +91,20 @@ class RunningMembership:
 
     @property
     def membership(self) -> Membership | None:
-        """What this node is; None in no cluster."""
+        """This node's ID, role and addresses; None if the node is in no swarm."""
         return self._membership
 
     @property
     def present(self) -> Membership | None:
-        """The membership with the address that the host has now."""
+        """The membership, with the host's current address as its advertised address; None if the node is in no
+        swarm.
+        """
         membership, address = self._membership, self._address
         return membership.at(address.addr) if membership is not None and address is not None else membership
 
     @property
     def runs(self) -> bool:
-        """Whether everything was started that the membership needs."""
+        """Whether the node's components, such as the agent and the manager, have been started."""
         return self._renewal is not None
 
     @property
@@ -108,7 +114,9 @@ class RunningMembership:
 
     @property
     def role_error(self) -> str:
-        """Why this node does not have its new role yet, or is not reached as a manager; otherwise empty."""
+        """Why this node cannot take its new role yet, or why other nodes cannot reach it as a manager; otherwise
+        empty.
+        """
         return self._role_error or self._moved() or self._join_error
 
     @property
@@ -118,7 +126,9 @@ class RunningMembership:
 
     @property
     def lost_managers(self) -> str:
-        """Why this node has no session, if somebody has to do something about it; otherwise empty."""
+        """Why this node has no session with the leader, with advice for the operator. It is empty if there is a
+        session, or no advice to give.
+        """
         if self._recovery is not None and self._recovery.refusal:
             return self._recovery.refusal
         if self._membership is None or self._membership.role == "manager" or self._member is None:
@@ -153,7 +163,9 @@ class RunningMembership:
         return reason and f"the HTTPS proxy does not work: {reason}"
 
     def set_role_error(self, reason: str) -> None:
-        """Reports the reason to those who ask this node, and to the managers."""
+        """Sets the reason why this node cannot take its new role yet, which the node's info shows and the agent
+        reports to the managers. An empty text clears it.
+        """
         self._role_error = reason
         self._tell_role_error()
 
@@ -162,7 +174,9 @@ class RunningMembership:
             self._member.agent.set_role_error(self.role_error)
 
     def _moved(self) -> str:
-        """Returns what to do about a manager whose address is gone, as only it can tell the others a new one."""
+        """Returns advice for the operator if this node is a manager whose host has lost its advertised address,
+        and otherwise an empty text. Only this manager can tell the other nodes its new address.
+        """
         membership, present = self._membership, self.present
         if membership is None or present is None or membership.role != "manager":
             return ""
@@ -174,16 +188,20 @@ class RunningMembership:
         )
 
     def adopt(self, membership: Membership) -> None:
-        """Stores the membership as this node's. What runs stays as it is. After an OSError nothing has changed."""
+        """Saves ``membership`` to disk and makes it this node's membership, without restarting anything. After an
+        OSError nothing has changed.
+        """
         save_membership(self._folders, membership)
         self._membership = membership
 
     def resume(self, membership: Membership) -> None:
-        """Takes the membership without storing it, because the disk already has it or cannot be written."""
+        """Makes ``membership`` this node's membership without saving it, because the disk already has it or cannot
+        be written.
+        """
         self._membership = membership
 
     async def run(self) -> None:
-        """Starts everything that the membership needs. After a failure nothing of it runs."""
+        """Starts the components that the node needs in its role. After a failure none of them runs."""
         try:
             await self._start()
         except BaseException:
@@ -249,7 +267,7 @@ class RunningMembership:
             on_failure=self._on_failure,
         )
         self._tell_role_error()
-        # Before the agent, whose first session may name new roots.
+        # The renewal is created before the agent starts, as the agent's first session may name new roots.
         renewal = self._renewal = CertificateRenewal(
             folders=self._folders,
             managers=lambda: present.managers if (present := self.present) is not None else (),
@@ -282,13 +300,15 @@ class RunningMembership:
 
     @property
     def overlay(self) -> Overlay:
-        """This node's networks. Raises Unavailable while it is in no cluster."""
+        """This node's overlay networking. Raises Unavailable while the node is in no cluster."""
         if self._member is None:
             raise Unavailable("This node is not a swarm node: it has no networks across hosts.")
         return self._member.overlay
 
     async def halt(self) -> None:
-        """Stops what runs. Containers and the data plane stay."""
+        """Stops the node's components, including the agent, etcd and the manager. Containers and their networks
+        keep running.
+        """
         renewal, self._renewal = self._renewal, None
         if renewal is not None:
             await renewal.stop()
@@ -304,25 +324,30 @@ class RunningMembership:
                 await self._manager.stop()
                 self._manager = None
         finally:
-            # Last, as etcd and the manager take seconds to stop, and containers' DNS queries time out after eight.
+            # The overlay stops last, as etcd and the manager take seconds to stop, and containers' DNS queries
+            # time out after eight seconds.
             if member is not None:
                 await member.overlay.stop()
 
     def forget(self) -> None:
-        """Forgets the cluster. Nothing may run."""
+        """Deletes this node's membership, certificates and cluster data, from memory and from disk. The node's
+        components must be stopped first.
+        """
         self._membership = None
         self.error = self._role_error = self._join_error = ""
         self.is_removed = False
         self._folders.forget_membership()
 
     def remove_manager_data(self) -> None:
-        """Removes a manager's data, which no later manager here may use: the swarm's log goes on without it."""
+        """Deletes the data of this host's manager and etcd. A later manager on this host must not use that data,
+        as the swarm's Raft log goes on without it.
+        """
         self._lock.forget()
         for folder in (self._folders.manager, self._folders.etcd):
             remove_tree_durably(folder)
 
     async def renew(self, role: str = "") -> bool:
-        """Gets a new certificate, of that role if one is given. Returns whether that worked."""
+        """Gets a new certificate, which must have ``role`` if that is given. Returns whether that worked."""
         return self._renewal is not None and await self._renewal.renew(role)
 
     async def leave(self) -> str:
@@ -341,9 +366,10 @@ class RunningMembership:
             await _until_ready(TLSIdentity.load(self._folders.certs), present, lambda: self.error)
 
     async def add_managers(self, managers: Sequence[str]) -> None:
-        """Looks for the leader at these addresses as well, and gets a new certificate there if need be.
+        """Makes the agent look for the leader at these addresses as well, and gets a new certificate there if the
+        managers no longer accept the present certificate.
 
-        Raises the managers' refusal.
+        If the managers refuse this node, their error is raised.
         """
         self.agent.add_managers(managers)
         if self._recovery is not None:
@@ -376,9 +402,9 @@ class RunningMembership:
         )  # fmt: skip
 
     async def advertise(self, addr: str) -> None:
-        """Has others reach this node's manager at ``addr``, an address of this host.
+        """Changes the address at which other nodes reach this node's manager to ``addr``, an address of this host.
 
-        Returns once the leader names the manager with it. Only the manager is restarted.
+        Returns once the leader's list of managers has the new address. Only the manager process is restarted.
         """
         membership = self._membership
         if membership is None or self._manager is None:
@@ -402,7 +428,9 @@ class RunningMembership:
             await self._member.move(self._membership.at(addr))
 
     def _manager_failed(self, reason: str) -> None:
-        """The leader sees it when one of its managers fails, but not one that never became a member."""
+        """Reports the failure of a manager process that has not joined the Raft group yet, as this node's role
+        error. The leader notices the failures of the group's members by itself.
+        """
         membership = self._membership
         if membership is None or (self.error and membership.manager_addr in membership.managers):
             return
@@ -411,7 +439,11 @@ class RunningMembership:
             self._tell_role_error()
 
     async def _clear_join_error(self) -> None:
-        """The list of managers does not tell when, as it has one that joins with a token from the start."""
+        """Waits until this node's manager has joined the Raft group, and then clears the error about its joining.
+
+        It waits for a file that the manager writes. The list of managers cannot tell, as it includes a manager
+        that joins with a token from the start.
+        """
         while not self._folders.counted_in.exists():  # noqa: ASYNC110 - the manager process writes it
             await asyncio.sleep(POLL_S)
         self._join_error = ""
@@ -429,6 +461,7 @@ class RunningMembership:
             log.warning("cannot save the list of managers", reason=exc.strerror)
 
     def _renewed(self, identity: TLSIdentity) -> None:
+        """Passes a new certificate or new roots on to the node's components, and restarts those that need it."""
         self._newest, before = identity, self._newest
         if self._member is not None and set(root_ids(before.ca_pem)) != set(root_ids(identity.ca_pem)):
             self._member.renew_trust()
@@ -438,11 +471,11 @@ class RunningMembership:
             self._member.set_identity(identity)
 
     async def _renew_manager(self, manager: Child) -> None:
-        """Restarts the manager: its listeners show the certificate, and trust the roots, that it was started
-        with.
+        """Restarts the manager process after a renewal, and then gives the agent the new certificate. The
+        manager's listeners keep the certificate and the roots with which they were started.
 
-        The agent follows when the manager works again, as the leader then takes it that this host is done. While
-        the root certificate is replaced, another manager is restarted next.
+        The agent switches only when the manager works again or after a timeout, because the leader then considers
+        this host done. During a rotation of the root certificate, it restarts another manager next.
         """
         await manager.replace()
         with suppress(TimeoutError, Unavailable):
@@ -453,7 +486,7 @@ class RunningMembership:
 
     def _removed(self, reason: str) -> None:
         self.is_removed = True
-        # A manager that a rescue left behind already has a better reason here.
+        # A manager that was excluded by --force-new-cluster already has a more helpful error.
         self.error = self.error or f"{reason}; run 'pyswarm swarm leave', and join again to be one of its nodes"
 
     def _fatal(self, text: str) -> None:
@@ -461,9 +494,10 @@ class RunningMembership:
 
 
 def register_expiry(identity: Callable[[], TLSIdentity], collectors: CollectorRegistry) -> None:
-    """The metric of when this node's certificate and the swarm's root expire.
+    """Registers the metric that says when this node's certificate and the swarm's root certificate expire.
 
-    ``identity`` returns the present one. Of several roots the first counts, which signs new certificates.
+    ``identity`` returns the node's current identity. Of several roots, the metric shows the first, which signs new
+    certificates.
     """
     expiry = Gauge(
         "pyswarm_certificate_expiry_timestamp_seconds",
@@ -476,9 +510,9 @@ def register_expiry(identity: Callable[[], TLSIdentity], collectors: CollectorRe
 
 
 async def _until_ready(identity: TLSIdentity, membership: Membership, failure: Callable[[], str]) -> None:
-    """Waits until the manager answers for the cluster.
+    """Waits until this node's manager answers a request for the cluster object.
 
-    Raises Unavailable with ``failure()`` when it cannot run.
+    Raises Unavailable as soon as ``failure`` returns a reason why the manager cannot run.
     """
     async with identity.channel(membership.manager_addr, expect=membership.node_id) as channel:
         stub = control_pb2_grpc.ControlStub(channel)
