@@ -1,2 +1,3 @@
-"""Docker's HTTP API on the daemon's unix socket: serves cluster objects, and passes the rest to the local
-engine."""
+"""The gateway serves Docker's HTTP API: it answers requests for swarm objects through the local manager, and
+passes the other requests to the local Docker Engine.
+"""

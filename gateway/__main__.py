@@ -1,4 +1,4 @@
-"""``python -m pyswarm.gateway``."""
+"""Starts the gateway for ``python -m pyswarm.gateway``."""
 
 from pyswarm.common.runtime.starting import importing
 

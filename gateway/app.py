@@ -1,4 +1,6 @@
-"""The HTTP application: version prefix, Docker's headers on every answer, errors as JSON, and all routes."""
+"""Builds the gateway's HTTP application. It routes requests regardless of their API version prefix, adds Docker's
+headers to every response, and turns errors into JSON.
+"""
 
 from collections.abc import Awaitable, Callable
 
@@ -52,17 +54,18 @@ from pyswarm.gateway.users.refusals import audit_refusal
 log = get_logger("gateway")
 
 _MAX_BODY_BYTES = 4 * 1024 * 1024
-#: First path elements of what the engine serves; with any other, the answer is 404.
+#: The first path elements that the engine serves. Any other path without a route gets a 404.
 _ENGINE_PATHS = frozenset(
     {
         "auth", "build", "commit", "containers", "distribution", "events", "exec", "grpc", "images", "info",
         "networks", "plugins", "session", "system", "volumes",
     }
 )  # fmt: skip
-#: Clients ask these to choose the API version that they use from then on.
+#: Clients request these paths to choose the API version that they use from then on.
 _NEGOTIATING = ("/_ping", "/version")
-#: Beyond all connections over TCP and all requests, so that their limits can still be named in an answer. Clients
-#: keep their connection while they build an image or ask their user.
+#: The HTTP server's limits. Its connection limit exceeds the quotas of TCP connections and of requests together,
+#: so that a client over a quota still gets an error that names the quota. The idle timeout is long because clients
+#: keep their connection while they build an image or prompt their user.
 HTTP_LIMITS = HttpLimits(
     CONNECTIONS.total + REQUESTS.total + 100, request_timeout_s=60.0, idle_timeout_s=3600.0, has_streams=True
 )
@@ -72,7 +75,7 @@ _HEADERS = {
     "Server": SERVER,
 }
 
-#: All endpoints that are served here.
+#: The modules with the endpoints that the gateway serves itself.
 ROUTES = (
     system,
     swarm,
@@ -110,7 +113,7 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def make_app(backend: Backend) -> web.Application:
-    """Creates the application, which answers through ``backend``."""
+    """Creates the aiohttp application for Docker's API, whose handlers use ``backend``."""
     app = web.Application(middlewares=[_errors], client_max_size=_MAX_BODY_BYTES)
     app[BACKEND] = backend
     app[user_containers.EXECS] = {}
@@ -122,8 +125,9 @@ def make_app(backend: Backend) -> web.Application:
 
 
 def make_runner(app: web.Application, shutdown_s: float) -> web.AppRunner:
-    """Creates what serves the application. A request is cancelled when its client goes; bodies are not
-    decompressed."""
+    """Creates the aiohttp runner that serves the application. A handler is cancelled when its client disconnects,
+    and request bodies are not decompressed.
+    """
     return HttpRunner(
         app,
         HTTP_LIMITS,
@@ -141,6 +145,7 @@ async def _headers(request: web.Request, response: web.StreamResponse) -> None:
 
 @web.middleware
 async def _errors(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Runs a handler, and turns its exceptions into JSON error responses in Docker's format."""
     try:
         return await handler(request)
     except Leaderless as exc:
@@ -167,7 +172,9 @@ async def _stop(app: web.Application) -> None:
 
 
 class _Router:
-    """Finds the handler of a path, whatever version the path names."""
+    """Authenticates each request and passes it to the handler of its path, ignoring the API version prefix. A
+    request without a handler goes to the engine.
+    """
 
     def __init__(self) -> None:
         self._requests = Quota(REQUESTS)
@@ -179,7 +186,9 @@ class _Router:
         }
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
-        """Answers a request, unless too many are under way: each may have megabytes in memory."""
+        """Identifies the sender of a request, and answers it. The request is refused if too many are in progress,
+        as each may hold megabytes of memory.
+        """
         backend = request.app[BACKEND]
         origin = backend.callers.origin_of(request)
         ORIGIN.set(origin)
@@ -189,6 +198,9 @@ class _Router:
             return await self._routed(request, backend)
 
     async def _as_user(self, request: web.Request, backend: Backend) -> web.StreamResponse:
+        """Answers a request of one of the swarm's users. Audits a refusal, and aborts the request if the user
+        loses rights while it runs.
+        """
         try:
             user = request[USER] = await backend.caller()
         except PermissionDenied:
@@ -204,6 +216,9 @@ class _Router:
             raise
 
     async def _routed(self, request: web.Request, backend: Backend) -> web.StreamResponse:
+        """Checks the request's API version and the caller's role, and calls the path's handler or forwards the
+        request to the engine.
+        """
         asked, path = versions.split(request.rel_url.raw_path)
         offered = request[OFFERED] = (await backend.spoken(current=path in _NEGOTIATING)).offered
         if refusal := versions.refusal(asked or offered, offered):

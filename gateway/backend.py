@@ -1,4 +1,6 @@
-"""What all handlers work with: the backend, and small helpers."""
+"""What all request handlers share: the ``Backend``, the type ``Route``, and helpers for JSON responses and query
+parameters.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
@@ -26,12 +28,14 @@ T = TypeVar("T")
 
 
 class Route(NamedTuple):
-    """An endpoint; its path has no version prefix."""
+    """An endpoint of the API: its method, its path without the version prefix, its handler, and the role that it
+    requires.
+    """
 
     method: str
     path: str
     handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
-    #: The least role that a user needs.
+    #: The lowest role that may call the endpoint.
     role: Literal["viewer", "operator", "admin"] = "admin"
 
 
@@ -46,13 +50,15 @@ class Backend:
         self._engine_url = ""
         self._endless: set[asyncio.Timeout] = set()
         self._stopping = False
-        #: The nodes of the processes (``docker exec``) that were created in containers on other hosts, by id.
+        #: The node IDs of the exec instances (``docker exec``) that were created in containers on other hosts, by
+        #: exec ID.
         self.execs_elsewhere: dict[str, str] = {}
-        #: For each engine, the id of the cluster's network behind each of its networks; empty for its own.
+        #: For each engine, the cluster network's ID by the engine's own network ID. The value is empty for a
+        #: network that only the engine has.
         self.network_ids: dict[str, dict[str, str]] = {}
         self.engine = engine
         self.callers = Callers()
-        #: Where this host serves the API to the swarm's users; 0: not at all.
+        #: The TCP port at which this host serves the API to the swarm's users; 0 if it does not.
         self.users_port = 0
         #: The daemon's directory of sockets and pid files.
         self.run_dir = ""
@@ -61,19 +67,27 @@ class Backend:
 
     @property
     def node(self) -> NodeControl:
-        """The daemon's control of this node."""
+        """The client through which the gateway asks this host's daemon about the node, and changes its
+        membership.
+        """
         return self._access.node
 
     async def control(self, info: NodeInfo | None = None) -> ControlClient:
-        """The local manager; raises NotAManager."""
+        """Returns a client of this host's manager. Raises NotAManager if the node is no manager. Passing the
+        node's ``info`` saves a request to the daemon.
+        """
         return await self._access.control(info)
 
     async def caller(self) -> User:
-        """The user of the present request. Raises PermissionDenied for a certificate that was revoked."""
+        """Asks the manager for the user who sent the present request, and returns that user. Raises
+        PermissionDenied for a revoked certificate.
+        """
         return await (await self.control()).caller()
 
     async def reader(self, request: web.Request, info: NodeInfo | None = None) -> ControlClient:
-        """The local manager for a list. With ``stale`` in the query it answers even without a leader."""
+        """Returns a client of this host's manager for reading lists. If the request's query has ``stale``, the
+        manager answers from its own copy of the state, even without a leader.
+        """
         control = await self.control(info)
         return control.reading(stale=True) if flag(request, "stale") else control
 
@@ -85,10 +99,13 @@ class Backend:
             self._access.forget()
 
     async def spoken(self, *, current: bool = False) -> ApiVersions:
-        """The versions of Docker's API that this host's engine supports (see ``EngineProxy.spoken``)."""
+        """Returns the range of Docker API versions that this host's engine supports. With ``current``, a cached
+        range is refreshed if it is some seconds old.
+        """
         if not self._engine_url:
             try:
-                # Asked once: a daemon uses only one engine, and this gateway ends with the daemon.
+                # The URL is fetched only once: a daemon uses only one engine, and this gateway ends with the
+                # daemon.
                 self._engine_url = (await self.node.info()).engine
             except PyswarmError:
                 return UNKNOWN
@@ -97,9 +114,11 @@ class Backend:
     async def forward(
         self, request: web.Request, body: bytes | None = None, *, endless: bool = False
     ) -> web.StreamResponse:
-        """Lets the engine answer; ``endless``: the answer may go on until this gateway stops.
+        """Forwards a request to this host's Docker Engine, and streams the response back.
 
-        Raises PermissionDenied for a user who may not use the engine.
+        ``body`` is the request's body if it was already read. ``endless`` marks a response that may never end by
+        itself, and is ended when this gateway stops. Raises PermissionDenied for a user who may not use the
+        engine.
         """
         require_engine_rights(request)
         info = await self.node.info()
@@ -108,8 +127,9 @@ class Backend:
 
     @asynccontextmanager
     async def until_stopped(self, timeout_s: float | None) -> AsyncIterator[None]:
-        """Raises TimeoutError within an endless answer when this gateway stops, or after ``timeout_s``, so that
-        the answer can be ended properly before its connection is closed."""
+        """Interrupts the block with TimeoutError when this gateway stops, or after ``timeout_s``. An endless
+        response uses it in order to end properly before its connection is closed.
+        """
         async with asyncio.timeout(0 if self._stopping else timeout_s) as limit:
             self._endless.add(limit)
             try:
@@ -118,18 +138,20 @@ class Backend:
                 self._endless.discard(limit)
 
     async def stop(self) -> None:
-        """Ends all endless answers."""
+        """Ends all endless responses, such as streams of events, because the gateway is shutting down."""
         self._stopping = True
         for limit in self._endless:
             limit.reschedule(asyncio.get_running_loop().time())
 
     async def to_the_end(self, coro: Coroutine[Any, Any, T], name: str) -> T:
-        """Runs ``coro`` even if the client goes away meanwhile, as a join must not be left half done."""
+        """Runs ``coro`` to completion even if the client disconnects meanwhile, and returns its result. It is for
+        work that must not be left half done, such as a join.
+        """
         return await self._tasks.to_the_end(coro, name)
 
 
 BACKEND = web.AppKey("backend", Backend)
-#: The newest API version that the client was offered, and the one that its request uses.
+#: The keys for the newest API version that the client was offered, and for the version that its request uses.
 OFFERED = web.RequestKey[Api]("offered", tuple)
 ASKED = web.RequestKey[Api]("asked", tuple)
 
@@ -137,12 +159,14 @@ encode = msgspec.json.Encoder().encode
 
 
 def json_response(value: Any, status: int = 200) -> web.Response:
-    """A response in Docker's JSON, which ends in a newline."""
+    """Returns a response with ``value`` as JSON, followed by a newline as in Docker's responses."""
     return web.Response(body=encode(value) + b"\n", status=status, content_type="application/json")
 
 
 def error_response(status: int, message: str, code: str = "") -> web.Response:
-    """An error in Docker's form; its ``code`` (``common.errors``), if any, is added in a header."""
+    """Returns an error response in Docker's JSON format. The error's ``code`` (``common.errors``), if given, is
+    added in a header.
+    """
     response = json_response({"message": message}, status)
     if code:
         response.headers[ERROR_HEADER] = code
@@ -150,12 +174,14 @@ def error_response(status: int, message: str, code: str = "") -> web.Response:
 
 
 def flag(request: web.Request, name: str) -> bool:
-    """A boolean of the query, parsed as Docker does."""
+    """Returns the boolean query parameter ``name``, parsed as Docker does. An absent parameter is false."""
     return request.query.get(name, "").lower() not in ("", "0", "no", "false", "none")
 
 
 def version_of(request: web.Request) -> int:
-    """The ``version`` that every update must have in its query."""
+    """Returns the query parameter ``version``: the version of the object that an update is based on. Raises
+    InvalidArgument if it is missing or invalid.
+    """
     text = request.query.get("version", "")
     # Eighteen digits fit into the integer that carries it to the manager.
     if not is_number(text) or len(text) > 18:

@@ -1,4 +1,6 @@
-"""Access to the daemon, which knows this node, and to the local manager, which knows the cluster."""
+"""Gives the gateway access to this host's daemon, which knows the node, and to the local manager, which knows the
+cluster.
+"""
 
 from collections.abc import Awaitable, Callable
 
@@ -14,8 +16,8 @@ NO_SWARM = (
     "to connect this node to swarm and try again."
 )
 
-#: Asking the daemon takes as long as the rest of a short command, so hundreds of requests per second share an
-#: answer.
+#: How long the daemon's information about this node is cached. Asking the daemon takes as long as the rest of a
+#: short command, so hundreds of requests per second share an answer.
 KNOWN_FOR_S = 0.2
 
 #: Returns a client of the manager on this node.
@@ -23,7 +25,7 @@ Connect = Callable[[NodeInfo], Awaitable[ControlClient]]
 
 
 class ClusterAccess:
-    """The daemon's ``node`` control, and a client of the manager while this node is one."""
+    """Provides the daemon's client as ``node``, and a client of the local manager while this node is a manager."""
 
     def __init__(self, node: NodeControl, connect: Connect, clock: Clock | None = None) -> None:
         self.node = node
@@ -34,7 +36,11 @@ class ClusterAccess:
         self._forgot_at_s = float("-inf")
 
     async def control(self, info: NodeInfo | None = None) -> ControlClient:
-        """A client of the local manager; raises NotAManager with Docker's text when there is none."""
+        """Returns a client of the local manager.
+
+        Raises NotAManager with Docker's message if this node is no manager, SwarmLocked if its manager is locked,
+        and Unavailable if its manager cannot run.
+        """
         if info is None:
             info = self._recent() or await self._ask()
         if info.is_manager:
@@ -46,12 +52,13 @@ class ClusterAccess:
         raise NotAManager(ONLY_A_WORKER if info.local_state == "active" else NO_SWARM)
 
     def forget(self) -> None:
-        """Forgets the daemon's last answer, as this node may not be a manager any more."""
+        """Drops the cached information about this node, as the node may no longer be a manager."""
         self._known, self._forgot_at_s = None, self._clock.monotonic()
 
     def _recent(self) -> NodeInfo | None:
-        """The daemon's answer of a moment ago, if this node was a manager then. If it was demoted since, the
-        manager itself refuses."""
+        """Returns the cached information about this node if it is recent and shows a manager, and otherwise None.
+        If the node was demoted since, the manager itself refuses the call.
+        """
         return self._known if self._clock.monotonic() - self._known_since_s < KNOWN_FOR_S else None
 
     async def _ask(self) -> NodeInfo:

@@ -1,4 +1,6 @@
-"""Connections to the local manager, reopened when this node's certificate or address changes."""
+"""Keeps the gateway's connection to the local manager, and reopens it when this node's certificate or address
+changes.
+"""
 
 import os
 from collections.abc import Callable
@@ -10,12 +12,14 @@ from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.proto.control.client import ControlClient
 
-#: Longer than any call to a manager takes.
+#: How long a replaced client stays open, which is longer than any call to a manager takes.
 RETIRE_S = 60.0
 
 
 class ManagerConnector:
-    """Holds one client of the local manager, and replaces it when the certificate was renewed."""
+    """Holds one client of the local manager, and replaces the client when the node's certificate or the manager's
+    address changes.
+    """
 
     def __init__(
         self,
@@ -31,7 +35,9 @@ class ManagerConnector:
         self._retired: list[ControlClient] = []
 
     async def __call__(self, info: NodeInfo) -> ControlClient:
-        """The client for the node and address in ``info``."""
+        """Returns a client of the manager at the address in ``info``. The last client is reused unless that
+        address or the node's certificate has changed.
+        """
         addr = info.manager_addr
         try:
             stat = os.stat(f"{info.certs_dir}/node.crt")

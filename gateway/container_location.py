@@ -8,12 +8,14 @@ from pyswarm.common.types import ContainerStatus, Task
 from pyswarm.gateway.backend import Backend
 from pyswarm.proto.control.client import ControlClient
 
-#: An engine that starts a hundred shells at once answers late.
+#: The timeout for creating an exec instance. An engine that starts a hundred shells at once answers late.
 EXEC_CREATE_TIMEOUT_S = 60.0
 
 
 class ContainerLocation(NamedTuple):
-    """A container as its engine knows it."""
+    """Where a task's container is: the task, the URL of the engine that has the container, and the container's ID
+    or name there.
+    """
 
     task: Task
     engine: str
@@ -21,8 +23,9 @@ class ContainerLocation(NamedTuple):
 
 
 async def locate(backend: Backend, info: NodeInfo, ref: str) -> ContainerLocation | None:
-    """Where the cluster has the container; None if it does not know it. Raises Unavailable when its node cannot be
-    reached."""
+    """Returns where the task's container with the name or ID ``ref`` is, or None if the cluster knows no such
+    container. Raises Unavailable when its node cannot be reached.
+    """
     task = await task_of(await backend.control(info), ref)
     if task is None:
         return None
@@ -30,13 +33,18 @@ async def locate(backend: Backend, info: NodeInfo, ref: str) -> ContainerLocatio
 
 
 async def engine_of(backend: Backend, info: NodeInfo, node_id: str) -> str:
-    """The URL of a node's engine on this host. Raises Unavailable when the node cannot be reached."""
+    """Returns the URL at which this host reaches a node's Docker Engine: the local engine's socket, or a socket
+    that the manager relays to the node. Raises Unavailable when the node cannot be reached.
+    """
     return info.engine if node_id == info.node_id else await (await backend.control(info)).reach_engine(node_id)
 
 
 async def has_execs_elsewhere(backend: Backend) -> bool:
-    """Whether another node may still have an exec instance that only this gateway can find, such as a detached
-    one. Engines forget an instance some minutes after its end."""
+    """Returns whether another node may still have an exec instance that only this gateway can find, such as a
+    detached instance.
+
+    Forgets the instances that it finds to be gone. Engines forget an instance some minutes after its end.
+    """
     for exec_id, node_id in list(backend.execs_elsewhere.items()):
         try:
             engine = await (await backend.control()).reach_engine(node_id)
@@ -51,21 +59,23 @@ async def has_execs_elsewhere(backend: Backend) -> bool:
 
 
 def container_of(task: Task) -> str:
-    """The id of a task's container, or its name until the id is reported."""
+    """Returns the ID of a task's container, or the container's name while its ID is not reported yet."""
     known = task.status.container_status
     return (known.container_id if known else "") or task.container_name
 
 
 async def task_of(control: ControlClient, ref: str) -> Task | None:
-    """The task on a node whose container has this name, or an id that begins so."""
+    """Returns the task whose container has the name ``ref``, or an ID that begins with ``ref``. Returns None if no
+    such task is found, or if the task has no node.
+    """
     try:
         try:
-            # This manager's own store is enough for all but the newest, as containers never move.
+            # This manager's own store suffices for all but the newest tasks, as containers never move.
             task = await control.reading(stale=True).get_task(ref)
         except NotFound:
             task = await control.get_task(ref)
     except (NotFound, InvalidArgument, Leaderless):
         return None
-    # The name of a task is not one of its container: ``docker inspect`` tries all kinds of objects in turn.
+    # A task's own name or ID must not match as a container: ``docker inspect`` tries all kinds of objects in turn.
     found = ref == task.container_name or (task.status.container_status or ContainerStatus()).is_called(ref)
     return task if found and task.node_id else None

@@ -1,4 +1,6 @@
-"""The Docker Engine of this host: requests that the cluster does not serve are streamed to it and back."""
+"""The gateway's client of Docker Engines. It forwards the requests that the cluster does not serve, and sends the
+gateway's own requests.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -25,20 +27,22 @@ _HOP_BY_HOP = frozenset(
 )
 _CHUNK_BYTES = 64 * 1024
 _CONNECT_TIMEOUT_S = 5.0
-#: For the gateway's own requests.
+#: The default timeout for the gateway's own requests.
 _ASK_TIMEOUT_S = 10.0
 _MAX_LINE_BYTES = 4 * 1024 * 1024
 _MAX_ERROR_CHARS = 1000
-#: An engine may be upgraded at any time. Clients that ask for its version get the new one after at most this time.
+#: How long an engine's API versions are cached. An engine may be upgraded at any time, and clients that ask for
+#: its version get the new version after at most this time.
 _VERSIONS_KNOWN_FOR_S = 10.0
 #: How long to wait for an engine that hangs: when its versions were known before, and when they were not.
 _VERSIONS_TIMEOUT_S, _FIRST_VERSIONS_TIMEOUT_S = 0.5, 2.0
-#: Of so many engines the gateway remembers something. Each node that is replaced brings a new one.
+#: The most engines for which the gateway keeps sessions and cached data. Each node that is replaced brings a new
+#: engine.
 MAX_ENGINES = 1000
 
 
 class EngineErrorResponse(PyswarmError):
-    """The engine answered with an error, whose status and text are passed on."""
+    """An error response of a Docker Engine, whose status and message are passed on to the client."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -46,8 +50,11 @@ class EngineErrorResponse(PyswarmError):
 
 
 class EngineProxy:
-    """Connections to engines: that of this host, whose socket the daemon names and may change, and those of other
-    nodes behind sockets of the manager."""
+    """Forwards clients' requests, and sends the gateway's own requests, to Docker Engines.
+
+    Each method takes the engine's ``unix://`` URL. That is the socket of this host's engine, or a socket that the
+    manager relays to another node's engine.
+    """
 
     def __init__(self, clock: Clock | None = None) -> None:
         self._clock = clock or SystemClock()
@@ -63,8 +70,8 @@ class EngineProxy:
                 self._forget(next(iter(self._sessions)))
             path = engine.removeprefix("unix://")
             session = self._sessions[engine] = aiohttp.ClientSession(
-                # One connection per request, as one from before a restart of the engine would fail the next
-                # request.
+                # Each request gets its own connection, as a connection from before a restart of the engine would
+                # fail the next request.
                 connector=aiohttp.UnixConnector(path, limit=0, force_close=True),
                 auto_decompress=False,
                 response_class=LimitedClientResponse,
@@ -80,8 +87,11 @@ class EngineProxy:
         self._asked_until_s.pop(engine, None)
 
     async def spoken(self, engine: str, *, current: bool = False) -> ApiVersions:
-        """The API versions that the engine supports, as last reported. With ``current``, the engine is asked again
-        from time to time."""
+        """Returns the range of API versions that the engine supports, or ``versions.UNKNOWN`` if the engine has
+        not told it.
+
+        The range is cached. With ``current``, the engine is asked again if the cached range is some seconds old.
+        """
         if self._is_to_be_asked(engine, current):
             async with self._asking:
                 if self._is_to_be_asked(engine, current):
@@ -108,17 +118,24 @@ class EngineProxy:
         self._asked_until_s[engine] = self._clock.monotonic() + wait_s
 
     def _heard(self, engine: str, reply: aiohttp.ClientResponse) -> None:
-        """Has the versions asked for again when an answer shows that they changed."""
+        """Drops the engine's cached API versions if the ``Api-Version`` header of its response shows that they
+        have changed.
+        """
         newest, known = reply.headers.get("Api-Version"), self._spoken.get(engine)
         if newest and known is not None and newest != versions.shown(known.newest):
             del self._spoken[engine]
             self._asked_until_s.pop(engine, None)
 
     async def _prefix(self, engine: str, wanted: Api) -> str:
+        """Returns the path prefix, such as ``/v1.41``, of the engine's API version that is nearest to
+        ``wanted``.
+        """
         return f"/v{versions.shown((await self.spoken(engine)).nearest(wanted))}"
 
     async def get_json(self, engine: str, path: str, api: Api = COMMON_API) -> Any:
-        """The JSON that ``GET path`` answers."""
+        """Sends ``GET path`` to the engine, and returns the decoded JSON. Raises the same errors as
+        ``ask_json``.
+        """
         return await self.ask_json(engine, "GET", path, api=api)
 
     async def ask_json(
@@ -131,9 +148,13 @@ class EngineProxy:
         timeout_s: float = _ASK_TIMEOUT_S,
         api: Api = COMMON_API,
     ) -> Any:
-        """The JSON that a request answers; ``body``, if any, is sent as JSON. Raises Unavailable when the engine
-        does not answer, else the engine's own error. The request uses version ``api`` or the nearest that the
-        engine supports."""
+        """Sends a request to the engine, and returns the decoded JSON of its response, or None for an empty
+        response.
+
+        ``body``, if given, is sent as JSON. The request uses the version ``api``, or the nearest version that the
+        engine supports. Raises Unavailable if the engine does not answer, and EngineErrorResponse if it answers
+        with an error.
+        """
         url = URL(f"http://engine{await self._prefix(engine, api)}{path}", encoded=True)
         timeout = aiohttp.ClientTimeout(total=timeout_s)
         data = None if body is None else msgspec.json.encode(body)
@@ -151,7 +172,9 @@ class EngineProxy:
         return msgspec.json.decode(answer) if answer else None
 
     async def lines(self, engine: str, path: str, api: Api = COMMON_API) -> AsyncGenerator[bytes, None]:
-        """The lines of a ``GET path`` whose answer goes on; raises the same errors as ``get_json``."""
+        """Sends ``GET path`` to the engine, and yields the lines of its streamed response as they arrive. Raises
+        the same errors as ``ask_json``.
+        """
         url = URL(f"http://engine{await self._prefix(engine, api)}{path}", encoded=True)
         rest = b""
         try:
@@ -178,11 +201,18 @@ class EngineProxy:
         try_other_nodes: bool = False,
         rewrite: Callable[[bytes], Awaitable[bytes]] | None = None,
     ) -> web.StreamResponse:
-        """Passes the request on (with ``body`` if it was read already) and streams the answer back. The API
-        version is only changed when the engine does not support it. When ``limit`` raises TimeoutError, the answer
-        ends there. ``path`` replaces the request's own. With ``try_other_nodes``, the answer that there is no such
-        object is raised as EngineErrorResponse, so that the caller can look for it elsewhere. ``rewrite`` changes
-        the whole body of a successful answer."""
+        """Forwards a client's request to an engine, and streams the response back.
+
+        The request's API version is changed only if the engine does not support it. Raises Unavailable if the
+        engine does not answer.
+
+        - ``body`` is the request's body, if it was already read.
+        - ``limit`` ends the response early by raising TimeoutError.
+        - ``path`` replaces the request's path and query.
+        - With ``try_other_nodes``, a 404 is raised as EngineErrorResponse, so that the caller can look for the
+          object elsewhere.
+        - ``rewrite`` transforms the whole body of a response with status 200.
+        """
         asked, rest = versions.split(request.raw_path)
         rest = path or rest
         path = await self._prefix(engine, asked or versions.NEWEST_API) + rest
@@ -253,6 +283,7 @@ class EngineProxy:
 async def _rewritten(
     engine: str, reply: aiohttp.ClientResponse, rewrite: Callable[[bytes], Awaitable[bytes]]
 ) -> web.Response:
+    """Reads the engine's whole response, and returns it with its body transformed by ``rewrite``."""
     try:
         body = await reply.read()
     except (aiohttp.ClientError, OSError) as exc:
@@ -262,7 +293,7 @@ async def _rewritten(
 
 
 def _refusal(status: int, answer: bytes) -> EngineErrorResponse:
-    """The error in an engine's answer."""
+    """Returns the exception for an engine's error response, with the message from the response's body."""
     try:
         decoded = msgspec.json.decode(answer) if answer else None
     except msgspec.DecodeError:

@@ -1,4 +1,6 @@
-"""The networks of this host's engine, some of which are the bridges of cluster networks."""
+"""Lists the networks of this host's engine, and recognizes the bridges among them that stand for cluster
+networks.
+"""
 
 from typing import Any
 
@@ -8,7 +10,9 @@ from pyswarm.gateway.versions import COMMON_API, Api
 
 
 def standing_for(local: dict[str, Any]) -> str:
-    """The id of the cluster network that an engine's network stands for, or empty."""
+    """Returns the ID of the cluster network for which the engine's network ``local`` is the bridge, or an empty
+    text if it is no such bridge.
+    """
     return cluster_network_of(local.get("Labels") or {})
 
 

@@ -1,8 +1,8 @@
-"""Raw streams between client and engine: attach, exec and the sessions of a build.
+"""Relays raw streams between a client and an engine: attach, exec and the sessions of a build.
 
-The engine takes such a connection over ("hijacks" it): after its first answer there is no more HTTP, only bytes in
-both directions, each of which ends separately. ``docker run -i`` relies on that: its standard input ends long
-before the output does. Clients wait for the first answer before they send anything; the HTTP server would have
+The engine takes such a connection over ("hijacks" it): after its first response there is no more HTTP, only bytes
+in both directions, each of which ends separately. ``docker run -i`` relies on that: its standard input ends long
+before the output does. Clients wait for the first response before they send anything; the HTTP server would have
 taken earlier data for the next request.
 """
 
@@ -31,26 +31,32 @@ _LINGER_S = 2.0
 
 
 def is_stream(request: web.Request) -> bool:
-    """Whether the engine may take this request's connection over."""
+    """Returns whether the request is for attach, exec or a build session, for which the engine may turn the
+    connection into a raw stream.
+    """
     return _STREAMS.match(request.path) is not None
 
 
 class HijackedResponse(web.StreamResponse):
-    """Stands for an answer that was sent without the HTTP server."""
+    """A placeholder response that sends nothing. A handler returns it after it has written to the connection
+    directly, bypassing the HTTP server.
+    """
 
     def __init__(self) -> None:
         super().__init__()
         self.force_close()
 
     async def prepare(self, request: web.BaseRequest) -> None:
-        """Sends nothing."""
+        """Does nothing, as the engine's own headers were already sent over the hijacked connection."""
 
     async def write_eof(self, data: bytes | bytearray | memoryview = b"") -> None:
-        """Sends nothing."""
+        """Does nothing, as the hijacked connection has already ended."""
 
 
 class _End(asyncio.Protocol):
-    """One end of a tunnel. What arrives here is sent to the other end, as fast as that takes it."""
+    """One of the two connections of a tunnel between a client and an engine. It passes received data on to the
+    other connection, with flow control.
+    """
 
     def __init__(self, closed: asyncio.Event) -> None:
         self.transport: asyncio.Transport | None = None
@@ -68,7 +74,7 @@ class _End(asyncio.Protocol):
             self.other.write(data)
 
     def write(self, data: bytes) -> None:
-        """Sends data to this end."""
+        """Sends data to this connection's peer, unless the connection is closing."""
         if self.transport is not None and not self.transport.is_closing():
             self.transport.write(data)
 
@@ -81,7 +87,9 @@ class _End(asyncio.Protocol):
             self.other.read(True)
 
     def read(self, on: bool) -> None:
-        """Reads from this end, or stops: then data stays in the kernel, which slows the sender down."""
+        """Resumes or pauses reading from this connection. While it is paused, data stays in the kernel, which
+        slows the sender down.
+        """
         if self.transport is None or self.transport.is_closing() or self.transport.is_reading() is on:
             return
         if on:
@@ -101,8 +109,9 @@ class _End(asyncio.Protocol):
         return True
 
     def _await_hangup(self) -> bool:
-        """Whether the peer has closed its socket, rather than only finished sending. If it does so later, the
-        connection is aborted then."""
+        """Returns whether the peer has closed its socket, rather than only finished sending. It also starts to
+        watch the socket, and aborts the connection if the peer closes it later.
+        """
         if self.transport is None:
             return True
         self._hangup = Hangup(self.transport.get_extra_info("socket"), self._hung_up)
@@ -118,14 +127,14 @@ class _End(asyncio.Protocol):
             self._hangup.stop()
 
     def end(self) -> None:
-        """Tells this end that nothing more will be sent to it."""
+        """Half-closes this connection, which tells its peer that no more data will be sent."""
         if self.transport is not None and not self.transport.is_closing():
             # The peer may have vanished meanwhile; connection_lost reports that.
             with suppress(OSError):
                 self.transport.write_eof()
 
     def finish(self) -> None:
-        """Sends what is left and closes, as the other end is gone."""
+        """Sends the buffered data and closes this connection, because the tunnel's other connection has ended."""
         if self.transport is not None:
             self.transport.close()
 
@@ -139,7 +148,9 @@ class _End(asyncio.Protocol):
 
 
 class _ClientEnd(_End):
-    """The client's end, taken over from the HTTP server, which must still learn when the connection ends."""
+    """The tunnel's connection to the client. It is taken over from the HTTP server, which is still told when the
+    connection ends.
+    """
 
     def __init__(self, closed: asyncio.Event, server: asyncio.Protocol) -> None:
         super().__init__(closed)
@@ -162,7 +173,9 @@ class _ClientEnd(_End):
 
 
 class _EngineEnd(_End):
-    """The engine's end. Its data is kept until it is known whether the engine takes the connection over."""
+    """The tunnel's connection to the engine. It buffers the engine's data until it is known whether the engine
+    hijacks the connection.
+    """
 
     def __init__(self, closed: asyncio.Event) -> None:
         super().__init__(closed)
@@ -188,13 +201,17 @@ class _EngineEnd(_End):
         super().connection_lost(exc)
 
     async def head(self) -> bytes:
-        """Waits for status line and headers, and returns them; they also stay in the kept data."""
+        """Waits for the status line and headers of the engine's response, and returns them. They also stay in the
+        buffer.
+        """
         while (end := self._kept.find(b"\r\n\r\n")) < 0:
             await self._more()
         return bytes(self._kept[: end + 4])
 
     async def everything(self) -> bytes:
-        """Waits until the engine closes the connection, and returns all its data."""
+        """Half-closes the connection, waits until the engine closes it, and returns all data that the engine has
+        sent.
+        """
         self.end()
         while not self.ended:
             await self._more()
@@ -207,22 +224,27 @@ class _EngineEnd(_End):
         await self._changed.wait()
 
     def join(self, client: "_ClientEnd") -> None:
-        """Connects both ends, and sends the kept data first."""
+        """Links this connection with the client's, so that data flows between them. The buffered data is sent to
+        the client first.
+        """
         self.other, client.other = client, self
         client.write(bytes(self._kept))
         self._kept.clear()
         if self.transport is None:
             client.finish()
         elif self.ended:
-            # Repeated, as the client's end was not connected the first time.
+            # The end of the stream is handled again, as the client was not linked when it arrived.
             self.eof_received()
         else:
             self.read(True)
 
 
 async def forward(request: web.Request, socket_path: str, path: str) -> web.StreamResponse:
-    """Lets the engine answer. If it takes the connection over, passes bytes in both directions until both have
-    ended. Raises OSError or TimeoutError when the engine cannot be reached."""
+    """Forwards a request for a raw stream to the engine at ``socket_path``.
+
+    If the engine hijacks the connection, relays bytes in both directions until both have ended. Otherwise returns
+    the engine's ordinary response. Raises OSError or TimeoutError when the engine cannot be reached.
+    """
     body = await request.read()
     closed = asyncio.Event()
     engine = _EngineEnd(closed)
@@ -271,18 +293,20 @@ def _is_hijacked(head: bytes) -> bool:
 
 
 class _BufferedSocket:
-    """Lets ``http.client`` parse an answer from memory."""
+    """A stand-in for a socket, from which ``http.client`` can parse a response that is already in memory."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
 
     def makefile(self, _mode: str) -> io.BytesIO:
-        """The answer as a file."""
+        """Returns the response's bytes as a file object."""
         return io.BytesIO(self._data)
 
 
 def _as_response(request: web.Request, said: bytes) -> web.Response:
-    """Converts an answer without hijacking, which is mostly an error."""
+    """Parses the raw bytes of an engine's ordinary HTTP response, which is mostly an error, into a response for
+    the client.
+    """
     try:
         answer = http.client.HTTPResponse(_BufferedSocket(said), method=request.method)  # type: ignore[arg-type]
         answer.begin()

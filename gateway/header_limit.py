@@ -13,8 +13,8 @@ from aiohttp.streams import EMPTY_PAYLOAD
 from pyswarm.common.docker.raw_errors import raw_error
 from pyswarm.common.runtime.http_runner import LimitedConnection, LimitedServer
 
-#: The engine's limit too: builds have their arguments in the path, and credentials of all registries in one
-#: header.
+#: The limit for a request's whole header, which is the engine's limit too. Builds have their arguments in the
+#: path, and the credentials of all registries in one header.
 MAX_HEADER_BYTES: Final = 1024 * 1024
 #: How long a refused client may go on sending. If the connection were closed at once, it would lose the answer.
 _LINGER_S = 2.0
@@ -25,8 +25,11 @@ _REFUSAL = raw_error(
 
 
 class HeaderLimitConnection(LimitedConnection):
-    """Answers a header beyond the limit with 431. Counts the bytes that have yielded neither a request nor a part
-    of its body. These are a header, or the trailer of a chunked body."""
+    """An HTTP server connection that answers with status 431 when a request's header exceeds ``MAX_HEADER_BYTES``.
+
+    It counts the received bytes that have yielded neither a request nor a part of a body. Such bytes are a header,
+    or the trailer of a chunked body.
+    """
 
     def __init__(self, server: LimitedServer, **options: Any) -> None:
         super().__init__(server, max_line_size=MAX_HEADER_BYTES, max_field_size=MAX_HEADER_BYTES, **options)

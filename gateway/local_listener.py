@@ -1,4 +1,4 @@
-"""Accepts connections on the unix sockets that the daemon holds, and finds out when nobody uses them."""
+"""Accepts connections on the Unix sockets that the daemon holds, and detects when the gateway is idle."""
 
 import asyncio
 import socket
@@ -8,12 +8,14 @@ from aiohttp import web
 
 from pyswarm.common.system.listener import BACKLOG
 
-#: How often within the idle time open connections are looked for.
+#: How many times per idle timeout the listener checks for open connections.
 _CHECKS = 8
 
 
 class LocalListener:
-    """Passes connections to ``api``. Once it is closed, they wait in the sockets for the next gateway."""
+    """Accepts connections on the gateway's Unix sockets, and passes them to the HTTP server ``api``. Once the
+    listener is closed, new connections wait in the sockets for the next gateway process.
+    """
 
     def __init__(self, api: web.Server) -> None:
         self._api = api
@@ -22,18 +24,20 @@ class LocalListener:
         self._used_at_s = self._loop.time()
 
     async def start(self, fds: Sequence[int]) -> None:
-        """Accepts on these listening sockets."""
+        """Starts to accept connections on the listening sockets with the file descriptors ``fds``."""
         for fd in fds:
             listening = socket.socket(fileno=fd)
             self._servers.append(await self._loop.create_server(self._accepted, sock=listening, backlog=BACKLOG))
 
     def close(self) -> None:
-        """Accepts no more connections. Those that are open stay."""
+        """Stops accepting connections. Open connections stay open."""
         for server in self._servers:
             server.close()
 
     async def close_when_idle(self, idle_s: float, may_end: Callable[[], Awaitable[bool]]) -> None:
-        """Closes once there was no connection for ``idle_s`` and ``may_end`` agrees. None is open then."""
+        """Waits until there has been no connection for ``idle_s`` and ``may_end`` returns True, and then stops
+        accepting connections. No connection is open at that moment.
+        """
         while True:
             await asyncio.sleep(idle_s / _CHECKS)
             # Nothing is awaited between the last check and the close, so no connection is accepted in between.
@@ -42,7 +46,7 @@ class LocalListener:
                 return
 
     def is_idle(self, idle_s: float) -> bool:
-        """Whether there was no connection for ``idle_s``."""
+        """Returns whether there has been no connection for ``idle_s``."""
         if self._api.connections:
             self._used_at_s = self._loop.time()
         return self._loop.time() - self._used_at_s >= idle_s

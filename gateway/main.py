@@ -43,7 +43,9 @@ async def serve(
     parent_pipe: int,
     tcp: Sequence[str],
 ) -> int:
-    """Serves the API until told to stop, the daemon is gone, or it is idle. Returns the exit code."""
+    """Serves the API until a signal arrives, the daemon is gone, or the gateway is idle. Returns the process's
+    exit code.
+    """
     stop = asyncio.Event()
     collect_regularly()
     loop = asyncio.get_running_loop()
@@ -101,7 +103,7 @@ async def serve(
 
 
 def main() -> None:
-    """Entry point."""
+    """Parses the command line, runs the gateway, and exits with its exit code."""
     parser = argparse.ArgumentParser(prog="pyswarm.gateway", description="Docker's HTTP API for one pyswarm node.")
     parser.add_argument("--listen-fds", required=True, nargs="+", type=int, metavar="FD", help="listening sockets")
     parser.add_argument("--idle-s", required=True, type=float, help="end after so long without a connection")

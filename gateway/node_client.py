@@ -1,4 +1,4 @@
-"""``NodeControl`` over the daemon's unix socket."""
+"""The gateway's gRPC client of the daemon's service ``NodeControl``, over the daemon's Unix socket."""
 
 from collections.abc import AsyncIterator
 
@@ -14,11 +14,13 @@ from pyswarm.proto.errors import answered, error_from_rpc
 from pyswarm.proto.v1 import node_pb2, node_pb2_grpc
 
 INFO_TIMEOUT_S = 5.0
-#: Joining waits for other hosts, with limits of its own whose errors name the host; this one only ends a hang.
+#: The timeout for a change of the membership. It only ends a hang: joining has its own timeouts, whose errors name
+#: the host that does not answer.
 CHANGE_TIMEOUT_S = 180.0
-#: The node has limits of its own here as well.
+#: The timeout for attaching a container to a network. The daemon has its own timeouts for this too.
 ATTACH_TIMEOUT_S = 45.0
-#: Removing many large images takes long. The node limits each of its steps.
+#: The timeout for removing images, which takes long if they are many and large. The daemon limits each of its
+#: steps.
 IMAGES_TIMEOUT_S = 3600.0
 #: The size of the pieces of a backup, which can be longer than a message may be.
 PIECE_BYTES = 1024 * 1024
@@ -40,7 +42,7 @@ class NodeClient:
         self._stub = node_pb2_grpc.NodeControlStub(self._channel)
 
     async def info(self) -> NodeInfo:
-        """The present state of this node."""
+        """Returns this node's current state, role and addresses."""
         try:
             reply = await self._stub.Info(node_pb2.NodeInfoRequest(), timeout=INFO_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
@@ -82,7 +84,7 @@ class NodeClient:
         return str(reply.node_id)
 
     async def restore(self, backup: bytes, options: InitOptions) -> str:
-        """Starts a swarm from a backup; returns the node's id."""
+        """Restores a swarm from a backup, with this node as its only manager. Returns the node's ID."""
 
         async def pieces() -> AsyncIterator[node_pb2.RestoreRequest]:
             yield node_pb2.RestoreRequest(
@@ -102,7 +104,7 @@ class NodeClient:
         return str(reply.node_id)
 
     async def join(self, options: JoinOptions) -> NodeInfo:
-        """Joins the cluster the token belongs to."""
+        """Joins the cluster that the token belongs to, and returns the node's new state."""
         request = node_pb2.JoinRequest(
             remote_addrs=options.remote_addrs,
             token=options.token,
@@ -118,7 +120,9 @@ class NodeClient:
         return await self.info()
 
     async def advertise(self, addr: str) -> str:
-        """Lets other nodes reach this node's manager at another address; returns it."""
+        """Changes the address at which other nodes reach this node's manager to ``addr``, or to the host's current
+        address if ``addr`` is empty. Returns the new address.
+        """
         try:
             reply = await self._stub.Advertise(node_pb2.AdvertiseRequest(addr=addr), timeout=CHANGE_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
@@ -134,14 +138,14 @@ class NodeClient:
         return tuple(reply.warnings)
 
     async def unlock(self, key: str) -> None:
-        """Opens this host's manager with the unlock key."""
+        """Unlocks this host's manager with the swarm's unlock key."""
         try:
             await self._stub.Unlock(node_pb2.UnlockRequest(key=key), timeout=CHANGE_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
             raise _translated(exc) from exc
 
     async def network_map(self, ref: str) -> NetworkMap:
-        """The names and hosts behind the addresses of a network, as this host knows them."""
+        """Returns the names and hosts behind the addresses of a network, as far as this host knows them."""
         try:
             reply = await self._stub.NetworkMap(node_pb2.NetworkMapRequest(ref=ref), timeout=INFO_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
@@ -149,7 +153,9 @@ class NodeClient:
         return msgspec.msgpack.decode(reply.map, type=NetworkMap)
 
     async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
-        """Prunes this host's images; returns None if services need none of them."""
+        """Prunes this host's images, but spares the images that services need. Returns None and prunes nothing if
+        services need none, so that the caller leaves the pruning to the engine.
+        """
         request = node_pb2.PruneHostImagesRequest(filter=msgspec.msgpack.encode(wanted))
         try:
             reply = await self._stub.PruneImages(request, timeout=IMAGES_TIMEOUT_S)
@@ -159,7 +165,7 @@ class NodeClient:
         return pruned
 
     async def check_image_removal(self, ref: str) -> RemovalCheck:
-        """Says whether an image may be removed from this host."""
+        """Returns whether services need the image ``ref``, which must then not be removed from this host."""
         try:
             reply = await self._stub.CheckImageRemoval(
                 node_pb2.ImageRemovalRequest(ref=ref), timeout=IMAGES_TIMEOUT_S
@@ -205,6 +211,7 @@ class NodeClient:
 
 
 def _translated(exc: grpc.aio.AioRpcError) -> PyswarmError:
+    """Returns the daemon's own error for a failed call, or Unavailable if the daemon did not answer."""
     if answered(exc):
         return error_from_rpc(exc)
     return Unavailable(f"pyswarmd on this host does not answer: {exc.details() or exc.code().name}")

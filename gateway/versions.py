@@ -1,8 +1,10 @@
-"""Versions of Docker's API: which ones clients are offered, and which one is used with the engine. Pure.
+"""Negotiates versions of Docker's API: which versions clients are offered, and which version is used with the
+engine. Pure.
 
-Clients may use any version from the oldest up to the newest of this host's engine. Engines support fewer old ones:
-a request in one of those is passed on in the oldest version that the engine supports. A path without a version
-means the newest.
+- Clients may use any version from ``OLDEST_API`` up to the newest version of this host's engine, but at most
+  ``NEWEST_API``.
+- A request in a version that is too old for the engine is passed on in the engine's oldest version.
+- A path without a version means the newest version.
 """
 
 import re
@@ -14,21 +16,23 @@ Api = tuple[int, int]
 OLDEST_API: Api = (1, 24)
 #: The newest version whose changes were taken into account here. Later ones may change the meaning of a request.
 NEWEST_API: Api = (1, 55)
-#: The gateway's own requests mean the same in this version, which engines support from 20.10 on, and in later
-#: ones.
+#: The version for the gateway's own requests. Engines support it from 20.10 on, and the requests mean the same in
+#: later versions.
 COMMON_API: Api = (1, 41)
 
 _VERSIONED = re.compile(r"^/v([0-9]{1,9})\.([0-9]{1,9})(?=/)")
 
 
 class ApiVersions(NamedTuple):
-    """The versions that an engine supports."""
+    """The range of API versions that a Docker Engine supports."""
 
     oldest: Api
     newest: Api
 
     def nearest(self, wanted: Api) -> Api:
-        """``wanted``, or the nearest version that the engine supports."""
+        """Returns ``wanted`` if the engine supports it, and otherwise the nearest version that the engine
+        supports.
+        """
         return max(self.oldest, min(self.newest, wanted))
 
     @property
@@ -37,7 +41,7 @@ class ApiVersions(NamedTuple):
         return min(self.newest, NEWEST_API)
 
 
-#: Assumed of an engine that has not answered yet.
+#: The versions that are assumed for an engine that has not answered yet.
 UNKNOWN = ApiVersions(COMMON_API, COMMON_API)
 
 
@@ -53,13 +57,17 @@ def shown(api: Api) -> str:
 
 
 def split(path: str) -> tuple[Api | None, str]:
-    """The version in a path, or None, and the rest of the path."""
+    """Splits a request's path into its API version, or None if it has no version prefix, and the rest of the
+    path.
+    """
     match = _VERSIONED.match(path)
     return ((int(match[1]), int(match[2])), path[match.end() :]) if match else (None, path)
 
 
 def refusal(asked: Api, newest: Api) -> str:
-    """Docker's error for a client whose version is not supported; empty if it is."""
+    """Returns Docker's error message if the API version ``asked`` is too new or too old, and otherwise an empty
+    text.
+    """
     if asked > newest:
         return f"client version {shown(asked)} is too new. Maximum supported API version is {shown(newest)}"
     if asked < OLDEST_API:

@@ -1,1 +1,1 @@
-"""Who sends a request, and what that caller may do."""
+"""Authenticates the senders of requests, and decides what each caller may do."""

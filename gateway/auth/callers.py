@@ -16,14 +16,17 @@ _CREDENTIALS = struct.Struct("3i")  # pid, uid, gid
 
 
 class Callers:
-    """Knows the origin of each connection of the API."""
+    """Tracks the origin of each connection to the API: who has connected, and from where."""
 
     def __init__(self) -> None:
         self._let_in: WeakKeyDictionary[asyncio.BaseTransport, Origin] = WeakKeyDictionary()
 
     def origin_of(self, request: web.Request) -> Origin:
-        """Who sent the request, and from where. Raises PermissionDenied when that cannot be told any more, as
-        callers from this host have no limits."""
+        """Returns who sent the request, and from where.
+
+        Raises PermissionDenied if that can no longer be determined. An unknown caller must not pass for a local
+        caller, who has all rights.
+        """
         transport = request.transport
         if transport is None:
             raise PermissionDenied("the connection of this request has ended")
@@ -32,7 +35,9 @@ class Callers:
     async def let_in(
         self, server: web.Server, origin: Origin
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """A new connection to ``server``, the API, whose requests come from ``origin``."""
+        """Opens an in-process connection to ``server``, the API, whose requests are attributed to ``origin``.
+        Returns the client's end of the connection.
+        """
         ours, theirs = socket.socketpair()
         for end in (ours, theirs):
             end.setblocking(False)
@@ -42,9 +47,12 @@ class Callers:
 
 
 def _local(transport: asyncio.BaseTransport) -> Origin:
+    """Returns the origin of a connection on a Unix socket, from its peer credentials. Raises PermissionDenied for
+    a socket without a name.
+    """
     path = transport.get_extra_info("sockname")
     if not path:
-        # Only the pairs of ``let_in`` have no name.
+        # Only the socket pairs of ``let_in`` have no name.
         raise PermissionDenied("cannot identify the user of this connection")
     _, uid, _ = _CREDENTIALS.unpack(
         transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
@@ -54,7 +62,9 @@ def _local(transport: asyncio.BaseTransport) -> Origin:
 
 @lru_cache(maxsize=1024)
 def _called(uid: int) -> str:
-    """``uid 0 (root)``. A user of a container may have no name here."""
+    """Returns a local user's label, such as ``uid 0 (root)``. The name is left out if this host has none for the
+    uid, as may happen for a container's user.
+    """
     try:
         return f"uid {uid} ({pwd.getpwuid(uid).pw_name})"
     except KeyError:

@@ -19,14 +19,18 @@ from pyswarm.common.types.user import ROLES
 log = get_logger("gateway")
 
 CHECK_INTERVAL_S = 1.0
-#: Lets short requests finish: an admin who renews their own certificate must still receive the new one.
+#: The delay before a revoked request is aborted. It lets short requests finish: an admin who renews their own
+#: certificate must still receive the new certificate.
 GRACE_S = 1.0
-#: Streams outlast a restart of the manager, as in a CA rotation, but do not go on unchecked for good.
+#: How long requests may go on while the user's rights cannot be checked. Streams must outlast a restart of the
+#: manager, as in a CA rotation, but must not go on unchecked forever.
 MAX_UNCHECKED_S = 60.0
 
 
 def lost_rights(before: User, now: User) -> bool:
-    """Whether a user could do something ``before`` that they cannot do ``now``."""
+    """Returns whether the user record ``before`` allowed anything that the record ``now`` does not: a higher role,
+    other stacks, or further permissions.
+    """
     if now.role == "admin":
         return False
     fewer_stacks = bool(now.stacks) and not (before.stacks and set(before.stacks) <= set(now.stacks))
@@ -35,25 +39,31 @@ def lost_rights(before: User, now: User) -> bool:
 
 
 class _OpenRequest(NamedTuple):
-    """A request under way: the rights with which it began, and its connection."""
+    """A request in progress: the user's rights when it began, and its connection."""
 
     user: User
     transport: asyncio.Transport
 
 
 class Revocations:
-    """``caller`` returns the user of the present request as the manager knows them now."""
+    """Aborts a user's open requests when the user is removed, gets a new certificate or loses rights.
+
+    ``caller`` asks the manager for the current record of the user who sent the present request.
+    """
 
     def __init__(self, caller: Callable[[], Awaitable[User]], tasks: TaskGroupOwner, clock: Clock) -> None:
         self._caller = caller
         self._tasks = tasks
         self._clock = clock
-        #: By certificate. One task checks each, and removes it when no request is left.
+        #: The open requests by the user's certificate. One task checks each certificate, and removes its entry
+        #: when no request is left.
         self._open: dict[str, dict[object, _OpenRequest]] = {}
 
     @contextmanager
     def watching(self, user: User, transport: asyncio.Transport) -> Iterator[None]:
-        """Aborts ``transport``, which cancels its request, if the user loses rights meanwhile."""
+        """Watches a request of ``user`` for the duration of the block. If the user loses rights meanwhile,
+        ``transport`` is aborted, which cancels the request.
+        """
         requests = self._open.get(user.certificate)
         if requests is None:
             requests = self._open[user.certificate] = {}
@@ -67,6 +77,9 @@ class Revocations:
             del requests[key]
 
     async def _watch(self, certificate: str, requests: dict[object, _OpenRequest]) -> None:
+        """Polls the rights of a certificate's user while the user has open requests, and aborts each request that
+        began with rights that are gone.
+        """
         checked_at_s = self._clock.monotonic()
         try:
             while requests:

@@ -1,7 +1,12 @@
-"""Which role of the swarm's users a request needs. Callers on this host's sockets have no limits.
+"""Checks that a user's role suffices for a request to the gateway.
 
-These rules keep users away from the host and its engine. What they may change in the swarm, and of whose, is
-decided by the managers (``manager.access.users``).
+- Callers on this host's Unix sockets, and clients of the administrator's own CA, may do everything.
+- Each route names the lowest role that may call it: viewer, operator or admin.
+- Only admins may use a host's Docker Engine, because that is like being root on the host.
+- As an exception, operators may have the engine look up an image in a registry.
+
+These rules keep users away from the host and its engine. The managers decide what a user may change in the swarm,
+and in which stacks (``manager.access.users``).
 """
 
 import re
@@ -12,18 +17,20 @@ from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.types import User
 from pyswarm.common.types.user import ROLES
 
-#: Clients ask the engine which version an image's tag means before they create a service.
+#: The path at which clients have the engine look up the digest of an image's tag, before they create a service.
 _OF_REGISTRY = re.compile(r"/distribution/(?!.*\.\.)(?:[\w.:@-]+/)+json$")
-#: The user who sends a request; absent for a caller without limits.
+#: The key for the user who sent a request. It is absent for a caller with all rights, such as a local caller.
 USER = web.RequestKey[User]("user", User)
 
 
 class RoleRefused(PermissionDenied):
-    """The gateway itself refuses a request, so no manager has seen and audited it."""
+    """The error for a request that the gateway itself refuses for the user's rights. No manager has seen such a
+    request, so the gateway must add it to the audit trail.
+    """
 
 
 def require_role(request: web.Request, least: str) -> None:
-    """Raises PermissionDenied unless the caller has the role ``least`` or a higher one."""
+    """Raises RoleRefused if the caller is a user whose role is lower than ``least``."""
     user = request.get(USER)
     if user is None:
         return
@@ -32,13 +39,17 @@ def require_role(request: web.Request, least: str) -> None:
 
 
 def may_use_engine(request: web.Request) -> bool:
-    """Whether the caller may use this host's engine, as that is like being root there."""
+    """Returns whether the caller may use this host's Docker Engine. Only admins and callers with all rights may,
+    as that is like being root on the host.
+    """
     user = request.get(USER)
     return user is None or user.role == "admin"
 
 
 def require_engine_rights(request: web.Request) -> None:
-    """Raises PermissionDenied unless the engine may answer a request."""
+    """Raises RoleRefused unless the caller may have this request forwarded to the Docker Engine. Admins may send
+    any request, and operators only the lookup of an image in a registry.
+    """
     user = request.get(USER)
     if user is None or may_use_engine(request):
         return

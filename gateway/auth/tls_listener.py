@@ -1,7 +1,7 @@
-"""The API over TCP: accepts clients with a certificate, and connects them to the API.
+"""Serves the API over TCP: accepts TLS clients with a certificate, and relays their data to the API.
 
-The data is passed on unread. So everything works as on the socket, including the raw streams of ``docker run -i``,
-whose directions end separately; asyncio's own TLS would close both with the first.
+The data is passed on unparsed. So everything works as on the Unix socket, including the raw streams of ``docker
+run -i``, whose directions end separately. asyncio's own TLS would close both directions as soon as one ends.
 """
 
 import asyncio
@@ -25,15 +25,16 @@ from pyswarm.common.system.text_files import is_utf16
 log = get_logger("gateway")
 
 HANDSHAKE_LIMIT_S = 10.0
-#: Anybody may connect, so those who have not shown a certificate yet count as well, and make room for others.
+#: The limit of open TCP connections. Anybody may connect, so connections that have shown no certificate yet count
+#: too, and are dropped to make room for new connections.
 MAX_CONNECTIONS = CONNECTIONS.total
 RETRY_S = 5.0
 _PIECE_BYTES = 64 * 1024
 #: How long a client may take to close after its answer is complete. If the connection is closed while the client
 #: still sends, it may lose the end of the answer.
 _LINGER_S = 2.0
-#: While nothing is sent, a client that has vanished, such as a laptop that sleeps, is noticed after two minutes.
-#: Otherwise a quiet stream of events or logs would be kept for it for good.
+#: TCP keepalive options, which detect a vanished client, such as a sleeping laptop, after two minutes of silence.
+#: Otherwise a quiet stream of events or logs would stay open forever.
 _KEEPALIVE = (
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
     (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 60),
@@ -46,20 +47,28 @@ Connect = Callable[[Origin], Awaitable[tuple[asyncio.StreamReader, asyncio.Strea
 
 
 class ClientAuth(Protocol):
-    """Decides with which certificates clients are let in."""
+    """A way to authenticate TLS clients: it provides the server's TLS context, and identifies a client by its
+    certificate.
+    """
 
     async def context(self, addr: str) -> ssl.SSLContext:
-        """What to show to a client that has connected to this address, and to ask of it. Raises PyswarmError when
-        nobody can be let in."""
+        """Returns the TLS context for a client that has connected to the local address ``addr``: the server's
+        certificate, and the CA that clients' certificates must have. Raises PyswarmError when no client can be
+        admitted.
+        """
         ...
 
     def origin(self, certificate: bytes, name: str, source: str) -> Origin:
-        """Who has shown this certificate, DER, with this name in it."""
+        """Returns the identity of a client at ``source`` that has presented ``certificate`` (DER) with the common
+        name ``name``.
+        """
         ...
 
 
 class TLSFiles(NamedTuple):
-    """PEM files: the CA of the clients' certificates, and the server's own certificate and key."""
+    """The paths of three PEM files: the CA of the clients' certificates, and the server's own certificate and
+    key.
+    """
 
     ca: str
     certificate: str
@@ -67,8 +76,9 @@ class TLSFiles(NamedTuple):
 
 
 def server_context(files: TLSFiles) -> ssl.SSLContext:
-    """Accepts only clients with a certificate of that CA. Raises InvalidArgument, naming the file that is
-    wrong."""
+    """Returns a TLS server context that accepts only clients with a certificate of the CA in ``files``. Raises
+    InvalidArgument, which names the file that is wrong.
+    """
     for path in files:
         try:
             if is_utf16(Path(path).read_bytes()):
@@ -96,7 +106,8 @@ def server_context(files: TLSFiles) -> ssl.SSLContext:
 
 
 class OwnAuthority:
-    """Lets in whoever has a certificate of the administrator's own authority, without limits.
+    """Authenticates TLS clients by the administrator's own CA (``--tlscacert``), and gives each of them all
+    rights.
 
     The files are read for each client, so that certificates can be renewed at any time.
     """
@@ -105,16 +116,22 @@ class OwnAuthority:
         self._files = files
 
     async def context(self, _addr: str) -> ssl.SSLContext:
-        """Raises InvalidArgument, naming the file that is wrong."""
+        """Returns a TLS server context that is freshly loaded from the files. Raises InvalidArgument, which names
+        the file that is wrong.
+        """
         return server_context(self._files)
 
     def origin(self, _certificate: bytes, name: str, source: str) -> Origin:
-        """The name is for the audit trail only."""
+        """Returns the identity of a client with all rights. The certificate's ``name`` only labels the client, as
+        in the audit trail.
+        """
         return Origin(f"certificate {name}", source)
 
 
 class TLSListener:
-    """Listens on ``host:port`` on behalf of the API, to which ``connect`` opens a connection for a client."""
+    """Accepts TLS clients on ``host:port``, and relays each client's data to the API over a connection that
+    ``connect`` opens.
+    """
 
     def __init__(self, host: str, port: int, client_auth: ClientAuth, connect: Connect) -> None:
         self._host, self._port = host, port
@@ -126,7 +143,9 @@ class TLSListener:
         self._connections = Quota(CONNECTIONS)
 
     async def start(self) -> None:
-        """Listens, or keeps trying: the unix socket is served even if the port cannot be."""
+        """Starts to listen. If the port is unavailable, logs that and retries in the background, so that the Unix
+        socket is served anyway.
+        """
         if reason := await self._listen():
             where = f"{self._host}:{self._port}"
             log.error("the API is not served over TCP yet", addr=where, reason=reason)
@@ -148,7 +167,7 @@ class TLSListener:
         """Starts to listen; returns why that failed, or an empty string."""
         try:
             self._server = await asyncio.start_server(self._enter, self._host, self._port, reuse_address=True)
-            for sock in self._server.sockets:  # accepted connections inherit it
+            for sock in self._server.sockets:  # Accepted connections inherit these options.
                 for level, option, value in _KEEPALIVE:
                     sock.setsockopt(level, option, value)
         except OSError as exc:
@@ -163,6 +182,7 @@ class TLSListener:
             task.add_done_callback(lambda _task: self._open.release(writer))
 
     async def _lead(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str) -> None:
+        """Serves one connection: does the TLS handshake, identifies the client, and relays its data to the API."""
         try:
             async with asyncio.timeout(HANDSHAKE_LIMIT_S):
                 here, *_ = writer.get_extra_info("sockname")
@@ -182,7 +202,7 @@ class TLSListener:
 
 
 class _TLSConnection:
-    """TLS over a plain connection whose two directions can end separately."""
+    """The server side of a TLS connection, whose two directions can end separately."""
 
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, context: ssl.SSLContext
@@ -192,7 +212,7 @@ class _TLSConnection:
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
 
     async def greet(self) -> None:
-        """Does the handshake. Raises ssl.SSLError, an OSError, for a client without a valid certificate."""
+        """Does the TLS handshake. Raises ssl.SSLError, an OSError, for a client without a valid certificate."""
         while True:
             try:
                 self._tls.do_handshake()
@@ -205,18 +225,19 @@ class _TLSConnection:
 
     @property
     def certificate(self) -> bytes:
-        """The client's certificate, DER."""
+        """The client's certificate, in DER encoding."""
         return self._tls.getpeercert(binary_form=True) or b""
 
     @property
     def name(self) -> str:
-        """The name in the client's certificate."""
+        """The common name in the client's certificate."""
         subject: Any = (self._tls.getpeercert() or {}).get("subject", ())
         return next((value for part in subject for key, value in part if key == "commonName"), "without a name")
 
     async def read(self) -> bytes:
-        """The next data, empty once the client has ended its side properly. Raises EOFError when the connection
-        just broke off."""
+        """Returns the next decrypted data, or empty bytes once the client has closed its direction properly.
+        Raises EOFError if the connection broke off.
+        """
         while True:
             try:
                 return self._tls.read(_PIECE_BYTES)
@@ -225,19 +246,19 @@ class _TLSConnection:
                 await self._more()
 
     async def write(self, data: bytes) -> None:
-        """Sends data, as fast as the client takes it."""
+        """Encrypts and sends data, and waits while the client is slow to receive it."""
         self._tls.write(data)
         await self._flush()
 
     async def end(self) -> None:
-        """Tells the client that nothing more comes."""
+        """Closes the direction towards the client. The client may still send."""
         with contextlib.suppress(ssl.SSLError):
             self._tls.unwrap()  # raises an error, as the client has not answered yet, but the message is sent
         await self._flush()
         self._writer.write_eof()
 
     async def gone(self) -> None:
-        """Waits until the connection itself has ended."""
+        """Waits until the client has closed the TCP connection, and discards whatever it still sends."""
         while await self._reader.read(_PIECE_BYTES):
             pass
 
@@ -257,10 +278,13 @@ class _TLSConnection:
 async def _relay(
     client: _TLSConnection, inner_reader: asyncio.StreamReader, inner_writer: asyncio.StreamWriter
 ) -> None:
+    """Copies data in both directions between a TLS client and its connection to the API, until the client is gone
+    or the API has ended its response.
+    """
     asking = asyncio.ensure_future(_ask(client, inner_writer))
     telling = asyncio.ensure_future(_tell(inner_reader, client))
     try:
-        # A client that has only finished sending gets the rest of its answer; one that is gone ends both
+        # A client that has only finished sending gets the rest of its response. A client that is gone ends both
         # directions.
         await asyncio.wait({asking, telling}, return_when=asyncio.FIRST_COMPLETED)
         if not asking.done():
@@ -273,7 +297,9 @@ async def _relay(
 
 
 async def _refuse(client: _TLSConnection, message: str) -> None:
-    """Answers the first request with an error. Clients drop an answer that comes before their request."""
+    """Answers the client's first request with status 503 and ``message``. It waits for the request, because
+    clients drop a response that comes before their request.
+    """
     async with asyncio.timeout(_LINGER_S):
         await client.read()
         await client.write(raw_error(HTTPStatus.SERVICE_UNAVAILABLE, message))
@@ -282,7 +308,7 @@ async def _refuse(client: _TLSConnection, message: str) -> None:
 
 
 async def _ask(client: _TLSConnection, inner: asyncio.StreamWriter) -> None:
-    """Passes on the client's requests; ends when the client is gone."""
+    """Copies the client's data to the API connection ``inner``. Returns when the client is gone."""
     while data := await client.read():
         inner.write(data)
         await inner.drain()

@@ -1,4 +1,6 @@
-"""Translates networks that clients name by their id in this host's engine, such as that of ``host``."""
+"""Translates the networks of a service spec that a client has named by their ID in this host's engine, as clients
+do for the network ``host``.
+"""
 
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
@@ -16,8 +18,11 @@ T = TypeVar("T")
 async def on_engine_networks(
     backend: Backend, spec: ServiceSpec, send: Callable[[ServiceSpec], Awaitable[T]]
 ) -> T:
-    """Calls ``send``, which stores the spec. The engine is asked only about networks that the cluster does not
-    know."""
+    """Calls ``send`` to store a service spec, and returns its result.
+
+    If that raises NotFound, network IDs of this host's engine in the spec are replaced with the names or IDs that
+    the cluster knows, and ``send`` is called again.
+    """
     try:
         return await send(spec)
     except NotFound:
@@ -28,8 +33,9 @@ async def on_engine_networks(
 
 
 async def _as_the_cluster_names_them(backend: Backend, spec: ServiceSpec) -> ServiceSpec:
-    """The spec with the cluster's names of its networks. Raises PermissionDenied for one that only this host
-    has."""
+    """Returns the spec with each network of this host's engine replaced by the cluster's name or ID for it. Raises
+    PermissionDenied for a network that only this host has.
+    """
     template = spec.task_template
     if not template.networks:
         return spec

@@ -1,6 +1,6 @@
-"""What clients are shown about the certificates of the swarm and its nodes: ``TLSInfo`` in Docker's API.
+"""Builds the field ``TLSInfo`` of Docker's API, for the swarm and for its nodes.
 
-By comparing the two, clients tell which nodes have followed when the root certificate is replaced.
+By comparing the two, clients tell which nodes have switched during a rotation of the root certificate.
 """
 
 import base64
@@ -18,7 +18,9 @@ Json = dict[str, Any]
 
 
 class ShownCertificates:
-    """Those of one state of the cluster, which has all root certificates that a node may have."""
+    """Builds Docker's ``TLSInfo`` for the swarm and its nodes from a cluster object, which has every root
+    certificate that a node may use.
+    """
 
     def __init__(self, cluster: Cluster) -> None:
         self._root = cluster.root_ca_cert
@@ -28,12 +30,15 @@ class ShownCertificates:
         self._by_id = {_id_of(pem): pem for pem in (*cluster.successors, *present, self._root) if pem}
 
     def of_swarm(self) -> Json:
-        """The root that nodes trust, and the one that issues certificates. The two differ while the second takes
-        the place of the first."""
+        """Returns the swarm's ``TLSInfo``: the root certificate that nodes trust, and the root that issues
+        certificates. The two differ during a rotation.
+        """
         return _tls_info((self._root,), self._issuer) if self._root else {}
 
     def of_node(self, node: Node) -> Json:
-        """The node's own. Nodes of the first release do not report them, and have the swarm's."""
+        """Returns a node's ``TLSInfo``: the roots that it trusts, and the issuer of its certificate. A node of the
+        first release does not report them, and is shown with the swarm's values.
+        """
         credentials = credentials_of(node.description)
         if credentials is None:
             return self.of_swarm()
@@ -57,7 +62,7 @@ def _id_of(pem: bytes) -> str:
 
 @lru_cache(maxsize=64)
 def _names_of(pem: bytes) -> tuple[str, str]:
-    """The subject and the public key of a root certificate."""
+    """Returns the subject and the public key of a root certificate, both in base64."""
     (root,) = roots_in(pem)
     key = root.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return base64.b64encode(root.subject.public_bytes()).decode(), base64.b64encode(key).decode()

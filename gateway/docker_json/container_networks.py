@@ -1,6 +1,8 @@
-"""Shows containers with the ids of the cluster's networks, not with those of the engine's bridges.
+"""Shows containers with the IDs of the cluster's networks, instead of the IDs of the engine's bridges for those
+networks.
 
-Clients compare the two. Docker Compose recreates a container whose network has another id than it expects.
+Clients compare a container's network ID with the network's own. Docker Compose recreates a container if the two
+differ.
 """
 
 import re
@@ -20,7 +22,9 @@ _NETWORK_ID = re.compile(rb'(?<="NetworkID":")[0-9a-f]{64}(?=")')
 
 
 async def with_cluster_ids(backend: Backend, engine: str, body: bytes) -> bytes:
-    """Returns an engine's description of one or more containers with the cluster's ids of their networks."""
+    """Returns ``body``, an engine's JSON about one or more containers, with each bridge's network ID replaced by
+    the ID of the cluster network that the bridge stands for.
+    """
     ids = backend.network_ids.get(engine, {})
     if any(found.decode() not in ids for found in _NETWORK_ID.findall(body)):
         ids = await _read_ids(backend, engine)
@@ -28,8 +32,10 @@ async def with_cluster_ids(backend: Backend, engine: str, body: bytes) -> bytes:
 
 
 async def with_engine_ids(backend: Backend, engine: str, filters: str) -> str:
-    """Returns the ``filters`` of a list of containers with the engine's ids in ``network``. The engine judges
-    what cannot be read."""
+    """Returns the JSON ``filters`` of a container list, with each cluster network's ID in the filter ``network``
+    replaced by the ID of its bridge in the engine. Malformed filters are returned unchanged, for the engine to
+    reject.
+    """
     try:
         raw: Any = msgspec.json.decode(filters)
         wanted = raw["network"]
@@ -49,6 +55,9 @@ async def with_engine_ids(backend: Backend, engine: str, filters: str) -> str:
 
 
 async def _read_ids(backend: Backend, engine: str) -> dict[str, str]:
+    """Fetches and caches an engine's network IDs, each with the ID of the cluster network that it stands for.
+    Returns the cached IDs if the engine fails.
+    """
     try:
         listed = await backend.engine.get_json(engine, "/networks")
     except PyswarmError:

@@ -1,9 +1,10 @@
-"""Converts a client's JSON to a typed object, and refuses by name what would otherwise be silently ignored.
+"""Converts a client's JSON to a typed object, and refuses each field that would otherwise be silently ignored.
 
-Stock clients send every field they know, most of them empty. A field that the target type does not have is
-accepted while its value is empty (null, zero, "", {} or [], however nested). With ``harmless``, callers name
-fields of which other values change nothing, or of which empty ones do. Names match regardless of case, as in Go's
-decoder.
+- A field that the target type does not have is accepted while its value is empty (null, zero, "", {} or [],
+  however nested), because Docker's clients send every field they know.
+- With ``harmless``, a caller replaces that test for single fields: it can accept other values, or refuse even
+  empty values.
+- Names match regardless of case, as in Go's decoder.
 """
 
 from collections.abc import Callable, Hashable, Mapping
@@ -18,22 +19,24 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 
 T = TypeVar("T")
-#: No request of Docker's API is nested deeper than a dozen levels.
+#: The deepest nesting that is accepted. No request of Docker's API is nested deeper than a dozen levels.
 MAX_DEPTH = 64
-#: The largest specs that are allowed have a tenth of this.
+#: The most values that a body may have. The largest specs that are allowed have a tenth of this.
 MAX_VALUES = 200_000
 _TOO_DEEP = "invalid JSON: it is nested too deeply"
-#: Path of a field -> whether a value of it, other than null, changes nothing.
+#: Maps a field's path to a test of whether a value other than null has no effect, and so may be ignored.
 Harmless = Mapping[str, Callable[[Any], bool]]
 
 
 def not_supported(what: str) -> InvalidArgument:
-    """The error for everything that Docker has and this version does not."""
+    """Returns the error for a feature that Docker has and this version of pyswarm does not."""
     return InvalidArgument(f"{what} is not supported by this version of pyswarm")
 
 
 def is_empty(value: Any) -> bool:
-    """Whether a field with this value has no effect."""
+    """Returns whether a JSON value is null, false, zero or an empty string, or an object or array of only such
+    values.
+    """
     if isinstance(value, dict):
         return all(is_empty(item) for item in value.values())
     if isinstance(value, list):
@@ -42,7 +45,9 @@ def is_empty(value: Any) -> bool:
 
 
 def decode_json(body: bytes) -> Any:
-    """The JSON of a request body; an empty body is an empty object."""
+    """Decodes a request's JSON body; an empty body counts as an empty object. Raises InvalidArgument for JSON that
+    is malformed, too deeply nested or too large.
+    """
     if not body.strip():
         return {}
     try:
@@ -56,8 +61,9 @@ def decode_json(body: bytes) -> Any:
 
 
 def check_shape(value: Any) -> None:
-    """Raises InvalidArgument for a value that is nested too deeply for the recursive functions here, or would keep
-    them busy for seconds."""
+    """Raises InvalidArgument if decoded JSON is nested too deeply or has too many values. Such JSON would overflow
+    this module's recursive functions, or keep them busy for seconds.
+    """
     level, values = [value], 0
     for _ in range(MAX_DEPTH):
         values += sum(len(outer) for outer in level if isinstance(outer, dict | list))
@@ -76,7 +82,11 @@ def check_shape(value: Any) -> None:
 
 
 def convert(value: Any, target: type[T], what: str, harmless: Harmless | None = None) -> T:
-    """Builds ``target`` from decoded JSON. Errors call the whole ``what``, such as ``service spec``."""
+    """Builds an instance of ``target`` from decoded JSON. Raises InvalidArgument for a wrong type, or for an
+    unknown field that is not empty or ``harmless``.
+
+    ``what`` names the object in error messages, such as ``service spec``.
+    """
     cleaned = _clean(value, _type_info(cast(Hashable, target)), "", harmless or {}, what)
     try:
         return msgspec.convert({} if cleaned is None else cleaned, target)
@@ -90,6 +100,10 @@ def _type_info(target: Any) -> inspect.Type:
 
 
 def _clean(value: Any, info: inspect.Type, path: str, harmless: Harmless, what: str) -> Any:
+    """Returns a JSON value prepared for conversion to the type ``info``: with the type's own spelling of field
+    names, and without null or unknown fields. Raises InvalidArgument for an unknown field that would have an
+    effect.
+    """
     if value is None:
         return None
     if isinstance(info, inspect.UnionType):
@@ -116,7 +130,9 @@ def _clean(value: Any, info: inspect.Type, path: str, harmless: Harmless, what: 
 
 
 def _refuse(value: Any, path: str, harmless: Harmless) -> None:
-    """Raises for an unknown field that is not empty, naming the innermost one that is not."""
+    """Raises InvalidArgument if the value of an unknown field is neither empty nor harmless. The message names the
+    innermost such field.
+    """
     if value is None or harmless.get(path, is_empty)(value):
         return
     if isinstance(value, dict) and value:
@@ -127,5 +143,7 @@ def _refuse(value: Any, path: str, harmless: Harmless) -> None:
 
 
 def shown(path: str) -> str:
-    """A field's path as users know it: parts of the task template go by their own names."""
+    """Returns a field's path for an error message, without the prefix ``TaskTemplate.`` and shortened if it is
+    long.
+    """
     return excerpt(path.removeprefix("TaskTemplate."))

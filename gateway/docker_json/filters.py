@@ -1,4 +1,6 @@
-"""The ``filters`` query parameter, in both forms: ``{"name": ["x"]}`` and ``{"name": {"x": true}}``."""
+"""Parses the query parameter ``filters``, in both of Docker's forms: ``{"name": ["x"]}`` and ``{"name": {"x":
+true}}``.
+"""
 
 from collections.abc import Collection
 from typing import Any
@@ -21,7 +23,9 @@ NETWORKS_PRUNE = frozenset({"label", "label!", "until"})
 
 
 def parse(text: str | None, allowed: Collection[str]) -> dict[str, list[str]]:
-    """Filter name -> values; raises InvalidArgument for anything but known filters."""
+    """Parses the query parameter ``filters``, and returns the values of each filter by its name. Raises
+    InvalidArgument for malformed JSON, or a filter that is not ``allowed``.
+    """
     if not text:
         return {}
     try:

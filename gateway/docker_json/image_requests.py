@@ -1,4 +1,5 @@
-"""Tells whether the update of a service names its image again, so that a new build of it is rolled out.
+"""Infers whether the update of a service names its image explicitly, in which case the image's newest build is
+rolled out.
 
 Docker's API has no field for that, as its clients look up a tag's digest themselves. Scaling a service, or
 changing its environment, must keep the build that runs.
@@ -23,14 +24,17 @@ _looked_up: WeakKeyDictionary[asyncio.BaseTransport, str] = WeakKeyDictionary()
 
 
 def note_lookup(request: web.Request, image: str) -> None:
-    """Remembers that the client asks for an image's digest."""
+    """Remembers that the client on this request's connection has looked up the digest of ``image``."""
     if request.transport is not None:
         _looked_up[request.transport] = with_tag(image)
 
 
 def names_image(request: web.Request, raw: Any, given: ServiceSpec, present: ServiceSpec | None) -> bool:
-    """Whether the update asks for the newest build of its image. ``given`` is the spec that was read from ``raw``;
-    ``present`` may be None if the client is pyswarm's own."""
+    """Returns whether a service update asks for the newest build of its image.
+
+    ``given`` is the spec that was parsed from the JSON ``raw``. ``present`` is the service's stored spec, and may
+    be None if the client is pyswarm's own.
+    """
     looked_up = _looked_up.pop(request.transport, "") if request.transport is not None else ""
     if "resolveImage" in request.query:
         return flag(request, "resolveImage")
@@ -38,15 +42,16 @@ def names_image(request: web.Request, raw: Any, given: ServiceSpec, present: Ser
         # 'docker service update --image' looks the image up first, on the same connection.
         return True
     if not member(member(raw, "TaskTemplate"), "Runtime"):
-        # Every spec that we show has a runtime. So this one was written from a file, as by 'docker stack deploy'.
+        # Every spec that the API shows has a runtime. So this spec was built from a file, as by 'docker stack
+        # deploy'.
         return True
-    # Without a lookup, 'docker service update --image' changes nothing. 'docker service scale' may not
-    # either, but it says nothing about credentials.
+    # Without a lookup, 'docker service update --image' sends an unchanged spec. 'docker service scale' may do so
+    # too, but it says nothing about credentials.
     is_update = "registryAuthFrom" in request.query or bool(request.headers.get(AUTH_HEADER))
     return present is not None and is_update and given == _sent_back(present)
 
 
 def _sent_back(spec: ServiceSpec) -> ServiceSpec:
-    """The spec as it arrives from a client that has read it and changed nothing."""
+    """Returns the spec as it would arrive from a client that has read it and sent it back unchanged."""
     shown = msgspec.json.decode(msgspec.json.encode(service_views.service_spec(spec)))
     return msgspec.structs.replace(service_spec(shown, spec), pyswarm=spec.pyswarm)

@@ -37,7 +37,8 @@ _TEMPLATE_FIELDS: Mapping[str, Api] = {
     "ContainerSpec.Privileges.Seccomp": (1, 44),
     "Resources.MemorySwappiness": (1, 52),
 }
-#: The same for the fields of resources with a memory limit, a health check, any mount, and a read-only mount.
+#: The first API versions for the fields that belong to a memory limit, a health check, any mount, and a read-only
+#: mount.
 _MEMORY_LIMIT_FIELDS: Mapping[str, Api] = {"SwapBytes": (1, 52)}
 _HEALTH_CHECK_FIELDS: Mapping[str, Api] = {"StartInterval": (1, 44)}
 _MOUNT_FIELDS: Mapping[str, Api] = {
@@ -55,17 +56,20 @@ _DOCKER_CLIENT = re.compile(r"Docker-Client/([0-9]{1,4})\.")
 
 
 class CompletedSpec(NamedTuple):
-    """The spec of an update with the options that were kept, and warnings for its user."""
+    """The spec of a service update, completed with the stored options that the client does not know, and warnings
+    for the user.
+    """
 
     spec: ServiceSpec
     warnings: list[str]
 
 
 def known_api(user_agent: str, asked: Api) -> Api:
-    """Returns the version of the API whose fields a client knows.
+    """Returns the version of Docker's API whose fields a client knows.
 
-    Docker's client asks for the engine's version if that is older than its own, but still sends all of its
-    fields. So its release decides. For other clients, the version of the request is all that we have.
+    Docker's client uses the engine's version if that is older than its own, but still sends all of its fields. So
+    for Docker's client, the release in ``user_agent`` decides. For other clients, the result is ``asked``, the
+    request's version.
     """
     found = _DOCKER_CLIENT.match(user_agent)
     if found is None:
@@ -74,8 +78,9 @@ def known_api(user_agent: str, asked: Api) -> Api:
 
 
 def completed_spec(raw: Any, present: ServiceSpec, client_api: Api) -> CompletedSpec:
-    """Reads the spec of an update from a client that knows the fields of ``client_api``, and adds those options of
-    the ``present`` spec that it does not know. Raises InvalidArgument."""
+    """Parses the spec of a service update from a client that knows the fields of ``client_api``, and adds the
+    options of the ``present`` spec that this client does not know. Raises InvalidArgument.
+    """
     given = service_spec(raw, present)  # from here on, the parts of ``raw`` are known to have the right types
     raw = deepcopy(raw)
     stored = service_views.service_spec(present)["TaskTemplate"]
@@ -84,7 +89,9 @@ def completed_spec(raw: Any, present: ServiceSpec, client_api: Api) -> Completed
 
 
 def _complete_template(sent: Json | None, stored: Json, given: ServiceSpec, client_api: Api) -> None:
-    """Adds the unknown fields of the ``stored`` task template to the one that was ``sent``."""
+    """Copies the fields that the client does not know from the ``stored`` task template into the ``sent``
+    template.
+    """
     if sent is None:
         return
     _copy_unknown(_TEMPLATE_FIELDS, stored, sent, client_api)
@@ -110,14 +117,18 @@ def _mount_identity(mount: Json) -> tuple[str, ...]:
 
 
 def _copy_unknown(fields: Mapping[str, Api], stored: Json, sent: Json, client_api: Api) -> None:
-    """Copies those of the ``fields`` that are newer than the client from ``stored`` to ``sent``."""
+    """Copies from ``stored`` to ``sent`` each of the ``fields`` that is newer than ``client_api`` and missing in
+    ``sent``.
+    """
     for path, since in fields.items():
         if client_api < since:
             _copy_missing(path.split("."), stored, sent)
 
 
 def _copy_missing(path: Sequence[str], stored: Json, sent: Json) -> None:
-    """Copies the value at ``path``, unless ``sent`` names it. Creates the objects that lead to it."""
+    """Copies the value at ``path`` from ``stored`` to ``sent``, unless ``sent`` already has that key. Creates
+    missing parent objects.
+    """
     value: Any = stored
     for name in path:
         value = member(value, name)
@@ -133,7 +144,9 @@ def _copy_missing(path: Sequence[str], stored: Json, sent: Json) -> None:
 
 
 def _with_port_addresses(spec: ServiceSpec, raw: Any, present: ServiceSpec) -> CompletedSpec:
-    """Gives each port without the key ``HostIP`` the address of the present port that it stands for."""
+    """Returns the spec in which each port that was sent without ``HostIP`` has the host address of the ``present``
+    port that it matches or replaces, with a warning for each replaced port.
+    """
     if spec.endpoint_spec is None or present.endpoint_spec is None:
         return CompletedSpec(spec, [])
     ports = list(spec.endpoint_spec.ports)
@@ -167,7 +180,9 @@ def _with_port_addresses(spec: ServiceSpec, raw: Any, present: ServiceSpec) -> C
 
 
 def _with_port_families(completed: CompletedSpec, present: ServiceSpec) -> CompletedSpec:
-    """Adds the missing labels that limit ports of the ``present`` spec to one IP version."""
+    """Returns the completed spec with the labels of the ``present`` spec that limit ports to one IP version, where
+    the update lacks them. Adds a warning for each such label.
+    """
     labels, warnings = dict(completed.spec.labels), list(completed.warnings)
     for label, ports in kept_families(present, completed.spec).items():
         if label not in labels:
@@ -178,8 +193,10 @@ def _with_port_families(completed: CompletedSpec, present: ServiceSpec) -> Compl
 
 
 def _inherited_address(port: PortConfig, removed: Iterable[PortConfig], service_name: str) -> str:
-    """Returns the address of the ``removed`` port that ``port`` replaces; empty if there is no such address.
-    Raises InvalidArgument if the port cannot have that address, or if there are several."""
+    """Returns the host address of the ``removed`` port that ``port`` replaces, or an empty text if it replaces no
+    port with an address. Raises InvalidArgument if the port cannot have that address, or if there are several
+    addresses.
+    """
     replaced = [old for old in removed if old.host_ip and _share_a_number(old, port)]
     if not replaced:
         return ""
@@ -197,7 +214,7 @@ def _inherited_address(port: PortConfig, removed: Iterable[PortConfig], service_
 
 
 def _share_a_number(one: PortConfig, other: PortConfig) -> bool:
-    """Whether two ports have the same target port, or the same published port."""
+    """Returns whether two ports have the same target port, or the same published port."""
     return one.target_port == other.target_port or 0 != one.published_port == other.published_port
 
 

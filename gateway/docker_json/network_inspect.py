@@ -1,5 +1,6 @@
-"""What ``network inspect`` adds to a network: how many addresses are in use and, with ``--verbose``, its services
-and where their tasks are. Pure."""
+"""Builds the parts that ``network inspect`` adds to a network: how many addresses are in use and, with
+``--verbose``, its services and where their tasks are. Pure.
+"""
 
 import ipaddress
 from collections.abc import Sequence
@@ -15,7 +16,9 @@ _NO_SERVICE = ""
 def network_services(
     network: Network, services: Sequence[Service], tasks: Sequence[Task], nodes: Sequence[Node]
 ) -> dict[str, Any]:
-    """The services by name, in Docker's form. ``tasks`` are those with an address on the network."""
+    """Returns the field ``Services`` of ``network inspect --verbose``: each service on the network by name, with
+    its virtual IP, ports and tasks. ``tasks`` are the tasks with an address on the network.
+    """
     hosts = {node.id: node for node in nodes}
     shown: dict[str, Any] = {}
     for service in services:
@@ -54,7 +57,9 @@ def _port(port: PortConfig) -> str:
 
 
 def address_status(network: Network, services: Sequence[Service], tasks: Sequence[Task]) -> dict[str, Any]:
-    """How many addresses are in use, and how many can still be assigned. ``tasks``: as in ``network_services``."""
+    """Returns the field ``Status`` of ``network inspect``: how many of the network's addresses are in use, and how
+    many can still be assigned. ``tasks`` are the tasks with an address on the network.
+    """
     if not network.subnet:
         return {"IPAM": {"Subnets": {}}}
     subnet = ipaddress.ip_network(network.subnet, strict=False)

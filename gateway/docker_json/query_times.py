@@ -1,4 +1,6 @@
-"""Times in a query: seconds[.fraction] since 1970, as Docker's clients send them."""
+"""Parses the times in query parameters, which Docker's clients send as seconds since 1970 with an optional
+fraction.
+"""
 
 import re
 from decimal import Decimal
@@ -11,7 +13,9 @@ _EPOCH = re.compile(r"[0-9]{1,12}(\.[0-9]+)?")
 
 
 def moment_of(request: web.Request, name: str) -> str:
-    """The text of the parameter; empty when it is absent or zero. Raises InvalidArgument."""
+    """Returns the query parameter ``name``, a Unix time in seconds, as text. The result is empty if the parameter
+    is absent or zero. Raises InvalidArgument if it is malformed.
+    """
     text = request.query.get(name, "")
     if text and not _EPOCH.fullmatch(text):
         raise InvalidArgument(f'invalid value for "{name}": "{text}" is not a number of seconds since 1970')
@@ -19,5 +23,5 @@ def moment_of(request: web.Request, name: str) -> str:
 
 
 def nanoseconds(text: str) -> int:
-    """The time in nanoseconds, 0 for an empty text."""
+    """Converts seconds, given as a decimal text, to nanoseconds. An empty text gives 0."""
     return int(Decimal(text) * 10**9) if text else 0

@@ -1,4 +1,4 @@
-"""Services and tasks as Docker's JSON; ``views`` has the other objects."""
+"""Converts services and tasks to Docker's JSON. ``views.py`` converts the other objects."""
 
 from collections.abc import Iterable, Mapping
 
@@ -39,8 +39,9 @@ def _task_template(spec: ServiceSpec) -> Json:
 
 
 def _container(spec: ContainerSpec, plain_view: Json) -> Json:
-    """Returns a container's spec with the defaults that Docker shows too, as tools compare them with what they
-    have sent."""
+    """Returns a container's spec as JSON, based on ``plain_view``. It adds the defaults that Docker shows too, as
+    tools compare them with what they have sent.
+    """
     view = {"Image": "", **plain_view, **_references(spec), "Isolation": "default"}
     if spec.ulimits:
         view["Ulimits"] = [{"Name": limit.name, "Soft": limit.soft, "Hard": limit.hard} for limit in spec.ulimits]
@@ -50,14 +51,18 @@ def _container(spec: ContainerSpec, plain_view: Json) -> Json:
 
 
 def _references(spec: ContainerSpec) -> Json:
-    """The secrets and configs of a container, if there are any, by id and name."""
+    """Returns the JSON fields ``Secrets`` and ``Configs`` of a container spec. An empty list is left out."""
     secrets = [_reference("Secret", ref.file, ref.secret_id, ref.secret_name) for ref in spec.secrets]
     configs = [_reference("Config", ref.file, ref.config_id, ref.config_name) for ref in spec.configs]
     return {name: refs for name, refs in (("Secrets", secrets), ("Configs", configs)) if refs}
 
 
 def _reference(kind: str, file: FileTarget, version: str, name: str) -> Json:
-    """A reference. One that follows new versions always has the id of the secret or config itself."""
+    """Returns the JSON of a container's reference to a secret or config.
+
+    A reference that follows new versions shows the ID of the secret or config itself, and a version after the
+    first under ``Pyswarm``.
+    """
     view = {"File": _file_target(file), f"{kind}ID": version, f"{kind}Name": name}
     if split_name(name)[1] or number_of(version) == 1:
         return view
@@ -80,7 +85,7 @@ def _update_config(config: UpdateConfig) -> Json:
 
 
 def _ports(ports: Iterable[PortConfig]) -> Json:
-    """The ports under their key, which is missing without ports, as with Docker."""
+    """Returns ``{"Ports": [...]}``, or an empty dict if there are no ports, as Docker then leaves the key out."""
     shown = [_port(port) for port in ports]
     return {"Ports": shown} if shown else {}
 
@@ -96,7 +101,9 @@ def _port(port: PortConfig) -> Json:
 
 
 def service_spec(spec: ServiceSpec, defaults: bool = False) -> Json:
-    """The spec; with ``defaults``, fields that were left out have the values that apply."""
+    """Returns a service spec as Docker's JSON. With ``defaults``, fields that were left out show the values that
+    apply.
+    """
     view: Json = {
         "Name": spec.name,
         "Labels": spec.labels,
@@ -122,7 +129,9 @@ def service_spec(spec: ServiceSpec, defaults: bool = False) -> Json:
 
 
 def _mode(spec: ServiceSpec) -> Json:
-    """The mode. Clients read the numbers of a job without checking whether they exist."""
+    """Returns a service's mode as Docker's JSON. A replicated job always has its numbers, as clients read them
+    without checking that they exist.
+    """
     match spec.mode.kind:
         case "global":
             return {"Global": {}}
@@ -135,8 +144,9 @@ def _mode(spec: ServiceSpec) -> Json:
 
 
 def _endpoint(obj: Service, spec: Json) -> Json:
-    """The endpoint. Virtual IPs without an address are left out, as Prometheus' service discovery fails on
-    them."""
+    """Returns a service's ``Endpoint`` as Docker's JSON: its ports, virtual IPs and domains. Virtual IPs without
+    an address are left out, as Prometheus' service discovery fails on them.
+    """
     view: Json = {"Spec": spec.get("EndpointSpec", {}), **_ports(obj.endpoint.ports)}
     vips = [{"NetworkID": vip.network_id, "Addr": vip.addr} for vip in obj.endpoint.virtual_ips if vip.addr]
     if vips:
@@ -147,7 +157,9 @@ def _endpoint(obj: Service, spec: Json) -> Json:
 
 
 def _domains(endpoint: Endpoint) -> Json:
-    """What the proxies apply. Options that the service does not use are left out."""
+    """Returns the JSON of a service's domains and their options, as the HTTPS proxies apply them. Options that the
+    service does not use are left out.
+    """
     options, target = endpoint.domain_options, endpoint.domain_target
     used = {
         "DomainPorts": target.ports,
@@ -166,7 +178,7 @@ def _domains(endpoint: Endpoint) -> Json:
 
 
 def service(obj: Service, status: Json | None = None, defaults: bool = False) -> Json:
-    """A service; ``status`` is its ``ServiceStatus`` when the client asked for it."""
+    """Returns a service as Docker's JSON. ``status`` is its ``ServiceStatus``, if the client asked for that."""
     spec = service_spec(obj.spec, defaults)
     view = {**head(obj), "Spec": spec, "Endpoint": _endpoint(obj, spec)}
     if obj.previous_spec is not None:
@@ -192,7 +204,9 @@ def service(obj: Service, status: Json | None = None, defaults: bool = False) ->
 
 
 def _schedule(obj: Service) -> Json:
-    """The state of a scheduled job. A stopped one has no run, and none is due."""
+    """Returns the JSON of a scheduled job's state: whether it is running, and its next run. A stopped job has no
+    next run, and the result is empty for a service without a schedule.
+    """
     if obj.schedule is None:
         return {}
     if obj.stopped is not None:
@@ -202,7 +216,9 @@ def _schedule(obj: Service) -> Json:
 
 
 def with_networks_beside(view: Json) -> Json:
-    """Adds the networks beside the task template, where old clients look for them."""
+    """Returns a service's JSON with the task template's networks repeated at the top level of each spec, where old
+    clients look for them.
+    """
     specs = {name: view[name] for name in ("Spec", "PreviousSpec") if name in view}
     return view | {
         name: {**spec, "Networks": spec["TaskTemplate"]["Networks"]}
@@ -212,7 +228,7 @@ def with_networks_beside(view: Json) -> Json:
 
 
 def service_status(obj: ServiceStatus) -> Json:
-    """How many tasks run, should run and are complete."""
+    """Returns a service's numbers of running, desired and completed tasks as Docker's JSON."""
     return {
         "RunningTasks": obj.running_tasks,
         "DesiredTasks": obj.desired_tasks,
@@ -221,7 +237,7 @@ def service_status(obj: ServiceStatus) -> Json:
 
 
 def task(obj: Task, networks: Mapping[str, Network]) -> Json:
-    """A task; ``networks`` are those it may be attached to, by id."""
+    """Returns a task as Docker's JSON. ``networks`` has the networks that the task may be attached to, by ID."""
     spec = ServiceSpec(task_template=obj.spec)
     status: Json = {
         "Timestamp": msgspec.to_builtins(obj.status.timestamp),
@@ -266,7 +282,9 @@ def task(obj: Task, networks: Mapping[str, Network]) -> Json:
 
 
 def _explanation(obj: Task) -> Json:
-    """Why the task exists, what it waits for, and what was decided about it. Docker does not have this."""
+    """Returns the JSON of a task's fields that Docker does not have: its name, why it exists or was stopped, what
+    it waits for, and its history.
+    """
     view: Json = {"Name": obj.name, "SpecVersion": obj.spec_version}
     for name, text in (
         ("Reason", obj.reason),

@@ -1,4 +1,4 @@
-"""Reads specs as clients send them into the objects that the cluster stores."""
+"""Parses the specs that clients send as Docker's JSON into the objects that the cluster stores."""
 
 from typing import Annotated, Any
 
@@ -29,24 +29,25 @@ from pyswarm.gateway.docker_json.fields import Harmless, convert, is_empty, not_
 #: The key for what Docker does not have, in specs of services, nodes and swarms and in task templates.
 EXTRAS = "Pyswarm"
 
-#: Values without effect of fields that are not stored, where those are not just the empty ones.
+#: Fields that are not stored, each with a test of whether a value may be ignored. For all other such fields, only
+#: empty values may be.
 _SERVICE_HARMLESS: Harmless = {
     # Only Windows has other values.
     "TaskTemplate.ContainerSpec.Isolation": lambda v: v in ("", "default"),
     # Even an empty object makes the config a credential spec for Windows.
     "TaskTemplate.ContainerSpec.Configs.Runtime": lambda _v: False,
-    # Which version the tasks have, which the cluster decides.
+    # These fields show which version the tasks have, which only the cluster decides.
     "TaskTemplate.ContainerSpec.Secrets.Pyswarm": lambda _v: True,
     "TaskTemplate.ContainerSpec.Configs.Pyswarm": lambda _v: True,
 }
 
 
 def service_spec(raw: Any, present: ServiceSpec | None = None) -> ServiceSpec:
-    """Reads a service spec, with Docker's meaning of absent fields; raises InvalidArgument for what is not
-    supported.
+    """Parses a service spec from Docker's JSON, in which absent fields have Docker's meaning. Raises
+    InvalidArgument for what is invalid or not supported.
 
-    Stock clients drop what is under ``Pyswarm`` when they send a spec back. So where the key is absent, the value
-    in the ``present`` spec is kept.
+    Docker's clients drop what is under ``Pyswarm`` when they send a spec back. So where that key is absent, the
+    value in the ``present`` spec is kept.
     """
     if not isinstance(raw, dict):
         raise InvalidArgument("invalid service spec: it must be an object")
@@ -75,24 +76,29 @@ def service_spec(raw: Any, present: ServiceSpec | None = None) -> ServiceSpec:
 
 
 def has_key(raw: Any, name: str) -> bool:
-    """Whether an object has a key, regardless of case, even if its value is null."""
+    """Returns whether ``raw`` is a JSON object with the key ``name``, in any case, even if its value is null."""
     return isinstance(raw, dict) and any(key.lower() == name.lower() for key in raw)
 
 
 def needs_present(raw: Any) -> bool:
-    """Whether ``service_spec`` needs the present spec, to keep parts of it."""
+    """Returns whether a service spec in JSON lacks a ``Pyswarm`` key, so that ``service_spec`` needs the stored
+    spec to keep those options.
+    """
     return not has_key(raw, EXTRAS) or not has_key(member(raw, "TaskTemplate"), EXTRAS)
 
 
 def member(raw: Any, name: str) -> Any:
-    """The value of a key, regardless of case; None if ``raw`` does not have it, or is not an object. Of several
-    spellings the last one that is not null counts, as in ``fields.convert``."""
+    """Returns the value of the key ``name``, in any case, in the JSON object ``raw``. Returns None if the key is
+    missing or ``raw`` is no object.
+
+    Of several spellings, the last that is not null counts, as in ``fields.convert``.
+    """
     pairs = reversed(raw.items()) if isinstance(raw, dict) else ()
     return next((value for key, value in pairs if key.lower() == name.lower() and value is not None), None)
 
 
 def with_owners(spec: ServiceSpec) -> ServiceSpec:
-    """Replaces empty owners of secrets and configs by root."""
+    """Returns the spec with an empty UID or GID of each secret's and config's file replaced by 0, for root."""
     container = spec.task_template.container_spec
     if not container.secrets and not container.configs:
         return spec
@@ -109,19 +115,21 @@ def _owned(file: FileTarget) -> FileTarget:
 
 
 def secret_spec(raw: Any) -> SecretSpec:
-    """Reads the spec of a secret, whose content is in base64."""
+    """Parses the spec of a secret from Docker's JSON, in which the content is in base64."""
     spec = convert(raw, SecretSpec, "secret spec")
     return replace(spec, templating=_chosen(spec.templating))
 
 
 def config_spec(raw: Any) -> ConfigSpec:
-    """Reads the spec of a config."""
+    """Parses the spec of a config from Docker's JSON."""
     spec = convert(raw, ConfigSpec, "config spec")
     return replace(spec, templating=_chosen(spec.templating))
 
 
 def _ports_with_defaults(endpoint: dict[str, Any]) -> dict[str, Any]:
-    """Drops an empty protocol or mode of a port, which means the default as an absent one does."""
+    """Returns an endpoint spec's JSON without the empty ``Protocol`` and ``PublishMode`` fields of its ports, so
+    that their defaults apply.
+    """
     ports = endpoint.get("Ports")
     if not isinstance(ports, list):
         return endpoint
@@ -136,7 +144,9 @@ def _ports_with_defaults(endpoint: dict[str, Any]) -> dict[str, Any]:
 
 
 def _networks_in_template(raw: dict[str, Any]) -> dict[str, Any]:
-    """Moves networks that old clients put beside the task template into it."""
+    """Returns a service spec's JSON with its top-level ``Networks``, which old clients send, moved into the task
+    template.
+    """
     networks = raw.get("Networks")
     template = raw.get("TaskTemplate") or {}
     if not networks or not isinstance(template, dict):
@@ -147,8 +157,11 @@ def _networks_in_template(raw: dict[str, Any]) -> dict[str, Any]:
 
 
 def _update_config(raw: dict[str, Any]) -> dict[str, Any]:
-    """Absent is zero in Docker's JSON, and zero means the default, except for the parallelism, where it means
-    all."""
+    """Returns the JSON of an update or rollback config without its empty fields, so that their defaults apply.
+
+    In Docker's JSON, an absent field is zero, and zero means the default. The exception is ``Parallelism``, which
+    is always kept, because zero means all tasks at once.
+    """
     filled = {"Parallelism": 0, **raw}
     return {k: v for k, v in filled.items() if k == "Parallelism" or not is_empty(v)}
 
@@ -179,7 +192,7 @@ _NETWORK_HARMLESS: Harmless = {
 
 
 def network_spec(raw: Any) -> NetworkSpec:
-    """Reads the spec of a cluster network."""
+    """Parses the spec of a cluster network from the body of ``POST /networks/create``."""
     request = convert(raw, NetworkRequest, "network", _NETWORK_HARMLESS)
     if request.ipam.driver not in ("", "default"):
         raise not_supported(f"IPAM driver {request.ipam.driver}")
@@ -196,8 +209,10 @@ def network_spec(raw: Any) -> NetworkSpec:
 
 
 def node_spec(raw: Any, present: NodeSpec | None = None) -> NodeSpec:
-    """Reads the spec of a node. Clients always send role and availability, and Docker refuses a spec without them.
-    As with services, the present values of pyswarm's own fields are kept when they are not sent."""
+    """Parses the spec of a node from Docker's JSON. As in Docker, the role and the availability are required.
+
+    If the JSON has no key ``Pyswarm``, the values of pyswarm's own fields are kept from the ``present`` spec.
+    """
     spec = convert(raw, NodeSpec, "node spec")
     if present is not None and not has_key(raw, EXTRAS):
         spec = replace(spec, pyswarm=present.pyswarm)
@@ -249,7 +264,7 @@ class _SwarmExtras(Object, frozen=True):
 
 
 class SwarmSpec(Object, frozen=True):
-    """A cluster's settings in Docker's shape."""
+    """A cluster's settings, in the structure that they have in Docker's API."""
 
     name: str = ""
     labels: dict[str, str] = {}
@@ -263,7 +278,9 @@ class SwarmSpec(Object, frozen=True):
 
 
 def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
-    """Reads a cluster's settings. Zero or absent ones get the defaults; absent ones of pyswarm's own are kept."""
+    """Parses a cluster's settings from Docker's JSON. Docker's settings get their defaults if they are zero or
+    absent. pyswarm's own settings keep their ``present`` values if they are absent.
+    """
     given = convert(raw, SwarmSpec, "swarm spec")
     spec = to_cluster_spec(given)
     if present is None:
@@ -286,10 +303,10 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
 
 
 def first_cluster_spec(raw: Any, given: SwarmSpec) -> ClusterSpec:
-    """The settings of a new cluster: ``given``, which was read from ``raw``, with today's default policy, and
-    with published ports over IPv6 unless they are declined.
+    """Returns the settings of a new cluster from ``given``, which was parsed from the JSON ``raw``.
 
-    Raises InvalidArgument for a signing certificate of the user's own, which clients give only later.
+    Unless the request says otherwise, the policy is the default for new swarms, and ports are published over IPv6
+    too. Raises InvalidArgument for the user's own signing certificate, which can only be set later.
     """
     if given.ca_config.signing_ca_cert or given.ca_config.signing_ca_key:
         raise InvalidArgument(
@@ -305,7 +322,7 @@ def first_cluster_spec(raw: Any, given: SwarmSpec) -> ClusterSpec:
 
 
 def to_cluster_spec(given: SwarmSpec) -> ClusterSpec:
-    """Converts Docker's form to the stored one."""
+    """Converts a cluster's settings from Docker's structure to the stored structure, and fills in the defaults."""
     default = ClusterSpec()
     limit = given.orchestration.task_history_retention_limit
     return ClusterSpec(
@@ -329,19 +346,24 @@ def to_cluster_spec(given: SwarmSpec) -> ClusterSpec:
 
 
 def new_root(raw: Any) -> tuple[bytes, bytes]:
-    """The root certificate that a swarm spec asks to change to, and its key; empty if there is none."""
+    """Returns the root certificate to which a swarm spec in JSON asks to rotate, and its key. Both are empty if
+    the spec has none.
+    """
     config = convert(raw, SwarmSpec, "swarm spec").ca_config
     return config.signing_ca_cert.encode(), config.signing_ca_key.encode()
 
 
 def _chosen(driver: Driver | None) -> Driver | None:
-    """None for a driver without a name and options, which means that none was chosen."""
+    """Returns ``driver``, or None if it has neither a name nor options, which means that the client chose no
+    driver.
+    """
     return None if driver == Driver() else driver
 
 
 def given_settings(given: SwarmSpec) -> tuple[str, ...]:
-    """The settings that differ from the defaults, by the CLI's option or, without one, by their name in the
-    API."""
+    """Returns the names of the settings that a client has set in a swarm spec. Each setting is named by its CLI
+    option, or by its field in the API if it has no option.
+    """
     https = given.pyswarm.https or HttpsSettings()
     settings = {
         "--task-history-limit": given.orchestration.task_history_retention_limit is not None,

@@ -1,6 +1,7 @@
-"""Objects as Docker's JSON, with every field that stock clients read, even if its value is the default.
+"""Converts networks, secrets, configs, nodes and the cluster to Docker's JSON, with every field that Docker's
+clients read, even if its value is the default.
 
-If a client sends a spec back unchanged, nothing changes (``specs`` reads them).
+If a client sends a spec back unchanged, nothing changes. ``specs.py`` parses such specs.
 """
 
 import base64
@@ -43,17 +44,20 @@ _NO_HISTORY = FileHistory()
 
 
 def plain(obj: Object) -> Json:
-    """The fields of ``obj`` that are not defaults, under Docker's names."""
+    """Returns the fields of ``obj`` that differ from their defaults, as JSON with Docker's field names."""
     return msgspec.to_builtins(obj)  # type: ignore[no-any-return]
 
 
 def extras(obj: Object) -> Json:
-    """What Docker does not have, under a key of its own, which is missing if there is nothing."""
+    """Returns the fields of ``obj`` that differ from their defaults under the key ``Pyswarm``, which holds what
+    Docker does not have. Returns an empty dict if there are no such fields.
+    """
     view = plain(obj)
     return {EXTRAS: view} if view else {}
 
 
 def head(obj: Service | Network | Node | Task | Cluster | Secret | Config) -> Json:
+    """Returns the JSON fields that every swarm object has: its ID, version and timestamps."""
     return {
         "ID": obj.id,
         "Version": {"Index": obj.version.index},
@@ -81,15 +85,18 @@ def _ipam_config(config: IPAMConfig) -> Json:
 
 
 def _attached_ipam_config(config: IPAMConfig) -> Json:
-    """Docker uses other names here, and leaves out the addresses that are in use elsewhere."""
+    """Returns an IPAM config as Docker shows it in a task's network attachment: with ``Range`` for ``IPRange``,
+    and without the auxiliary addresses.
+    """
     fields = {"Subnet": config.subnet, "Range": config.ip_range, "Gateway": config.gateway}
     return {name: value for name, value in fields.items() if value}
 
 
 def _network_options(obj: Network) -> dict[str, str]:
-    """Returns the options as they were given, as tools take any other value for a change.
+    """Returns a network's driver options as the user gave them, plus its VXLAN ID. The given values are not
+    normalized, as tools would take that for a change.
 
-    A network that is encrypted only because the swarm is gets ``encrypted`` too.
+    A network that is encrypted only because the swarm is gets the option ``encrypted`` too.
     """
     options = {VXLAN_OPTION: str(obj.vni)} if obj.vni else {}
     options |= obj.spec.options
@@ -115,7 +122,7 @@ def _swarm_network_spec(spec: NetworkSpec) -> Json:
 
 
 def attached_network(obj: Network) -> Json:
-    """A network as part of a task's attachment."""
+    """Returns a network as Docker's JSON, in the form that it has within a task's ``NetworksAttachments``."""
     return {
         **head(obj),
         "Spec": _swarm_network_spec(obj.spec),
@@ -125,7 +132,9 @@ def attached_network(obj: Network) -> Json:
 
 
 def network(obj: Network, containers: Json | None = None, peers: list[Json] | None = None) -> Json:
-    """A network as in ``/networks``, where the engine's own are listed too."""
+    """Returns a cluster network as Docker's JSON, in the form of ``GET /networks``, which the engine's own
+    networks have too.
+    """
     view: Json = {
         "Name": obj.spec.name,
         "Id": obj.id,
@@ -150,7 +159,9 @@ def network(obj: Network, containers: Json | None = None, peers: list[Json] | No
 
 
 def predefined_network(name: str) -> Json:
-    """A network that every engine has, for use by services. The stock client asks for it before it uses it."""
+    """Returns a network that every engine has, such as ``host``, as the JSON of a swarm network. Docker's client
+    asks for such a network before it uses it for a service.
+    """
     shown = Network(id=name, spec=NetworkSpec(name=name, driver=name if name != "none" else "null"))
     return network(shown)
 
@@ -159,19 +170,21 @@ def predefined_network(name: str) -> Json:
 
 
 def secret(obj: Secret, history: FileHistory = _NO_HISTORY) -> Json:
-    """A secret, without its content."""
+    """Returns a secret as Docker's JSON, without its content."""
     spec = {"Name": obj.spec.name, "Labels": obj.spec.labels, **_templating(obj.spec)}
     return {**head(obj), "Spec": spec, **_versions(obj, history)}
 
 
 def config(obj: Config, history: FileHistory = _NO_HISTORY) -> Json:
-    """A config, with its content in base64."""
+    """Returns a config as Docker's JSON, with its content in base64."""
     spec = {"Name": obj.spec.name, "Labels": obj.spec.labels, "Data": base64.b64encode(obj.spec.data).decode()}
     return {**head(obj), "Spec": {**spec, **_templating(obj.spec)}, **_versions(obj, history)}
 
 
 def _versions(obj: Secret | Config, history: FileHistory) -> Json:
-    """Which version this is, and those that are kept; nothing for a content that never changed, as with Docker."""
+    """Returns the ``Pyswarm`` field of a secret or config, with its version number and the versions that are kept.
+    The result is empty if the content never changed, so that the JSON is then as in Docker.
+    """
     if obj.number < 2:
         return {}
     shown = [
@@ -208,7 +221,7 @@ def _plugins(plugins: Iterable[PluginDescription]) -> Json:
 
 
 def node(obj: Node, tls_info: Json) -> Json:
-    """A node, with what ``gateway.docker_json.certificates`` shows about its certificate."""
+    """Returns a node as Docker's JSON. ``tls_info`` comes from ``gateway.docker_json.certificates``."""
     description = obj.description
     view: Json = {
         **head(obj),
@@ -263,10 +276,11 @@ def node(obj: Node, tls_info: Json) -> Json:
 
 
 def swarm_spec(spec: ClusterSpec) -> Json:
-    """A cluster's settings in Docker's form."""
+    """Returns a cluster's settings as Docker's JSON."""
     policy, driver = spec.pyswarm.policy, spec.log_driver
     defaults = {"LogDriver": {"Name": driver.name, "Options": driver.options}} if driver is not None else {}
-    # Left out unless set: a spec that is sent back later, or to an earlier release, then changes nothing.
+    # These fields are left out unless they are set: a spec that is sent back later, or to an earlier release, then
+    # changes nothing.
     encrypted = {"Encrypted": True} if spec.encrypted else {}
     https = {"Https": fields} if (fields := plain(spec.pyswarm.https)) else {}
     backups = {"VolumeBackupEvery": every_s} if (every_s := spec.pyswarm.volume_backup_every_s) else {}
@@ -280,7 +294,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
         "CAConfig": {"NodeCertExpiry": spec.node_cert_expiry_ns, **plain(spec.ca)},
         "TaskDefaults": defaults,
         "EncryptionConfig": {"AutoLockManagers": spec.auto_lock_managers},
-        # Complete, so that clients need not know the defaults.
+        # The policy is shown in full, so that clients need not know the defaults.
         "Pyswarm": {
             "Policy": {"Allowed": list(policy.allowed), "Nodes": policy.nodes},
             **encrypted,
@@ -292,7 +306,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
 
 
 def cluster_info(obj: Cluster, tls_info: Json) -> Json:
-    """The cluster as part of ``/info``, without join tokens."""
+    """Returns the cluster as the JSON that ``GET /info`` includes, which has no join tokens."""
     return {
         **head(obj),
         "Spec": swarm_spec(obj.spec),
@@ -305,6 +319,6 @@ def cluster_info(obj: Cluster, tls_info: Json) -> Json:
 
 
 def swarm(obj: Cluster, tls_info: Json) -> Json:
-    """The cluster as in ``GET /swarm``."""
+    """Returns the cluster as the JSON of ``GET /swarm``, with its join tokens."""
     tokens = {"Worker": obj.join_tokens.worker, "Manager": obj.join_tokens.manager}
     return {**cluster_info(obj, tls_info), "JoinTokens": tokens}

@@ -1,4 +1,6 @@
-"""``/pyswarm/swarm/backup`` and ``/pyswarm/swarm/restore``: the swarm's state as a file."""
+"""The endpoints ``/pyswarm/swarm/backup`` and ``/pyswarm/swarm/restore``, which download the swarm's state as a
+file and restore a swarm from such a file.
+"""
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -11,13 +13,13 @@ from pyswarm.common.nodes.control import InitOptions
 from pyswarm.gateway.backend import BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.routes.swarm import settled
 
-#: An election may be under way.
+#: How long a backup that has not begun is retried, as an election may be under way.
 RETRY_TIMEOUT_S = 5.0
 RETRY_S = 0.2
 
 
 async def backup(request: web.Request) -> web.StreamResponse:
-    """Sends the backup file."""
+    """Streams a backup of the swarm's state to the client."""
     response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
     response.enable_chunked_encoding()
     async with aclosing(_pieces(request.app[BACKEND])) as pieces:
@@ -31,6 +33,9 @@ async def backup(request: web.Request) -> web.StreamResponse:
 
 
 async def _pieces(backend: Backend) -> AsyncGenerator[bytes, None]:
+    """Yields the pieces of a backup of the swarm. A temporary error is retried, but only before the first
+    piece.
+    """
     give_up_s = backend.clock.monotonic() + RETRY_TIMEOUT_S
     begun = False
     while True:

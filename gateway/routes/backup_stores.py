@@ -1,4 +1,6 @@
-"""``/pyswarm/backup-stores``: the S3 stores of backups, and recovery from them. For admins only."""
+"""The endpoints for the S3 stores of backups (``/pyswarm/backup-stores``), and for recovering a swarm and its
+volumes from them. They are for admins only.
+"""
 
 import asyncio
 
@@ -24,7 +26,9 @@ class _NewStore(msgspec.Struct, rename={"name": "Name", "url": "URL", "secret": 
 
 
 class _Source(msgspec.Struct, rename="pascal"):
-    """A store and the keys to it."""
+    """The request body for restoring a swarm from an S3 store: the store's URL, its credentials, and the recovery
+    key that decrypts the backup.
+    """
 
     url: str = msgspec.field(name="URL", default="")
     access_key: str = ""
@@ -39,7 +43,7 @@ class _Recovery(msgspec.Struct, rename="pascal"):
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Lists the stores, the default one first."""
+    """Lists the backup stores with their state, the default store first."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_BACKUP_STORES, pb.Empty())
     statuses = [msgspec.msgpack.decode(data, type=BackupStoreStatus) for data in reply.objects]
@@ -60,7 +64,9 @@ async def listing(request: web.Request) -> web.Response:
 
 
 async def add(request: web.Request) -> web.Response:
-    """Adds a store, or gives one another key or URL."""
+    """Adds a backup store, or changes the URL or credentials of an existing store. Responds with the recovery
+    key.
+    """
     given = convert(decode_json(await request.read()), _NewStore, "store")
     control = await request.app[BACKEND].control()
     asked = pb.AddBackupStoreRequest(name=given.name, url=given.url, secret=given.secret)
@@ -68,7 +74,7 @@ async def add(request: web.Request) -> web.Response:
 
 
 async def remove(request: web.Request) -> web.Response:
-    """Makes the swarm forget a store."""
+    """Removes a backup store from the swarm's configuration."""
     control = await request.app[BACKEND].control()
     asked = pb.RemoveRequest(ref=request.match_info["name"], force=flag(request, "force"))
     await control.call(calls.REMOVE_BACKUP_STORE, asked)
@@ -76,13 +82,13 @@ async def remove(request: web.Request) -> web.Response:
 
 
 async def recovery_key(request: web.Request) -> web.Response:
-    """Returns the recovery key."""
+    """Returns the swarm's recovery key, which decrypts its backups in the stores."""
     control = await request.app[BACKEND].control()
     return json_response({"RecoveryKey": (await control.call(calls.READ_RECOVERY_KEY, pb.Empty())).key})
 
 
 async def restore_from_store(request: web.Request) -> web.Response:
-    """Starts a swarm on this node from its newest backup in a store."""
+    """Restores a swarm on this node from the swarm's newest backup in an S3 store."""
     source = convert(decode_json(await request.read()), _Source, "store")
     backup = await asyncio.to_thread(_load, source)
     node_id = await restore_swarm(request, backup.content, hosts_lost=True)
@@ -101,7 +107,9 @@ def _load(source: _Source) -> SwarmBackup:
 
 
 async def recovery_plan(request: web.Request) -> web.Response:
-    """Says which nodes are lost, and how their volumes would be restored."""
+    """Returns the plan for a recovery, without changing anything: which nodes are lost, and how their volumes
+    would be restored from backups.
+    """
     control = await request.app[BACKEND].control()
     asked = pb.RecoveryRequest(
         lost=request.query.getall("lost", []),
@@ -112,7 +120,7 @@ async def recovery_plan(request: web.Request) -> web.Response:
 
 
 async def recover(request: web.Request) -> web.Response:
-    """Removes lost nodes, and begins to restore their volumes."""
+    """Removes lost nodes from the swarm, and begins to restore their volumes from backups."""
     given = convert(decode_json(await request.read()), _Recovery, "recovery")
     control = await request.app[BACKEND].control()
     asked = pb.RecoveryRequest(lost=given.lost, node=given.node, consistent=given.consistent)

@@ -1,4 +1,8 @@
-"""What ``compose up`` needs to send the edits in a directory to its volume. Bodies are packed lists of files."""
+"""The endpoints with which ``compose up`` sends the edits in a project's directory to the volume that holds its
+copy.
+
+A volume's baseline is the list of files that were last sent to it. Request bodies are packed lists of files.
+"""
 
 import msgspec
 from aiohttp import web
@@ -21,25 +25,29 @@ async def _asked(request: web.Request) -> pb.BaselineRequest:
 
 
 async def inspect(request: web.Request) -> web.Response:
-    """The baseline of the volume of that name."""
+    """Returns the baseline of the named volume: the record of the files that were last sent to it."""
     reply = await (await request.app[BACKEND].control()).call(calls.GET_BASELINE, await _asked(request))
     return json_response(msgspec.to_builtins(msgspec.msgpack.decode(reply.object, type=BaselineInfo)))
 
 
 async def compare(request: web.Request) -> web.Response:
-    """How the volume's files differ from the expected ones."""
+    """Returns how the files in a volume differ from the expected files, which the request's body lists."""
     reply = await (await request.app[BACKEND].control()).call(calls.COMPARE_FILES, await _asked(request))
     return json_response(msgspec.to_builtins({"Differences": reply.object}))
 
 
 async def record(request: web.Request) -> web.Response:
-    """Replaces the baseline that has ``version``."""
+    """Replaces a volume's baseline, the record of the files that were sent to it, with the request's body. The
+    query's ``version`` must be that of the present baseline.
+    """
     await (await request.app[BACKEND].control()).call(calls.RECORD_VOLUME, await _asked(request))
     return web.Response(status=204)
 
 
 async def sync(request: web.Request) -> web.Response:
-    """Likewise, and starts the operation whose archive is sent next."""
+    """Starts an operation that applies edited files to a volume and replaces its baseline. Returns the operation,
+    to which the client then uploads the files as an archive.
+    """
     reply = await (await request.app[BACKEND].control()).call(calls.SYNC_VOLUME, await _asked(request))
     operation = msgspec.msgpack.decode(reply.operation, type=Operation)
     return json_response({**operation_json(operation), "NodeID": reply.node_id})

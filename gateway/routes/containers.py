@@ -1,4 +1,5 @@
-"""Containers of services on other hosts: ``docker exec`` and whatever else looks into a container.
+"""The endpoints for ``docker exec``, ``inspect``, ``logs``, ``cp`` and the like, which also reach the containers
+of services on other hosts.
 
 This host's engine is asked first. If it has no such container, a task of the cluster may have it. The request then
 goes to the engine of that node, by way of the manager. Requests to start, stop or remove a container stay on this
@@ -26,16 +27,17 @@ from pyswarm.gateway.docker_json.fields import decode_json
 from pyswarm.gateway.engine import EngineErrorResponse
 from pyswarm.gateway.users import user_containers
 
-#: How many processes on other hosts are remembered; the oldest are forgotten first.
+#: How many exec instances on other hosts are remembered; the oldest are forgotten first.
 _MAX_EXECS = 10_000
-#: A busy engine answers late, and the start itself has no limit.
+#: The timeout for inspecting a container before its start. A busy engine answers late, and the start itself has no
+#: timeout.
 _INSPECT_TIMEOUT_S = 120.0
 
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 async def listing(request: web.Request) -> web.StreamResponse:
-    """Lists the containers of this host."""
+    """Lists the containers of this host, with the cluster's IDs for their networks."""
     backend = request.app[BACKEND]
     engine, path = (await backend.node.info()).engine, ""
     given = request.query.get("filters", "")
@@ -47,7 +49,9 @@ async def listing(request: web.Request) -> web.StreamResponse:
 
 
 async def enter(request: web.Request) -> web.StreamResponse:
-    """Lets the engine that has the container answer."""
+    """Forwards a request about a container to the engine that has it: this host's engine or, on a manager, the
+    engine of the node that runs the container's task.
+    """
     backend, ref = request.app[BACKEND], request.match_info["ref"]
     info = await backend.node.info()
 
@@ -72,8 +76,11 @@ async def enter(request: web.Request) -> web.StreamResponse:
 
 
 async def start(request: web.Request) -> web.StreamResponse:
-    """Starts or restarts a container, unless it is a task's that does not run: beside that task's replacement, it
-    would be a second writer of their volumes."""
+    """Forwards a request to start or restart a container to this host's engine.
+
+    Refuses the stopped container of a task: beside that task's replacement, it would be a second writer of their
+    volumes.
+    """
     backend, ref = request.app[BACKEND], request.match_info["ref"]
     info = await backend.node.info()
     if info.local_state != "inactive":
@@ -97,7 +104,9 @@ def _require_no_stopped_task(container: Any) -> None:
 
 
 async def create_exec(request: web.Request) -> web.StreamResponse:
-    """Prepares a process in a container, and remembers where it is."""
+    """Creates an exec instance in a container on this host or, on a manager, on any node. The node of a remote
+    instance is remembered for the requests that follow.
+    """
     backend, ref = request.app[BACKEND], request.match_info["ref"]
     body = await request.read()
     info = await backend.node.info()
@@ -119,7 +128,7 @@ async def create_exec(request: web.Request) -> web.StreamResponse:
 
 
 async def with_exec(request: web.Request) -> web.StreamResponse:
-    """Lets the engine that has the process answer."""
+    """Forwards a request to start, resize or inspect an exec instance to the engine that has the instance."""
     backend = request.app[BACKEND]
     node_id = backend.execs_elsewhere.get(request.match_info["id"])
     if node_id is None:
@@ -129,7 +138,7 @@ async def with_exec(request: web.Request) -> web.StreamResponse:
 
 
 async def signal_exec(request: web.Request) -> web.StreamResponse:
-    """Sends a signal to a process in a container, which engines cannot do."""
+    """Sends a signal to the process of an exec instance, for which Docker's API has no endpoint."""
     backend, exec_id = request.app[BACKEND], request.match_info["id"]
     name = request.query.get("signal", "").upper().removeprefix("SIG")
     if f"SIG{name}" not in signal.Signals.__members__:

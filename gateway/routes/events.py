@@ -1,5 +1,6 @@
-"""``/events``: on a manager those of cluster and engine, elsewhere the engine's. Viewers and operators get none of
-the engine's."""
+"""The endpoint ``/events``. A manager streams the events of the cluster and of its engine, and any other node only
+those of its engine. Viewers and operators get no events of the engine.
+"""
 
 import re
 from contextlib import aclosing
@@ -21,12 +22,15 @@ _LINES, _LINES_API = "application/jsonl", (1, 52)
 _SEQUENCE = "application/json-seq"
 _KINDS = (_LINES, "application/x-ndjson", _SEQUENCE)
 _RECORD = b"\x1e"
-#: Counted here as well as by the manager, as a watcher is answered with 200 even while the manager is away.
+#: The quota of clients that watch events. The gateway counts them as well as the manager, as a client gets status
+#: 200 even while the manager is unavailable.
 WATCHERS = web.AppKey("event_watchers", Quota)
 
 
 def _kind(request: web.Request) -> str:
-    """The content type that the client prefers; older versions had no choice, and used that of plain JSON."""
+    """Returns the content type for the stream of events, by the client's ``Accept`` header. Without a preference,
+    it is JSON Lines, or ``application/json`` for API versions before 1.52.
+    """
     liked: dict[str, float] = {}
     for text in ",".join(request.headers.getall("Accept", [])).split(","):
         name, _, weight = text.partition(";")
@@ -39,12 +43,16 @@ def _kind(request: web.Request) -> str:
 
 
 def _in_form(lines: bytes, kind: str) -> bytes:
-    """The lines in the given format; in a JSON sequence, each record starts with a separator (RFC 7464)."""
+    """Returns JSON lines in the format of the content type ``kind``. Only a JSON sequence differs: each of its
+    records starts with a separator (RFC 7464).
+    """
     return lines if kind != _SEQUENCE else _RECORD + lines[:-1].replace(b"\n", b"\n" + _RECORD) + b"\n"
 
 
 async def events(request: web.Request) -> web.StreamResponse:
-    """Sends past events since a time, and then new ones, until a time."""
+    """Streams events to the client: past events from the query's ``since`` on, and then new events until
+    ``until``.
+    """
     backend = request.app[BACKEND]
     info = await backend.node.info()
     if not info.is_manager:

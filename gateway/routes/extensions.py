@@ -1,4 +1,6 @@
-"""``/pyswarm``: endpoints for what Docker's API does not have."""
+"""Miscellaneous endpoints below ``/pyswarm`` that Docker's API does not have: diagnosis of services and networks,
+domains, the caller's identity, and the readmission and address of nodes.
+"""
 
 import msgspec
 from aiohttp import web
@@ -12,46 +14,52 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 async def why(request: web.Request) -> web.Response:
-    """Explains why tasks of a service do not run. ``task`` selects one by the number of its slot or, for a global
-    service, by its node."""
+    """Explains why tasks of a service do not run. The query's ``task`` selects one task by the number of its slot
+    or, for a global service, by its node.
+    """
     control = await request.app[BACKEND].control()
     return json_response(await control.why(request.match_info["ref"], request.query.get("task", "")))
 
 
 async def network_check(request: web.Request) -> web.Response:
-    """Has every host compare, repair and probe; ``network``, which may be repeated, limits what is reported."""
+    """Makes every host check and repair its overlay networks and probe the other hosts, and returns the findings.
+    The query's ``network``, which may be repeated, limits the report to those networks.
+    """
     control = await request.app[BACKEND].control()
     return json_response(await control.check_networks(request.query.getall("network", [])))
 
 
 async def network_paths(request: web.Request) -> web.Response:
-    """How each host reached each other one in its last regular probe."""
+    """Returns the results of the hosts' last periodic probes of the network paths between them."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.GET_NETWORK_PATHS, pb.Empty())
     return json_response(msgspec.msgpack.decode(reply.object, type=SwarmPaths))
 
 
 async def network_map(request: web.Request) -> web.Response:
-    """The names and hosts behind the addresses of a network, as this host's data plane knows them; also on a
-    worker."""
+    """Returns the names and hosts behind the addresses of a network, as far as this host's overlay knows them. It
+    also works on a worker.
+    """
     return json_response(await request.app[BACKEND].node.network_map(request.match_info["ref"]))
 
 
 async def readmit(request: web.Request) -> web.Response:
-    """Lets a node back in whose certificate the managers no longer accept."""
+    """Readmits a node whose certificate the managers no longer accept, so that it can get a new certificate."""
     control = await request.app[BACKEND].control()
     await control.readmit_node(request.match_info["ref"])
     return web.Response()
 
 
 async def advertise(request: web.Request) -> web.Response:
-    """Lets other nodes reach this host's manager at ``addr``, or at the address that the host has now."""
+    """Changes this manager's advertised address to the query's ``addr``, or to the host's current address."""
     addr = await request.app[BACKEND].node.advertise(request.query.get("addr", ""))
     return json_response({"Addr": addr})
 
 
 async def whoami(request: web.Request) -> web.Response:
-    """The caller's name and rights. On the socket, a caller is an admin without a name."""
+    """Returns the caller's name and rights. A caller that is not one of the swarm's users, as on the Unix socket,
+    is shown as an admin without a name.
+    """
     user = request.get(USER)
     if user is None:
         return json_response({"Name": "", "Role": "admin", "Stacks": [], "Allowed": []})
@@ -73,14 +81,16 @@ async def domains_ca(request: web.Request) -> web.Response:
 
 
 async def renew_domain(request: web.Request) -> web.Response:
-    """Has a name's certificate replaced now, and does not wait for that."""
+    """Requests the immediate renewal of a domain's certificate, and does not wait for it."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.RENEW_DOMAIN, pb.RenewDomainRequest(name=request.query.get("name", "")))
     return json_response({"Warnings": list(reply.warnings)})
 
 
 async def release_domain(request: web.Request) -> web.Response:
-    """Opens a closed path."""
+    """Releases a closed path of a domain: a protected path that has lost its service, and answers 403 until it is
+    released.
+    """
     control = await request.app[BACKEND].control()
     await control.call(calls.RELEASE_DOMAIN, pb.ReleaseDomainRequest(name=request.query.get("name", "")))
     return web.Response(status=204)

@@ -1,5 +1,8 @@
-"""What the hosts have beside the swarm, and an admin's way to a host's engine, which ``compose up --move-in``
-needs. Both use the links to the engines, so nodes of every release answer."""
+"""The endpoints that ``compose up --move-in`` needs: a list of the containers and networks on the hosts that do
+not belong to the swarm, and an admin's access to any node's engine.
+
+Both go through the manager's links to the engines, so they work with nodes of every release.
+"""
 
 import asyncio
 
@@ -28,7 +31,9 @@ _MAX_ASKED = 64
 
 
 async def listing(request: web.Request) -> web.Response:
-    """For each node, the containers and networks that pyswarm did not make. The body is a ``ForeignQuery``."""
+    """Returns, for each node, the containers and networks that pyswarm did not create. The request's body is a
+    ``ForeignQuery``. An operator gets only a redacted list of containers.
+    """
     backend = request.app[BACKEND]
     query = convert(decode_json(await request.read()), ForeignQuery, "the query")
     is_admin = may_use_engine(request)
@@ -52,7 +57,9 @@ async def listing(request: web.Request) -> web.Response:
 
 
 def _permitted(query: ForeignQuery, user: User) -> ForeignQuery:
-    """An operator learns only of what a project of theirs could mount."""
+    """Returns an operator's query restricted to the volumes and paths that the operator's project could mount.
+    Raises RoleRefused unless the query names a project that the user may deploy.
+    """
     if not query.project or (user.stacks and query.project not in user.stacks):
         raise RoleRefused(f"user {user.name} may ask only for the containers of a stack that they may deploy")
     volumes = tuple(name for name in query.volumes if not user.stacks or name.startswith(f"{query.project}_"))
@@ -60,12 +67,17 @@ def _permitted(query: ForeignQuery, user: User) -> ForeignQuery:
 
 
 def _redacted(container: ForeignContainer, query: ForeignQuery) -> ForeignContainer:
-    """Labels may hold passwords, as those of proxies do."""
+    """Returns a container with only what an operator may see: its name, its state, and the mounts that the query
+    asks about. Labels other than the queried project's name are dropped, as they may hold passwords.
+    """
     labels = {COMPOSE_PROJECT_LABEL: query.project} if container.project == query.project else {}
     return ForeignContainer("", container.name, container.state, labels=labels, mounts=query.shared_by(container))
 
 
 async def _contents(backend: Backend, info: NodeInfo, node: Node) -> ForeignHost:
+    """Returns the containers and networks on a node that pyswarm did not create, or the reason why they cannot be
+    listed.
+    """
     host = ForeignHost(node.id, node.display_name)
     if node.status.is_away and node.id != info.node_id:
         return replace(host, error="it is down")
@@ -88,7 +100,7 @@ async def _contents(backend: Backend, info: NodeInfo, node: Node) -> ForeignHost
 
 
 async def engine(request: web.Request) -> web.StreamResponse:
-    """Lets the engine of the node with that id answer."""
+    """Forwards a request to the Docker Engine of the node whose ID is in the path."""
     backend = request.app[BACKEND]
     url = await engine_of(backend, await backend.node.info(), request.match_info["id"])
     return await backend.engine.forward(request, url, path=f"/{request.raw_path.partition('/engine/')[2]}")

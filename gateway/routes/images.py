@@ -1,5 +1,6 @@
-"""``/pyswarm/images``: the images of all hosts. ``/images`` is this host's engine, which must not remove what
-services need."""
+"""The endpoints ``/pyswarm/images``, for the images of all hosts. The module also intercepts removals and prunes
+in ``/images``, so that this host's engine keeps the images that services need.
+"""
 
 import json
 from typing import Any
@@ -20,7 +21,7 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Lists the images of all nodes; ``node`` in the query selects one."""
+    """Lists the images of all nodes, or only of the node in the query's ``node``."""
     control = await request.app[BACKEND].control()
     wanted = filters.parse(request.query.get("filters"), filters.IMAGES)
     if flag(request, "stale"):
@@ -35,7 +36,9 @@ async def listing(request: web.Request) -> web.Response:
 
 
 async def _stale_listing(backend: Backend, wanted: dict[str, list[str]]) -> web.Response:
-    """Lists this node's images, as managers store no list and only the leader can query other nodes."""
+    """Lists only this node's images, for a request with ``stale``: managers store no list of images, and only the
+    leader can query other nodes.
+    """
     info = await backend.node.info()
     node = await (await backend.control(info)).reading(stale=True).get_node(info.node_id)
     extras = {"NodeID": node.id, "Hostname": node.description.hostname, "Key": ""}
@@ -55,7 +58,9 @@ async def _stale_listing(backend: Backend, wanted: dict[str, list[str]]) -> web.
 
 
 def _shown(image: ImageInfo) -> dict[str, Any]:
-    """An image as in Docker's list, with its node. Images with the same content have the same key."""
+    """Returns an image as in Docker's list of images, with its node under ``Pyswarm``. Images with the same
+    content have the same ``Key`` there.
+    """
     return {
         "Id": image.id,
         "RepoTags": image.names,
@@ -73,7 +78,7 @@ def _shown(image: ImageInfo) -> dict[str, Any]:
 
 
 async def prune(request: web.Request) -> web.Response:
-    """Removes the images, on all nodes or on ``node``, that no container uses."""
+    """Prunes unused images on all nodes, or only on the node in the query's ``node``."""
     control = await request.app[BACKEND].control()
     wanted = filters.parse(request.query.get("filters"), filters.IMAGES_PRUNE)
     warnings: list[str] = []
@@ -88,8 +93,9 @@ async def prune(request: web.Request) -> web.Response:
 
 
 async def push(request: web.Request) -> web.Response:
-    """Has all nodes, or ``node``, get the image ``name``, and returns at once. With ``key`` and ``push`` of that
-    answer, says how far they are."""
+    """Starts to copy the image ``name`` to all nodes, or to ``node``, and returns at once. If the query repeats
+    ``key`` and ``push`` from that response, returns each node's progress.
+    """
     control = await request.app[BACKEND].control()
     query = request.query
     pushed = await control.push_image(
@@ -110,8 +116,9 @@ class _CopiesRequest(Object, frozen=True):
 
 
 async def copies(request: web.Request) -> web.Response:
-    """Has nodes get the images that they should have for ``Services``, and lists the copies that are not there
-    yet."""
+    """Makes nodes fetch the copies of images that they should hold for the body's ``Services``, and lists the
+    copies that have not arrived yet.
+    """
     control = await request.app[BACKEND].control()
     wanted = convert(decode_json(await request.read()), _CopiesRequest, "request")
     reply = await control.call(calls.COPY_IMAGES, pb.CopyImagesRequest(services=wanted.services))
@@ -131,8 +138,9 @@ def _arrival(arrival: ImageArrival) -> dict[str, Any]:
 
 
 async def prune_here(request: web.Request) -> web.StreamResponse:
-    """Prunes this host's images. The engine cannot be told to spare some, so it only gets the request if no
-    service needs any."""
+    """Prunes this host's images, but spares the images that services need. The engine cannot be told to spare
+    images, so the request is forwarded to it only if services need none.
+    """
     backend = request.app[BACKEND]
     wanted = filters.parse(request.query.get("filters"), filters.IMAGES_PRUNE)
     pruned = await backend.node.prune_images(ImageFilter(filters={k: tuple(v) for k, v in wanted.items()}))
@@ -143,7 +151,9 @@ async def prune_here(request: web.Request) -> web.StreamResponse:
 
 
 async def remove_here(request: web.Request) -> web.StreamResponse:
-    """Removes an image of this host. The last copy of a service's image needs ``force``."""
+    """Removes an image from this host. Without ``force``, refuses to remove the last copy of an image that a
+    service needs.
+    """
     backend, ref = request.app[BACKEND], request.match_info["image"]
     if flag(request, "force"):
         return await backend.forward(request)

@@ -1,4 +1,6 @@
-"""``/services/{ref}/logs``, ``/tasks/{ref}/logs``, and ``/pyswarm/logs`` for several services."""
+"""The endpoints that stream logs: ``/services/{ref}/logs``, ``/tasks/{ref}/logs``, and ``/pyswarm/logs`` for
+several services.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator
@@ -38,8 +40,9 @@ async def of_task(request: web.Request) -> web.StreamResponse:
 
 
 async def of_services(request: web.Request) -> web.StreamResponse:
-    """Sends the logs of each ``service`` in the query, in frames even if it has a terminal. A stream for each
-    would need more sessions than an SSH server allows."""
+    """Sends the logs of each ``service`` in the query as one stream, in Docker's frames even for a service with a
+    terminal. A stream per service would need more sessions than an SSH server allows.
+    """
     options, refs = _options(request), request.query.getall("service", [])
     if not refs:
         raise InvalidArgument("Bad parameters: you must name at least one service")
@@ -74,7 +77,9 @@ def _tail(text: str) -> int:
 
 
 async def _stream(request: web.Request, wanted: list[pb.ReadLogsRequest], *, tty: bool) -> web.StreamResponse:
-    """All requests in ``wanted`` have the same options."""
+    """Streams the logs for all requests in ``wanted`` to the client as one response. The requests must have the
+    same options.
+    """
     backend, options = request.app[BACKEND], wanted[0].options
     left_s = float(options.until) - backend.clock.now() if options.until else None
     if left_s is not None and left_s <= 0:
@@ -101,7 +106,9 @@ async def _stream(request: web.Request, wanted: list[pb.ReadLogsRequest], *, tty
 
 
 async def _copy_all(streams: list[AsyncGenerator[bytes, None]], response: web.StreamResponse) -> None:
-    """Each part consists of whole frames, so those of different streams can alternate."""
+    """Copies all ``streams`` concurrently into one response. Each piece consists of whole frames, so the pieces of
+    different streams can alternate.
+    """
 
     async def copy(data: AsyncGenerator[bytes, None]) -> None:
         async for part in data:

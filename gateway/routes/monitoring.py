@@ -1,4 +1,6 @@
-"""What is broken in the swarm, what it uses, who changed what, and a host's part of a bug report."""
+"""The endpoints for monitoring: the swarm's problems, plans for a lost host, resource usage, metrics, the audit
+trail, and a host's part of a bug report.
+"""
 
 import asyncio
 
@@ -21,14 +23,16 @@ _FILTERS = frozenset({"event", "from", "id", "manager", "name", "result", "type"
 
 
 async def swarm_status(request: web.Request) -> web.Response:
-    """Returns the problems with their causes and remedies, also without a leader."""
+    """Returns the swarm's problems with their causes and remedies. It also works without a leader."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.GET_STATUS, pb.Empty())
     return json_response(msgspec.msgpack.decode(reply.object, type=SwarmStatus))
 
 
 async def host_loss(request: web.Request) -> web.Response:
-    """Returns the plans for the loss of each host, or only that for ``node``."""
+    """Returns what the loss of each host would mean and how to recover from it, or only the plan for the query's
+    ``node``.
+    """
     control = await request.app[BACKEND].control()
     asked = pb.HostLossRequest(node=request.query.get("node"), consistent=flag(request, "consistent"))
     reply = await control.call(calls.PLAN_HOST_LOSS, asked)
@@ -36,14 +40,14 @@ async def host_loss(request: web.Request) -> web.Response:
 
 
 async def usage(request: web.Request) -> web.Response:
-    """Returns what each service and node uses now."""
+    """Returns the current resource usage of each service and node."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.GET_USAGE, pb.Empty())
     return json_response(msgspec.msgpack.decode(reply.object, type=Usage))
 
 
 async def usage_history(request: web.Request) -> web.Response:
-    """Returns the last hour of a ``service``, a ``stack`` or a ``node``."""
+    """Returns the resource usage in the last hour of the ``service``, ``stack`` or ``node`` in the query."""
     control, query = await request.app[BACKEND].control(), request.query
     wanted = pb.UsageHistoryRequest(service=query.get("service"), stack=query.get("stack"), node=query.get("node"))
     reply = await control.call(calls.GET_USAGE_HISTORY, wanted)
@@ -51,7 +55,7 @@ async def usage_history(request: web.Request) -> web.Response:
 
 
 async def metrics(request: web.Request) -> web.Response:
-    """Returns the metrics of what the caller may see, in Prometheus's text format."""
+    """Returns the swarm's metrics for the objects that the caller may see, in Prometheus's text format."""
     # Imported here, as the library takes time and memory, and a gateway needs it only for this.
     from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
@@ -61,7 +65,9 @@ async def metrics(request: web.Request) -> web.Response:
 
 
 async def audit(request: web.Request) -> web.Response:
-    """Lists the changes that were asked for, also those that were refused, the oldest first."""
+    """Returns the audit trail, oldest first: the changes that were requested, including those that were
+    refused.
+    """
     wanted = filters.parse(request.query.get("filters"), _FILTERS)
     since, until = (nanoseconds(moment_of(request, name)) for name in ("since", "until"))
     if until and until < since:
@@ -73,7 +79,9 @@ async def audit(request: web.Request) -> web.Response:
 
 
 async def host_report(request: web.Request) -> web.Response:
-    """Returns the report of ``node``. Without one it is this host's, which needs neither a leader nor a swarm."""
+    """Returns a host's diagnostic report for a bug report. The host is the query's ``node``, or else this host,
+    which needs neither a leader nor a swarm.
+    """
     backend = request.app[BACKEND]
     if node := request.query.get("node"):
         control = await backend.control()

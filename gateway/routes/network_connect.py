@@ -1,8 +1,9 @@
-"""Standalone containers on networks of the cluster: ``docker run --network`` and ``docker network connect``.
+"""Attaches standalone containers to the cluster's networks, for ``docker run --network`` and ``docker network
+connect``.
 
-The engine would choose an address that others may have. So the cluster is asked for one first, and the engine is
-told to use it; the container itself is the engine's as always. If no container is created for an attachment, it is
-released at once, and by the agent in any case.
+The engine would choose an address that may be in use on another host. So the cluster is first asked to reserve an
+address, and the engine is told to use it; the engine still owns the container. If no container is created for a
+reservation, the gateway releases it at once, and the agent releases it in any case.
 """
 
 from typing import Any
@@ -25,13 +26,17 @@ _CREATE_API: Api = (1, 44)
 _CONNECT_API: Api = (1, 54)
 #: The first version in which clients may name several networks when they create a container.
 _SEVERAL_API: Api = (1, 44)
-#: Creating a container may include copying its image's volumes.
+#: The timeout for creating a container, which may include copying its image's volumes.
 CREATE_TIMEOUT_S = 120.0
 
 
 async def _clusters(backend: Backend, ref: str) -> str:
-    """The cluster's name or id for the network that ``ref`` may mean; empty for one of the engine's own. A worker
-    cannot look it up, and finds out by asking for a place."""
+    """Returns the name or ID by which the cluster knows the network ``ref``, or an empty text if ``ref`` is the
+    engine's own network or unknown.
+
+    A worker cannot look networks up. It returns an unknown ``ref`` unchanged, and learns whether the network
+    exists when it reserves an address.
+    """
     control = await control_if_any(backend)
     if await find_network(backend, ref, control) is not None:
         return behind(await local_networks(backend), ref) or ref
@@ -63,7 +68,10 @@ def _options(
     host: dict[str, Any],
     container_id: str = "",
 ) -> AttachOptions:
-    """``config`` and ``host`` are the container's ``Config`` and ``HostConfig``."""
+    """Returns the options for reserving a container's address on a cluster network. ``settings`` is the
+    container's endpoint config for that network, and ``config`` and ``host`` are its ``Config`` and
+    ``HostConfig``.
+    """
     ipam = _object(settings, "IPAMConfig")
     if ipam.get("IPv6Address"):
         raise InvalidArgument("networks of the cluster have no IPv6 addresses")
@@ -80,14 +88,17 @@ def _options(
 
 
 def _settled(settings: dict[str, Any], attachment: ContainerAttachment, mac: object = None) -> dict[str, Any]:
-    """``settings`` with the cluster's address, and with its MAC address unless the user wants another, in
-    ``settings`` or as ``mac``."""
+    """Returns the endpoint config ``settings`` with the IP and MAC addresses that the cluster has reserved. A MAC
+    address that the user gave, in ``settings`` or as ``mac``, takes precedence.
+    """
     mac = settings.get("MacAddress") or mac or attachment.mac
     return {**settings, "IPAMConfig": {"IPv4Address": attachment.addr}, "MacAddress": mac}
 
 
 async def create_container(request: web.Request) -> web.StreamResponse:
-    """Lets the engine create a container; on networks of the cluster it gets its addresses from the cluster."""
+    """Creates a container in this host's engine. For each cluster network of the container, an address is first
+    reserved in the cluster.
+    """
     backend = request.app[BACKEND]
     body = await request.read()
     raw = decode_json(body)
@@ -132,7 +143,9 @@ async def create_container(request: web.Request) -> web.StreamResponse:
 
 
 class _ContainerCreation:
-    """Creates a container on its first network and connects it to the others, or leaves nothing behind."""
+    """Creates a container on its first network and connects it to its other networks. After a failure, it removes
+    the container again.
+    """
 
     def __init__(self, backend: Backend, query: str, asked: Api) -> None:
         self._backend = backend
@@ -146,8 +159,14 @@ class _ContainerCreation:
         others: dict[str, Any],
         clusters: dict[str, str],
     ) -> Any:
-        """``others``: settings for further networks; ``clusters``: all networks that are the cluster's, by
-        name."""
+        """Creates the container that ``body`` describes, connects it to its further networks, and returns the
+        engine's response to the creation.
+
+        ``attachment`` is the reservation on the first network, if that is a cluster network. ``others`` has the
+        endpoint configs of the further networks, by name. ``clusters`` maps the requested names of cluster
+        networks to the cluster's names or IDs. After a failure, the container is removed and ``attachment`` is
+        released.
+        """
         engine, ask = (await self._backend.node.info()).engine, self._backend.engine.ask_json
         made = ""
         try:
@@ -180,7 +199,9 @@ class _ContainerCreation:
 
 
 async def connect(request: web.Request) -> web.StreamResponse:
-    """Connects an existing container."""
+    """Connects an existing container to a network. On a cluster network, an address is first reserved in the
+    cluster.
+    """
     backend, ref = request.app[BACKEND], request.match_info["ref"]
     body = await request.read()
     known = "" if ref in ENGINE_NETWORKS else await _clusters(backend, ref)
@@ -199,7 +220,7 @@ async def connect(request: web.Request) -> web.StreamResponse:
 
 
 async def _attach(backend: Backend, network: str, body: dict[str, Any]) -> ContainerAttachment:
-    """Reserves a place on a cluster network for the container that the request names."""
+    """Reserves an address on a cluster network for the container that the connect request ``body`` names."""
     settings = _object(body, "EndpointConfig", "endpoint config")
     engine = (await backend.node.info()).engine
     shown = await backend.engine.get_json(engine, f"/containers/{quote(body['Container'], safe='')}/json")
@@ -209,6 +230,7 @@ async def _attach(backend: Backend, network: str, body: dict[str, Any]) -> Conta
 
 
 async def _connect(backend: Backend, attachment: ContainerAttachment, body: dict[str, Any], asked: Api) -> None:
+    """Has the engine connect a container with its reserved address. Releases the reservation if that fails."""
     new = {**body, "EndpointConfig": _settled(_object(body, "EndpointConfig", "endpoint config"), attachment)}
     engine = (await backend.node.info()).engine
     try:
@@ -220,8 +242,9 @@ async def _connect(backend: Backend, attachment: ContainerAttachment, body: dict
 
 
 async def disconnect(request: web.Request) -> web.StreamResponse:
-    """Lets the engine disconnect, under its own name for the network. The agent notices, and gives back the
-    address."""
+    """Disconnects a container from a network, translating a cluster network's ID to the name of its bridge in the
+    engine. The agent notices the disconnection, and releases the address.
+    """
     backend, ref = request.app[BACKEND], request.match_info["ref"]
     body = await request.read()
     known = await local_networks(backend)

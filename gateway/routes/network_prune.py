@@ -1,8 +1,8 @@
-"""``/networks/prune``: removes unused networks of this host and of the cluster.
+"""The endpoint ``/networks/prune``, which removes the unused networks of this host and of the cluster.
 
-For the engine, bridges of cluster networks and the egress network are unused when they have no containers;
-only the cluster knows whether tasks are about to use them. The engine cannot be told to keep them, as it prunes
-everything that lacks one of the labels in ``label!``. So its networks are removed one by one.
+To the engine, the bridges of cluster networks and the egress network are unused when they have no containers; only
+the cluster knows whether tasks are about to use them. The engine cannot be told to keep them, as it prunes
+everything that lacks one of the labels in ``label!``. So the gateway removes the engine's networks one by one.
 """
 
 import math
@@ -25,7 +25,9 @@ _UNUSED = "?filters=" + quote('{"dangling":["true"]}')
 
 
 async def networks(request: web.Request) -> web.Response:
-    """Removes unused networks; on a worker, or without a leader, only those of this host."""
+    """Removes the unused networks of the cluster and of this host. On a worker, or without a leader, it removes
+    only this host's networks.
+    """
     backend = request.app[BACKEND]
     wanted = filters.parse(request.query.get("filters"), filters.NETWORKS_PRUNE)
     before_s = _until(wanted, backend.clock.now())
@@ -37,7 +39,9 @@ async def networks(request: web.Request) -> web.Response:
 
 
 async def _of_host(backend: Backend, wanted: dict[str, list[str]], before_s: float) -> list[str]:
-    """Removes the host's unused networks. As with the engine's prune, templates (``--config-only``) stay."""
+    """Removes the engine's own unused networks that match the filters, and returns their names. As with the
+    engine's prune, templates (``--config-only``) stay.
+    """
     engine = (await backend.node.info()).engine
     deleted = []
     for network in await local_networks(backend, _UNUSED):
@@ -59,7 +63,9 @@ async def _of_host(backend: Backend, wanted: dict[str, list[str]], before_s: flo
 
 
 def _until(wanted: Mapping[str, Sequence[str]], now_s: float) -> float:
-    """Networks that were created after this time are kept. Raises InvalidArgument with Docker's message."""
+    """Returns the Unix time in the filter ``until``, or infinity without that filter. Networks that were created
+    later are not pruned. Raises InvalidArgument with Docker's message.
+    """
     texts = wanted.get("until", [])
     if len(texts) > 1:
         raise InvalidArgument("more than one until filter specified")
@@ -70,6 +76,9 @@ def _until(wanted: Mapping[str, Sequence[str]], now_s: float) -> float:
 
 
 async def _of_cluster(control: ControlClient, wanted: dict[str, list[str]], before_s: float) -> list[str]:
+    """Removes the cluster networks that match the filters and that no service or task uses, except for the ingress
+    network. Returns their names.
+    """
     used = {
         attachment.target
         for service in await control.list_services()

@@ -1,10 +1,10 @@
-"""``/networks``: the networks of the cluster and of the engine in one list.
+"""The endpoints ``/networks``, which present the networks of the cluster and of this host's engine together.
 
 On each host a cluster network is also a bridge of the local engine, with a label that names the cluster network.
 Those bridges are hidden, so that each cluster network appears once.
 
-Without a leader, the engine's own networks can still be used, as on any Docker host. What this manager last knew
-then tells whether a network is the cluster's; any work on one of those has to wait for a leader.
+Without a leader, the engine's own networks can still be used, as on any Docker host. This manager's own copy of
+the state then tells whether a network is the cluster's. Any work on a cluster network has to wait for a leader.
 """
 
 from collections.abc import Iterable, Sequence
@@ -40,15 +40,19 @@ _STATUS_API = (1, 52)
 
 
 def behind(local: Iterable[dict[str, Any]], ref: str) -> str:
-    """The id of the cluster network whose bridge has ``ref`` as its id in the engine, whole or shortened as
-    clients do; else empty. The engine's events and its own socket show that id."""
+    """Returns the ID of the cluster network whose bridge, among the engine's networks ``local``, has the ID
+    ``ref``. Returns an empty text if there is no such bridge.
+
+    ``ref`` may be shortened to 12 characters. Clients get bridge IDs from the engine's events and from its own
+    socket.
+    """
     if len(ref) < _SHORT_ID_CHARS:
         return ""
     return next((standing_for(n) for n in local if n["Id"].startswith(ref) and standing_for(n)), "")
 
 
 async def control_if_any(backend: Backend) -> ControlClient | None:
-    """The local manager, or None if this node is not one; then only networks of this host are shown."""
+    """Returns a client of the local manager, or None if this node is not a manager."""
     try:
         return await backend.control()
     except NotAManager:
@@ -56,13 +60,17 @@ async def control_if_any(backend: Backend) -> ControlClient | None:
 
 
 def _as_cluster(local: dict[str, Any]) -> dict[str, Any]:
-    """Shows a bridge as the cluster network that it stands for, on a worker, which cannot ask the cluster."""
+    """Returns the JSON of an engine's bridge, changed to look like the cluster network that it stands for. It is
+    used where the cluster cannot be asked, as on a worker.
+    """
     labels = {k: v for k, v in (local.get("Labels") or {}).items() if not k.startswith("com.pyswarm.")}
     return {**local, "Id": standing_for(local), "Scope": "swarm", "Driver": "overlay", "Labels": labels}
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Lists all networks. Without a leader, only this host's, as on a worker, unless the query has ``whole``."""
+    """Lists the networks of the cluster and of this host. A worker lists only this host's networks. So does a
+    manager without a leader, unless the query has ``whole``, which makes that an error.
+    """
     backend = request.app[BACKEND]
     text = request.query.get("filters")
     wanted = filters.parse(text, filters.NETWORKS)
@@ -94,7 +102,7 @@ async def listing(request: web.Request) -> web.Response:
 
 
 async def create(request: web.Request) -> web.StreamResponse:
-    """Creates an overlay network in the cluster, or any other in the engine."""
+    """Creates an overlay network in the cluster, or a network with any other driver in this host's engine."""
     backend = request.app[BACKEND]
     body = await request.read()
     raw = decode_json(body)
@@ -120,12 +128,14 @@ async def create(request: web.Request) -> web.StreamResponse:
 
 
 def taken(name: str) -> AlreadyExists:
-    """The error for a name that another network has."""
+    """Returns the error for a network name that is already in use."""
     return AlreadyExists(f"network with name {name} already exists")
 
 
 async def _is_clusters(backend: Backend, name: str) -> bool:
-    """Whether the cluster has a network of this name; no if this node cannot ask, as the engine can do without."""
+    """Returns whether the cluster has a network with this name. Returns False if this node cannot find out, so
+    that the engine stays usable without the cluster.
+    """
     try:
         control = await control_if_any(backend)
         if control is None:
@@ -140,7 +150,9 @@ async def _is_clusters(backend: Backend, name: str) -> bool:
 
 
 async def _last_known(control: ControlClient, ref: str) -> Network | None:
-    """The cluster's network as this manager last knew it, without asking a leader."""
+    """Returns the cluster network ``ref`` from this manager's own copy of the state, without asking a leader, or
+    None if it is not there.
+    """
     try:
         return await control.reading(stale=True).get_network(ref)
     except NotFound:
@@ -148,15 +160,19 @@ async def _last_known(control: ControlClient, ref: str) -> Network | None:
 
 
 async def is_engines(backend: Backend, spec: NetworkSpec) -> bool:
-    """Whether this host's engine has a network of its own with that name, which would conflict with the
-    cluster's. One that Docker Compose has made for the same project does not, as the agent replaces it."""
+    """Returns whether this host's engine has a network of its own whose name conflicts with the cluster network in
+    ``spec``. A network that Docker Compose has created for the same project is no conflict, as the agent replaces
+    it.
+    """
     named = (n for n in await _local_if_any(backend) if n["Name"] == spec.name and not standing_for(n))
     stack = spec.labels.get(STACK_LABEL, "")
     return any(not is_network_of_project(n.get("Labels") or {}, stack) for n in named)
 
 
 async def _local_if_any(backend: Backend) -> list[dict[str, Any]]:
-    """The engine's networks; none if the engine does not answer, as the cluster's can be used without it."""
+    """Returns the engine's networks, or an empty list if the engine fails, as the cluster's networks can be used
+    without it.
+    """
     try:
         return await local_networks(backend)
     except PyswarmError:
@@ -164,7 +180,9 @@ async def _local_if_any(backend: Backend) -> list[dict[str, Any]]:
 
 
 async def find_network(backend: Backend, ref: str, control: ControlClient | None) -> Network | None:
-    """The cluster network that ``ref`` means, or None if it is the engine's or does not exist."""
+    """Returns the cluster network that ``ref`` names. Returns None if ``ref`` names the engine's own network or no
+    network, or if there is no ``control``.
+    """
     if control is None:
         return None
     local = await _local_if_any(backend)
@@ -186,8 +204,9 @@ async def find_network(backend: Backend, ref: str, control: ControlClient | None
 
 
 async def _is_of_engine_alone(backend: Backend, ref: str) -> bool:
-    """Whether this host's engine has a network of that name or id that stands for none of the cluster's; no if the
-    engine does not answer."""
+    """Returns whether this host's engine has a network with the name or ID ``ref`` that is not the bridge of a
+    cluster network. Returns False if the engine does not answer.
+    """
     try:
         found = await local_networks(backend)
     except PyswarmError:
@@ -196,7 +215,9 @@ async def _is_of_engine_alone(backend: Backend, ref: str) -> bool:
 
 
 async def inspect(request: web.Request) -> web.StreamResponse:
-    """Shows a network. One of the cluster is shown with the containers that this host's engine has on it."""
+    """Shows a network of the cluster or of this host's engine. A cluster network is shown with the containers that
+    this host has on it.
+    """
     backend = request.app[BACKEND]
     ref, scope = request.match_info["ref"], request.query.get("scope", "")
     control = await control_if_any(backend)
@@ -208,7 +229,8 @@ async def inspect(request: web.Request) -> web.StreamResponse:
         services = await control.list_services() if verbose or counts else []
         containers = await _containers(backend, network)
         if (user := request.get(USER)) is not None and user.stacks:
-            # Also when there are none, as the host's bridge may be there for another stack.
+            # The result is an empty dict even if the host has no bridge, as a bridge may be there for another
+            # stack.
             own = {task.container_name for task in tasks}
             containers = {key: found for key, found in (containers or {}).items() if found.get("Name") in own}
         view = views.network(network, containers, _peers(tasks, nodes))
@@ -238,7 +260,9 @@ async def inspect(request: web.Request) -> web.StreamResponse:
 
 
 async def _containers(backend: Backend, network: Network) -> dict[str, Any] | None:
-    """Containers of this host on the network; None when the host has not joined it."""
+    """Returns this host's containers on a cluster network, as the engine shows them. Returns None if the host has
+    no bridge for the network, or if the engine fails.
+    """
     info = await backend.node.info()
     wanted = quote(f'{{"label":["{NETWORK_LABEL}={network.id}"]}}')
     try:
@@ -254,7 +278,9 @@ async def _containers(backend: Backend, network: Network) -> dict[str, Any] | No
 
 
 def _peers(tasks: Sequence[Task], nodes: Sequence[Node]) -> list[dict[str, Any]]:
-    """The nodes with a task or a user's container on the network."""
+    """Returns the field ``Peers`` of a network: the short ID and the address of each node that has one of
+    ``tasks``, the network's tasks and standalone containers.
+    """
     ids = {task.node_id for task in tasks if task.node_id and task.is_wanted}
     return [
         {"Name": node.id[:12], "IP": node.effective_data_path_addr or node.status.addr}
@@ -264,7 +290,7 @@ def _peers(tasks: Sequence[Task], nodes: Sequence[Node]) -> list[dict[str, Any]]
 
 
 async def remove(request: web.Request) -> web.StreamResponse:
-    """Removes a network."""
+    """Removes a network of the cluster, or else forwards the request to this host's engine."""
     backend = request.app[BACKEND]
     control = await control_if_any(backend)
     network = await find_network(backend, request.match_info["ref"], control)
@@ -277,13 +303,17 @@ async def remove(request: web.Request) -> web.StreamResponse:
 
 
 def _require_known(request: web.Request) -> None:
-    """Raises NotFound for a network that is not the cluster's, if the caller may not use the engine's."""
+    """Raises NotFound if the caller may not use the engine. It is called for a network that is not the cluster's,
+    whose existence such a caller must not learn.
+    """
     if not may_use_engine(request):
         raise NotFound(f"network {request.match_info['ref']} not found")
 
 
 async def _refuse_bridge(backend: Backend, ref: str) -> None:
-    """Refuses to remove a bridge that stands for a cluster network, as the agent manages those."""
+    """Raises an error if ``ref`` names a bridge that stands for a cluster network. Users may not remove such a
+    bridge, as the agent manages it.
+    """
     for local in await local_networks(backend):
         if standing_for(local) and (local["Name"] == ref or local["Id"].startswith(ref)):
             # Reached on a worker, or for a bridge that remains of a removed cluster network.

@@ -1,4 +1,6 @@
-"""``/pyswarm/notify``: the targets of notifications. For admins only."""
+"""The endpoints ``/pyswarm/notify``, which manage the targets to which the swarm sends notifications. They are for
+admins only.
+"""
 
 from typing import Annotated
 
@@ -23,7 +25,7 @@ class _Silence(msgspec.Struct, rename="pascal"):
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Lists the targets, without their URLs."""
+    """Lists the notification targets without their URLs, and says until when notifications are silenced."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_NOTIFIERS, pb.ListNotifiersRequest(stale=flag(request, "stale")))
     found = msgspec.msgpack.decode(reply.object, type=Notifications)
@@ -36,9 +38,9 @@ async def listing(request: web.Request) -> web.Response:
 
 
 async def add(request: web.Request) -> web.Response:
-    """Adds a target, or gives one another URL."""
+    """Adds a notification target, or changes the URL of an existing target."""
     given = convert(decode_json(await request.read()), _Target, "target")
-    # Before the managers audit the name, which may be a URL by mistake.
+    # The name is checked before the managers audit it, as it may be a URL by mistake.
     check_url(check_name(given.name), given.url)
     control = await request.app[BACKEND].control()
     await control.call(calls.ADD_NOTIFIER, pb.NotifierRequest(name=given.name, url=given.url))
@@ -46,21 +48,23 @@ async def add(request: web.Request) -> web.Response:
 
 
 async def remove(request: web.Request) -> web.Response:
-    """Removes a target."""
+    """Removes a notification target."""
     control = await request.app[BACKEND].control()
     await control.call(calls.REMOVE_NOTIFIER, pb.NotifierRequest(name=check_name(request.match_info["name"])))
     return web.Response(status=204)
 
 
 async def test(request: web.Request) -> web.Response:
-    """Has the leader send a test message to a target."""
+    """Makes the leader send a test message to a notification target."""
     control = await request.app[BACKEND].control()
     await control.call(calls.TEST_NOTIFIER, pb.NotifierRequest(name=check_name(request.match_info["name"])))
     return web.Response(status=204)
 
 
 async def silence(request: web.Request) -> web.Response:
-    """Begins, changes or ends a silence. With ``reboot``, it covers only what the reboot of that node causes."""
+    """Silences notifications for the body's ``Seconds``, or changes or ends a silence. With a node's ID in the
+    query's ``reboot``, the silence covers only what that node's reboot causes.
+    """
     given = convert(decode_json(await request.read()), _Silence, "silence")
     control = await request.app[BACKEND].control()
     # The node is in the query, which release 0.5 ignores. That release would refuse a new field of the body.

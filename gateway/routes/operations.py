@@ -1,4 +1,6 @@
-"""``/pyswarm/operations``: long operations on volumes, and the requests that begin some of them."""
+"""The endpoints ``/pyswarm/operations``, for long operations on volumes, and the endpoints that start a volume's
+move, or a node's drain or failover.
+"""
 
 from typing import Any
 
@@ -13,7 +15,7 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 def operation_json(op: Operation, progress: OperationProgress | None = None) -> dict[str, Any]:
-    """An operation as the API shows it."""
+    """Returns an operation and its progress as the API's JSON."""
     progress = progress or OperationProgress()
     return {
         "ID": op.id,
@@ -38,7 +40,7 @@ def operation_json(op: Operation, progress: OperationProgress | None = None) -> 
 
 
 def operation_response(reply: pb.ObjectReply) -> web.Response:
-    """The answer to a request that has begun or changed an operation."""
+    """Returns a JSON response with the operation in a manager's reply."""
     return json_response(operation_json(msgspec.msgpack.decode(reply.object, type=Operation)))
 
 
@@ -60,14 +62,16 @@ async def inspect(request: web.Request) -> web.Response:
 
 
 async def cancel(request: web.Request) -> web.Response:
-    """Cancels an operation. It has ended once nodes have cleaned up."""
+    """Cancels an operation on volumes, and returns it. The operation ends only once the nodes have cleaned up."""
     control = await request.app[BACKEND].control()
     wanted = pb.OperationRequest(ref=request.match_info["ref"])
     return operation_response(await control.call(calls.CANCEL_OPERATION, wanted))
 
 
 async def move_volume(request: web.Request) -> web.Response:
-    """Begins to move the volume of that name, on ``node`` or on the only node that has it, ``to`` another node."""
+    """Starts to move the named volume to the node in the query's ``to``, and returns the operation. The query's
+    ``node`` selects the volume if several nodes have that name.
+    """
     control = await request.app[BACKEND].control()
     ref = on_host(request.query.get("node", ""), request.match_info["name"])
     wanted = pb.MoveVolumeRequest(ref=ref, target=request.query.get("to", ""))
@@ -75,15 +79,18 @@ async def move_volume(request: web.Request) -> web.Response:
 
 
 async def drain_node(request: web.Request) -> web.Response:
-    """Begins to move a node's volumes to other nodes, after which it is drained."""
+    """Starts an operation that moves a node's volumes to other nodes and then drains the node. Returns the
+    operation.
+    """
     control = await request.app[BACKEND].control()
     wanted = pb.OperationRequest(ref=request.match_info["ref"])
     return operation_response(await control.call(calls.DRAIN_NODE, wanted))
 
 
 async def fail_over_node(request: web.Request) -> web.Response:
-    """Begins to continue a lost node's services on others. With a plan's ``token``, it is refused if that plan has
-    changed."""
+    """Starts an operation that fails a lost node's services and volumes over to other nodes, and returns it. With
+    the ``token`` of a plan in the query, it is refused if that plan has changed.
+    """
     control = await request.app[BACKEND].control()
     wanted = pb.FailoverRequest(
         ref=request.match_info["ref"], token=request.query.get("token", ""), consistent=flag(request, "consistent")

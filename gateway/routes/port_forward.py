@@ -1,5 +1,6 @@
-"""Connections to a TCP port inside a task's container. They travel as those of ``docker exec`` do, and need the
-same rights."""
+"""The endpoint that forwards a connection to a TCP port inside a task's container. Such connections take the same
+way as those of ``docker exec``, and need the same rights.
+"""
 
 from aiohttp import web
 
@@ -14,7 +15,9 @@ from pyswarm.proto.enginedata import port_path
 
 
 async def forward_port(request: web.Request) -> web.StreamResponse:
-    """Takes the connection over. Without a port, only checks that the caller could connect."""
+    """Turns the request's connection into a raw tunnel to the query's ``port`` inside a task's container. Without
+    a port, only checks that the caller could connect.
+    """
     port = request.query.get("port")
     if port is not None and not (is_number(port) and 0 < int(port) < 1 << 16):
         raise InvalidArgument(f'invalid port "{excerpt(port)}": it must be between 1 and 65535')
@@ -24,7 +27,7 @@ async def forward_port(request: web.Request) -> web.StreamResponse:
     task, control = await visible_task(request), await request.app[BACKEND].control()
     if not may_use_engine(request):
         await control.create_exec(task.container_name)
-    # Also for this host, as only the agent enters containers.
+    # The manager's link is used even for a task on this host, as only the agent can enter containers.
     link = await control.reach_engine(task.node_id)
     try:
         answer = await exec_attach.forward(
@@ -33,7 +36,7 @@ async def forward_port(request: web.Request) -> web.StreamResponse:
     except (OSError, TimeoutError) as exc:
         raise Unavailable(f"the node of task {task.name} cannot be reached") from exc
     if answer.status == 404:
-        # An earlier agent passes the request to its engine.
+        # An agent of an earlier release passes the request to its engine, which does not know it.
         raise FailedPrecondition(f"the node of task {task.name} needs a newer release of pyswarm to forward ports")
     return answer
 

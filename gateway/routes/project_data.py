@@ -1,4 +1,6 @@
-"""Backups and restores of all data of a project. The bodies are in ``common/types/project_data.py``."""
+"""The endpoints that back up and restore all data of a Compose project. The request bodies are declared in
+``common/types/project_data.py``.
+"""
 
 import msgspec
 from aiohttp import web
@@ -32,23 +34,29 @@ async def _answer(
 
 
 async def back_up(request: web.Request) -> web.Response:
-    """Starts the backups."""
+    """Starts backups of all data of a Compose project."""
     return await _answer(request, calls.BACKUP_PROJECT, await _options(request, ProjectBackupRequest))
 
 
 async def back_up_first(request: web.Request) -> web.Response:
-    """Starts the backups of a project that has moved in and has no schedule. Large data is left out."""
+    """Starts the first backups of a Compose project that has just moved into the swarm and has no backup schedule.
+    Large data is left out.
+    """
     return await _answer(request, calls.BACKUP_PROJECT, _FIRST_BACKUP)
 
 
 async def restore(request: web.Request) -> web.Response:
-    """Starts the restore. With ``plan`` it only says what that would put back."""
+    """Starts to restore a Compose project's data from backups. With ``plan`` in the query, only returns what would
+    be restored.
+    """
     call = calls.PLAN_RESTORE if flag(request, "plan") else calls.RESTORE_PROJECT
     return await _answer(request, call, await _options(request, ProjectRestoreRequest))
 
 
 async def restore_unsent(request: web.Request) -> web.Response:
-    """Starts the return of data that a failover has left behind. With ``plan`` it only returns the plan."""
+    """Starts to restore the data that a failover has left behind on the former host, because it had not reached
+    the standby. With ``plan`` in the query, only returns the plan.
+    """
     call = calls.PLAN_UNSENT_RESTORE if flag(request, "plan") else calls.RESTORE_UNSENT
     return await _answer(request, call, await _options(request, UnsentRestoreRequest))
 

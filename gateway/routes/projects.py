@@ -1,4 +1,6 @@
-"""``/pyswarm/projects``: the lock, the history and the rollback of a Compose project."""
+"""The endpoints ``/pyswarm/projects``, for a Compose project's deployment lock, its history of deployments, and
+its rollback.
+"""
 
 import msgspec
 from aiohttp import web
@@ -22,12 +24,14 @@ class _NewDeployment(Object, frozen=True):
 
 
 def _named(request: web.Request) -> tuple[str, str]:
-    """The project, and the token of its lock."""
+    """Returns the project's name from the request's path, and the token of its lock from the query."""
     return request.match_info["name"], request.query.get("token", "")
 
 
 async def lock(request: web.Request) -> web.Response:
-    """Takes or renews the lock. If another command has it, ``Holder`` says which."""
+    """Takes or renews a project's deployment lock. If another command holds the lock, the response's ``Holder``
+    describes that command.
+    """
     (name, token), query = _named(request), request.query
     asked = pb.LockProjectRequest(name=name, token=token, store=flag(request, "store"))
     asked.command, asked.client = query.get("command", ""), query.get("client", "")
@@ -36,7 +40,7 @@ async def lock(request: web.Request) -> web.Response:
 
 
 async def unlock(request: web.Request) -> web.Response:
-    """Ends the lock that has the token."""
+    """Releases a project's deployment lock, if it is held with the query's ``token``."""
     name, token = _named(request)
     control = await request.app[BACKEND].control()
     await control.call(calls.UNLOCK_PROJECT, pb.LockProjectRequest(name=name, token=token))
@@ -44,7 +48,7 @@ async def unlock(request: web.Request) -> web.Response:
 
 
 async def history(request: web.Request) -> web.Response:
-    """Lists the deployments, the oldest first."""
+    """Lists a project's deployments, the oldest first."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_DEPLOYMENTS, pb.DeploymentRequest(name=request.match_info["name"]))
     found = (msgspec.msgpack.decode(each, type=DeploymentInfo) for each in reply.objects)
@@ -52,12 +56,14 @@ async def history(request: web.Request) -> web.Response:
 
 
 def _in_full(obj: Object) -> dict[str, object]:
-    """Also with the fields that have their default values."""
+    """Returns all fields of ``obj`` by their JSON names, including the fields that have their default values."""
     return dict(zip(obj.__struct_encode_fields__, msgspec.structs.astuple(obj), strict=True))
 
 
 async def begin(request: web.Request) -> web.Response:
-    """Adds a deployment. The body has its ``Note``, and the ``Backups`` that were taken before it."""
+    """Adds a deployment to a project's history. The body has the deployment's ``Note``, and the ``Backups`` that
+    were taken before it.
+    """
     (name, token), new = _named(request), convert(decode_json(await request.read()), _NewDeployment, "deployment")
     asked = pb.DeploymentRequest(name=name, token=token, note=encode_spec(new.note), backups=new.backups)
     await (await request.app[BACKEND].control()).call(calls.CREATE_DEPLOYMENT, asked)
@@ -65,7 +71,9 @@ async def begin(request: web.Request) -> web.Response:
 
 
 async def finish(request: web.Request) -> web.Response:
-    """Records the project as the present deployment has left it, and that deployment's ``state``."""
+    """Completes a project's current deployment in the history: records the project as the deployment has left it,
+    and the query's ``state`` as its outcome.
+    """
     name, token = _named(request)
     asked = pb.DeploymentRequest(name=name, token=token, state=request.query.get("state", ""))
     await (await request.app[BACKEND].control()).call(calls.UPDATE_DEPLOYMENT, asked)
@@ -73,7 +81,7 @@ async def finish(request: web.Request) -> web.Response:
 
 
 async def remove(request: web.Request) -> web.Response:
-    """Deletes the history."""
+    """Deletes a project's history of deployments."""
     control = await request.app[BACKEND].control()
     await control.call(calls.REMOVE_DEPLOYMENT, pb.DeploymentRequest(name=request.match_info["name"]))
     return web.Response(status=204)
@@ -88,13 +96,15 @@ def _rollback(request: web.Request) -> pb.RollbackRequest:
 
 
 async def plan(request: web.Request) -> web.Response:
-    """What a rollback would change."""
+    """Returns what rolling a project back to an earlier deployment would change."""
     reply = await (await request.app[BACKEND].control()).call(calls.PLAN_ROLLBACK, _rollback(request))
     return json_response(msgspec.msgpack.decode(reply.object, type=RollbackPlan))
 
 
 async def roll_back(request: web.Request) -> web.Response:
-    """Gives the services, secrets and configs what they had. It does not touch the data."""
+    """Rolls a project's services, secrets and configs back to an earlier deployment. It does not touch the data in
+    volumes.
+    """
     reply = await (await request.app[BACKEND].control()).call(calls.ROLLBACK_PROJECT, _rollback(request))
     return json_response({"Warnings": [*reply.warnings]})
 

@@ -1,4 +1,6 @@
-"""``/pyswarm/registries``: the registries that the swarm is logged in to. Also what registries say of images."""
+"""The endpoints ``/pyswarm/registries``, for the registries that the swarm is logged in to, and ``/distribution``,
+which looks up an image in a registry.
+"""
 
 import asyncio
 
@@ -13,14 +15,16 @@ from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.image_requests import note_lookup
 from pyswarm.gateway.engine import EngineErrorResponse
 
-#: An engine tries several ways to reach a registry, and waits 15 s for each.
+#: The timeout for a registry's check of credentials. An engine tries several ways to reach a registry, and waits
+#: 15 s for each.
 ANSWER_LIMIT_S = 30.0
-#: Clients wait 5 s for what a registry says.
+#: The timeout for fetching the swarm's credentials from the manager. Clients wait only 5 s for the lookup of an
+#: image.
 _LOGIN_LIMIT_S = 2.0
 
 
 class _Credentials(msgspec.Struct, rename="pascal"):
-    """The same as for the engine's ``POST /auth``, but for the names."""
+    """The request body for logging the swarm in to a registry."""
 
     registry: str = ""
     username: str = ""
@@ -28,7 +32,7 @@ class _Credentials(msgspec.Struct, rename="pascal"):
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Lists the registries, with the name of the user for each."""
+    """Lists the registries that the swarm is logged in to, each with its user name."""
     control = await request.app[BACKEND].control()
     return json_response(
         [
@@ -39,7 +43,9 @@ async def listing(request: web.Request) -> web.Response:
 
 
 async def login(request: web.Request) -> web.Response:
-    """Has a registry check credentials, and gives them to the swarm."""
+    """Logs the swarm in to a registry: has the engine verify the credentials with the registry, and then stores
+    them in the swarm.
+    """
     given = convert(decode_json(await request.read()), _Credentials, "credentials")
     registry = registry_named(given.registry)
     if not given.username or not given.password:
@@ -58,8 +64,9 @@ async def login(request: web.Request) -> web.Response:
 
 
 async def _checked(backend: Backend, registry: str, given: _Credentials) -> str:
-    """Returns the token that the registry gave in exchange for the password, if any. Raises the reason for
-    which it refuses the credentials."""
+    """Has this host's engine verify credentials with a registry. Returns the identity token that the registry gave
+    in exchange for the password, or an empty text. Raises the registry's error if it refuses them.
+    """
     asked = {"username": given.username, "password": given.password, "serveraddress": address_of(registry)}
     engine = (await backend.node.info()).engine
     try:
@@ -76,15 +83,16 @@ async def _checked(backend: Backend, registry: str, given: _Credentials) -> str:
 
 
 async def logout(request: web.Request) -> web.Response:
-    """Makes the swarm forget its credentials for a registry."""
+    """Removes the swarm's credentials for a registry."""
     control = await request.app[BACKEND].control()
     await control.logout_registry(registry_named(request.match_info["registry"]))
     return web.Response(status=204)
 
 
 async def distribution(request: web.Request) -> web.StreamResponse:
-    """Has the engine ask a registry which version of an image a tag means. Without credentials in the request, it
-    uses the swarm's."""
+    """Has the engine look up an image in its registry, such as the digest of a tag. If the request has no
+    credentials, the swarm's stored credentials are added.
+    """
     backend = request.app[BACKEND]
     note_lookup(request, request.match_info["image"])
     if is_blank(request.headers.get(AUTH_HEADER, "")):
@@ -97,11 +105,14 @@ async def distribution(request: web.Request) -> web.StreamResponse:
 
 
 async def _login_for(backend: Backend, image: str) -> str:
+    """Returns the swarm's encoded credentials for the registry of ``image``, or an empty text if they are
+    unavailable.
+    """
     try:
         control = await backend.control()
         return await control.reading(timeout_s=_LOGIN_LIMIT_S).registry_auth(image)
     except PyswarmError:
-        return ""  # on workers, and without a leader, images of public registries are found all the same
+        return ""  # Images of public registries are still found on workers, and without a leader.
 
 
 ROUTES = (

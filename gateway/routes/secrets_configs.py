@@ -1,4 +1,6 @@
-"""``/secrets`` and ``/configs``. The content of a secret cannot be shown here, as managers never send it."""
+"""The endpoints ``/secrets`` and ``/configs``. They cannot show the content of a secret, as the managers never
+send it to the gateway.
+"""
 
 from aiohttp import web
 
@@ -15,7 +17,9 @@ from pyswarm.gateway.docker_json.specs import config_spec, secret_spec
 
 
 async def _body(request: web.Request, kind: FileKind) -> object:
-    """Decodes the body. One that is too large for any request gets the error for a content that is too large."""
+    """Decodes the request's JSON body. A body that exceeds the size limit for requests raises the error for a
+    secret or config that is too large.
+    """
     try:
         return decode_json(await request.read())
     except web.HTTPRequestEntityTooLarge as exc:
@@ -23,13 +27,19 @@ async def _body(request: web.Request, kind: FileKind) -> object:
 
 
 def _stack_of(request: web.Request, spec: SecretSpec | ConfigSpec) -> str:
-    """The stack whose services the client updates next: stock clients change contents only when they deploy one.
-    ``now`` in the query says that nothing follows."""
+    """Returns the name of the stack whose services the client will update after this secret or config, or an empty
+    text.
+
+    It is the stack in the spec's label, because Docker's clients change a content only while they deploy a stack.
+    ``now`` in the query says that no update of services follows.
+    """
     return "" if flag(request, "now") else spec.labels.get(STACK_LABEL, "")
 
 
 async def _history(request: web.Request, kind: FileKind, found: Secret | Config) -> FileHistory:
-    """The versions of a secret or config, if it ever got a second one and is not a version itself."""
+    """Returns the version history of a secret or config. The history is empty if the content never changed, or if
+    ``found`` is itself one particular version.
+    """
     if found.number < 2 or split_name(found.spec.name)[1]:
         return FileHistory()
     return await (await request.app[BACKEND].control()).file_history(kind, found.id)

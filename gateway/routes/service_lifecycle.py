@@ -1,4 +1,6 @@
-"""Changes of services that leave their specs as they are, which Docker's API does not have."""
+"""The endpoints that act on a service without changing its spec, which Docker's API does not have: stop, start,
+signal, pull, and the move of a task.
+"""
 
 import msgspec
 from aiohttp import web
@@ -15,7 +17,9 @@ _MAX_DIGITS = 9
 
 
 async def stop(request: web.Request) -> web.Response:
-    """Stops a service, and returns at once. ``t`` replaces the grace period, in seconds; 0 kills its tasks."""
+    """Stops a service, and does not wait for its tasks to end. The query's ``t`` overrides the grace period, in
+    seconds; 0 kills the tasks.
+    """
     timeout_s = _number(request, "t") if "t" in request.query else None
     control = await request.app[BACKEND].control()
     asked = pb.StopServiceRequest(ref=request.match_info["ref"], timeout_s=timeout_s)
@@ -23,7 +27,7 @@ async def stop(request: web.Request) -> web.Response:
 
 
 async def start(request: web.Request) -> web.Response:
-    """Starts a service, and returns at once."""
+    """Starts a stopped service, and does not wait for its tasks."""
     control = await request.app[BACKEND].control()
     await control.call(calls.START_SERVICE, pb.StartServiceRequest(ref=request.match_info["ref"]))
     return web.Response(status=204)
@@ -37,20 +41,22 @@ async def send_signal(request: web.Request) -> web.Response:
 
 
 async def pull(request: web.Request) -> web.Response:
-    """Records ``image``, which is the service's with a digest, for the next ``compose up``."""
+    """Records the query's ``image``, the service's image pinned to a digest, as the image that the next ``compose
+    up`` deploys.
+    """
     asked = pb.PullServiceRequest(ref=request.match_info["ref"], image=request.query.get("image", ""))
     await (await request.app[BACKEND].control()).call(calls.PULL_SERVICE, asked)
     return web.Response(status=204)
 
 
 async def plan_rebalance(request: web.Request) -> web.Response:
-    """Returns the moves of tasks that even out the nodes."""
+    """Returns the moves of tasks that would spread them evenly over the nodes, without moving anything."""
     reply = await (await request.app[BACKEND].control()).call(calls.PLAN_REBALANCE, pb.Empty())
     return json_response([msgspec.msgpack.decode(move, type=TaskMove) for move in reply.objects])
 
 
 async def move(request: web.Request) -> web.Response:
-    """Starts the move of the task in ``slot`` to ``node``, and returns the id of the new task."""
+    """Starts to move a service's task in the query's ``slot`` to ``node``, and returns the ID of the new task."""
     slot, node = _number(request, "slot"), request.query.get("node", "")
     asked = pb.MoveTaskRequest(ref=request.match_info["ref"], slot=slot, node=node)
     reply = await (await request.app[BACKEND].control()).call(calls.MOVE_TASK, asked)

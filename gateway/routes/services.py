@@ -1,4 +1,4 @@
-"""``/services`` and ``/tasks``."""
+"""The endpoints ``/services`` and ``/tasks`` of Docker's API."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Iterable
@@ -29,16 +29,16 @@ _TEMPLATE_API = (1, 25)
 _OBJECTS_PER_TURN = 100
 _CONTENT_TYPE = "application/json"
 
-#: The list's objects, as clients see them.
+#: A list in consecutive parts, each with objects in the JSON that clients see.
 Parts = AsyncGenerator[Iterable[Json], None]
 
 
 async def _list_response(request: web.Request, parts: Parts) -> web.StreamResponse:
-    """Sends a list of any length as JSON, a part at a time, as all tasks of a large swarm would take up
-    gigabytes.
+    """Sends all objects in ``parts`` as one JSON array, a part at a time, as all tasks of a large swarm would take
+    up gigabytes.
 
-    Answers with all objects in ``parts``. Only an answer of several parts is chunked. If a later part cannot be
-    fetched, the connection breaks off, which clients notice.
+    Only a response of several parts is chunked. If a later part cannot be fetched, the connection breaks off,
+    which clients notice.
     """
     first = await anext(parts, ())
     following = await anext(parts, None)
@@ -66,12 +66,14 @@ async def _encoded(views: Iterable[Json]) -> bytes:
 
 
 def _shown(request: web.Request, view: Json) -> Json:
-    """A service in the form of the client's API version."""
+    """Returns a service's JSON in the form that the request's API version expects."""
     return view if request[ASKED] >= _TEMPLATE_API else views.with_networks_beside(view)
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Lists all services; with ``status`` also how many of their tasks run."""
+    """Lists the services. With ``status`` in the query, each service has its numbers of running and desired
+    tasks.
+    """
     wanted = filters.parse(request.query.get("filters"), filters.SERVICES)
     control = await request.app[BACKEND].reader(request)
     services = await control.list_services(wanted)
@@ -105,7 +107,7 @@ async def inspect(request: web.Request) -> web.Response:
 
 
 async def update(request: web.Request) -> web.Response:
-    """Replaces a service's spec, or goes back to the previous one."""
+    """Replaces a service's spec, or rolls the service back to its previous spec."""
     backend = request.app[BACKEND]
     control = await backend.control()
     option = request.query.get("rollback", "")
@@ -150,7 +152,9 @@ async def update(request: web.Request) -> web.Response:
 
 
 def _about_image(service: Service) -> Json:
-    """Tells the client if the swarm spreads the service's image itself."""
+    """Returns the response field that tells the client that the swarm itself copies the service's image between
+    nodes, or an empty dict if it does not.
+    """
     return {EXTRAS: {"ImageFromSwarm": True}} if service.spec.pyswarm.image_key else {}
 
 

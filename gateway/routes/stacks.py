@@ -1,4 +1,6 @@
-"""``/pyswarm/stacks``: what a client asks about a stack before it creates its parts one by one."""
+"""The endpoints ``/pyswarm/stacks``, with which a client checks a stack before it creates the stack's parts one by
+one.
+"""
 
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
@@ -21,7 +23,7 @@ T = TypeVar("T")
 
 
 class _PartRefused(Exception):
-    """A part of the stack would be refused."""
+    """Raised when a network or service of a stack would be refused. ``answer`` is the JSON for the client."""
 
     def __init__(self, kind: str, name: str, why: str) -> None:
         super().__init__(why)
@@ -29,9 +31,12 @@ class _PartRefused(Exception):
 
 
 async def check(request: web.Request) -> web.Response:
-    """Returns the first part that would be refused, or an empty object. The body has ``Networks`` and
-    ``Services``, specs as they are to be sent, and in ``Removed`` the names of services that will be removed
-    first."""
+    """Checks whether a stack could be deployed, without changing anything. Returns the first network or service
+    that would be refused, with the reason, or an empty object.
+
+    The body has the specs of the ``Networks`` and ``Services``, and in ``Removed`` the names of the services that
+    will be removed first.
+    """
     backend = request.app[BACKEND]
     raw = decode_json(await request.read())
     control = await backend.control()
@@ -56,8 +61,11 @@ async def check(request: web.Request) -> web.Response:
 
 
 async def compare(request: web.Request) -> web.Response:
-    """Returns the names of the ``Secrets`` and ``Configs`` in the body that would get a new version, and of the
-    ``Services`` whose image has a new build. The body has specs of the former, and names of the latter."""
+    """Returns which parts of a stack a deployment would change: the names of the ``Secrets`` and ``Configs`` that
+    would get a new version, and of the ``Services`` whose image has a new build.
+
+    The body has the specs of the secrets and configs, and the names of the services.
+    """
     raw = decode_json(await request.read())
     control = await request.app[BACKEND].control()
     asked = pb.CompareStackRequest(
@@ -77,6 +85,9 @@ def _listed(raw: Any, name: str) -> list[Any]:
 
 
 async def _read(kind: str, given: Any, read: Callable[[Any], Awaitable[T]]) -> T:
+    """Returns the spec that ``read`` parses from ``given``. A permanent client error is raised as
+    ``_PartRefused``.
+    """
     try:
         return await read(given)
     except PyswarmError as exc:
@@ -87,7 +98,9 @@ async def _read(kind: str, given: Any, read: Callable[[Any], Awaitable[T]]) -> T
 
 
 async def _present(backend: Backend, given: Any) -> ServiceSpec | None:
-    """The present spec of the service with that name."""
+    """Returns the stored spec of the service that has the ``Name`` in the JSON ``given``, or None if there is no
+    such service.
+    """
     name = str(given.get("Name", "")) if isinstance(given, dict) else ""
     try:
         found = await (await backend.control()).get_service(name)
@@ -97,7 +110,9 @@ async def _present(backend: Backend, given: Any) -> ServiceSpec | None:
 
 
 async def hosts(request: web.Request) -> web.Response:
-    """Says for each node which of the ``Placements`` it fits, and what it has at the ``Paths``."""
+    """Returns, for each node, which of the body's ``Placements`` it satisfies, and what it has at the body's host
+    ``Paths``.
+    """
     query = convert(decode_json(await request.read()), HostsQuery, "the query")
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.FIND_HOSTS, pb.FindHostsRequest(query=msgspec.msgpack.encode(query)))

@@ -1,4 +1,4 @@
-"""``/swarm``: this node's membership and the cluster's settings and tokens."""
+"""The endpoints ``/swarm``, for this node's membership and for the cluster's settings and tokens."""
 
 import asyncio
 
@@ -24,7 +24,8 @@ from pyswarm.gateway.docker_json.specs import (
 )
 
 _LISTEN_ADDR = "0.0.0.0:2377"
-#: A manager that just started finds its leader within this time; if not, later calls report what is wrong.
+#: How long to wait for a manager that has just started to find its leader. After that, later calls report what is
+#: wrong.
 _SETTLE_S = 10.0
 
 
@@ -89,7 +90,9 @@ async def join(request: web.Request) -> web.Response:
 
 
 async def settled(backend: Backend) -> None:
-    """Waits, within limits, until this node's manager answers, so that the client's next request succeeds."""
+    """Waits up to ``_SETTLE_S`` until this node's manager answers, so that the client's next request succeeds.
+    Returns at once on a worker, and ignores the manager's errors.
+    """
     info = await backend.node.info()
     if not info.is_manager:
         return
@@ -115,7 +118,9 @@ async def leave(request: web.Request) -> web.Response:
 
 
 async def update(request: web.Request) -> web.Response:
-    """Changes the cluster's settings, makes new join tokens or a new unlock key, or begins to replace the root."""
+    """Changes the cluster's settings. It can also rotate the join tokens or the unlock key, or start a rotation of
+    the root certificate.
+    """
     control = await request.app[BACKEND].control()
     raw = decode_json(await request.read())
     spec = cluster_spec(raw, (await control.get_cluster()).spec)
@@ -133,7 +138,7 @@ async def update(request: web.Request) -> web.Response:
 
 
 async def unlock_key(request: web.Request) -> web.Response:
-    """Shows the unlock key, which is empty unless managers are locked."""
+    """Returns the swarm's unlock key, which is empty unless autolock is enabled."""
     control = await request.app[BACKEND].control()
     return json_response({"UnlockKey": unlock_key_text((await control.get_cluster()).unlock_key)})
 

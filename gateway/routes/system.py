@@ -1,4 +1,6 @@
-"""``/_ping``, ``/version`` and ``/info``: the engine's answers with the cluster's part added."""
+"""The endpoints ``/_ping``, ``/version`` and ``/info``. The last two return the engine's response, with the
+cluster's information added.
+"""
 
 import asyncio
 import platform
@@ -17,19 +19,19 @@ from pyswarm.gateway.docker_json import views
 from pyswarm.gateway.docker_json.certificates import ShownCertificates
 from pyswarm.gateway.versions import Api
 
-#: People look at ``/info`` when something is wrong, so it does not wait long for a part that hangs.
+#: How long ``/info`` waits for the cluster. It is short, because people look at ``/info`` when something hangs.
 _CLUSTER_TIMEOUT_S = 3.0
 _TWO_MANAGERS = (
     "WARNING: with two managers nothing can be changed while either is down: use one manager, or add a third"
 )
-#: Exists if the kernel module is loaded. A node then turns these settings off for all bridges, and on for each one
-#: that is not an overlay's. The engine does not know that, and warns.
+#: The sysctls for filtering bridged traffic, which exist if the kernel module is loaded. A node then turns them
+#: off globally, and on for each bridge that is not an overlay's. The engine does not know that, and warns.
 BRIDGE_SETTINGS = Path("/proc/sys/net/bridge")
 _BRIDGE_WARNING = "WARNING: bridge-nf-call-"
 
 
 async def ping(request: web.Request) -> web.Response:
-    """Answers the first request of every client."""
+    """Answers ``/_ping``, with which clients begin, and adds this node's swarm state in the header ``Swarm``."""
     body = None if request.method == "HEAD" else "OK"
     response = web.Response(text=body, content_type="text/plain", charset="utf-8")
     response.headers["Cache-Control"] = "no-cache, no-store, must-revalidate"
@@ -40,7 +42,9 @@ async def ping(request: web.Request) -> web.Response:
 
 
 async def _swarm_state(backend: Backend) -> str:
-    """The state by which clients decide which commands their help lists; empty if the daemon does not answer."""
+    """Returns this node's swarm state for the header ``Swarm``, such as ``active/manager``, or an empty text if
+    the daemon does not answer. Clients decide by it which commands their help lists.
+    """
     try:
         node = await backend.node.info()
     except PyswarmError:
@@ -73,7 +77,9 @@ async def version(request: web.Request) -> web.Response:
 
 
 async def info(request: web.Request) -> web.Response:
-    """Shows the engine's state with the cluster's in place of its own swarm mode."""
+    """Returns the engine's ``/info``, with pyswarm's state in the field ``Swarm`` instead of the state of Docker's
+    own swarm mode.
+    """
     backend = request.app[BACKEND]
     node = await backend.node.info()
     engine, swarm = await asyncio.gather(

@@ -1,4 +1,4 @@
-"""``/pyswarm/users``: who may use the API over TCP."""
+"""The endpoints ``/pyswarm/users``, which manage the users who may use the API over TCP, and their CA."""
 
 from typing import Any
 
@@ -14,7 +14,7 @@ from pyswarm.gateway.docker_json.fields import convert, decode_json
 
 
 class _Rights(msgspec.Struct, rename="pascal"):
-    """What an update may change; None leaves it."""
+    """The request body for changing a user's rights. A field that is None stays unchanged."""
 
     role: str | None = None
     stacks: tuple[str, ...] | None = None
@@ -30,7 +30,9 @@ async def listing(request: web.Request) -> web.Response:
 
 
 async def create(request: web.Request) -> web.Response:
-    """Creates a user. The answer has the certificate and its key, which is kept nowhere."""
+    """Creates a user. The response has the user's certificate and private key; the swarm does not store the
+    key.
+    """
     wanted = convert(decode_json(await request.read()), User, "user")
     key_pem, csr_pem = new_key_and_request()
     control = await request.app[BACKEND].control()
@@ -38,8 +40,9 @@ async def create(request: web.Request) -> web.Response:
 
 
 async def update(request: web.Request) -> web.Response:
-    """Changes a user's rights. With ``renew`` in the query, the answer has a new certificate, and the former one
-    is not valid any more."""
+    """Changes a user's rights. With ``renew`` in the query, the response has a new certificate and key, and the
+    former certificate is revoked.
+    """
     name = request.match_info["name"]
     wanted = convert(decode_json(await request.read()), _Rights, "user")
     control = await request.app[BACKEND].control()
@@ -63,7 +66,7 @@ async def remove(request: web.Request) -> web.Response:
 
 
 async def ca(request: web.Request) -> web.Response:
-    """The certificate of the users' CA."""
+    """Returns the certificate of the CA that issues the users' certificates."""
     control = await request.app[BACKEND].control()
     return json_response({"Certificate": (await control.user_ca()).decode()})
 
@@ -89,7 +92,9 @@ def _shown(user: User) -> dict[str, Any]:
 
 
 def _bundle(request: web.Request, made: UserCertificate, key_pem: bytes, status: int) -> web.Response:
-    """The files that Docker's clients want, by their names there, and the port at which this host serves users."""
+    """Returns a response with a user's TLS files, under the file names that Docker's clients expect, and the port
+    at which this host serves users.
+    """
     files = {"ca.pem": made.ca.decode(), "cert.pem": made.certificate.decode(), "key.pem": key_pem.decode()}
     return json_response({"Files": files, "Port": request.app[BACKEND].users_port}, status)
 

@@ -1,4 +1,6 @@
-"""``/pyswarm/backups``: backups of volumes, and the archives that are downloaded or restored."""
+"""The endpoints for backups of volumes (``/pyswarm/backups``), and for the archives that clients download or
+upload.
+"""
 
 from contextlib import AbstractAsyncContextManager
 from itertools import groupby
@@ -23,7 +25,7 @@ _RETRY_INTERVAL_S = 1.0
 
 
 async def listing(request: web.Request) -> web.Response:
-    """The backups that the caller may see."""
+    """Lists the backups of volumes that the caller may see, with one entry for all copies of a backup."""
     control = await request.app[BACKEND].reader(request)
     hostnames = {node.id: node.description.hostname for node in await control.list_nodes()}
     backups = groupby(await control.list_backups(), key=lambda backup: backup.original_id)
@@ -32,7 +34,9 @@ async def listing(request: web.Request) -> web.Response:
 
 
 def _shown(copies: list[Backup], hostnames: dict[str, str], now_s: float) -> dict[str, Any]:
-    """The first copy is the one that a restore would read."""
+    """Returns one backup as the API's JSON, given all of its ``copies``. The first copy must be the copy that a
+    restore would read.
+    """
     backup, repository = copies[0], copies[0].repository
     others = (each for each in copies[1:] if each.may_be_intact and each.repository.node_id in hostnames)
     hosts = [hostnames.get(each.repository.node_id, "(removed)") for each in (backup, *others)]
@@ -62,7 +66,9 @@ def _started(reply: pb.BackupOperation) -> web.Response:
 
 
 async def create(request: web.Request) -> web.Response:
-    """Starts a backup of the volume of that name, on ``node`` or on the only node that has it."""
+    """Starts a backup of the named volume, and returns the operation. The query's ``node`` selects the volume if
+    several nodes have that name.
+    """
     query = request.query
     ref = on_host(query.get("node", ""), request.match_info["name"])
     asked = pb.BackupVolumeRequest(ref=ref, store=query.get("store", ""), max_pause=query.get("max-pause", ""))
@@ -70,7 +76,9 @@ async def create(request: web.Request) -> web.Response:
 
 
 async def restore(request: web.Request) -> web.Response:
-    """Starts a restore from ``backup``, or else from an archive that is sent next. The body has settings."""
+    """Starts to restore a volume from the query's ``backup``, or else from an archive that the client uploads
+    next. The body has the volume's settings. Returns the operation.
+    """
     asked = pb.RestoreVolumeRequest(
         name=request.match_info["name"],
         backup=request.query.get("backup", ""),
@@ -83,7 +91,9 @@ async def restore(request: web.Request) -> web.Response:
 
 
 async def read(request: web.Request) -> web.Response:
-    """Starts a verification, or a download whose archive is asked for next."""
+    """Starts to verify or to download a backup, depending on the request's path, and returns the operation. For a
+    download, the client requests the operation's archive next.
+    """
     call = calls.VERIFY_BACKUP if request.path.endswith("/verify") else calls.DOWNLOAD_BACKUP
     node, path = request.query.get("node", ""), request.query.get("path", "")
     asked = pb.ReadVolumeBackupRequest(ref=request.match_info["ref"], node=node, path=path)
@@ -98,21 +108,30 @@ async def remove(request: web.Request) -> web.Response:
 
 
 async def _operation(request: web.Request) -> Operation:
-    """Raises NotFound for the operation of a stack that the caller does not see."""
+    """Returns the operation that the request's path names. Raises NotFound if the caller may not see it, as for
+    another stack's operation.
+    """
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_OPERATIONS, pb.OperationRequest(ref=request.match_info["ref"]))
     return msgspec.msgpack.decode(reply.objects[0], type=OperationStatus).operation
 
 
 async def _stream(request: web.Request, operation: Operation) -> AbstractAsyncContextManager[ByteStream]:
-    """The manager joins it only with that of the ``node`` which the operation has ordered here."""
+    """Returns a context manager for the byte stream of an operation's archive, between this gateway and the node
+    in the query's ``node``.
+
+    The stream goes through this host's manager, which pairs it only with the stream that the operation has ordered
+    that node to open.
+    """
     info = await request.app[BACKEND].node.info()
     end = StreamEnd(addr=info.manager_addr, id=operation.id, peer=request.query.get("node", ""))
     return connect_peer(TLSIdentity.load(info.certs_dir), end)
 
 
 async def get_archive(request: web.Request) -> web.StreamResponse:
-    """Sends the archive of a download. If that fails, the connection is closed and the operation says why."""
+    """Streams the tar archive of a download operation to the client. If that fails, the connection is closed, and
+    the operation has the reason.
+    """
     operation = await _operation(request)
     response = web.StreamResponse(headers={"Content-Type": "application/x-tar"})
     response.enable_chunked_encoding()
@@ -136,14 +155,14 @@ async def _send_archive(request: web.Request, operation: Operation, response: we
                     await response.write(data)
             return
         except Unavailable:
-            # The node comes late while the repository is pruned.
+            # The node connects late while the backup's repository is being pruned.
             if has_begun or (await _operation(request)).state.ended:
                 raise
         await request.app[BACKEND].clock.sleep(_RETRY_INTERVAL_S)
 
 
 async def put_archive(request: web.Request) -> web.Response:
-    """Passes the body on to the node that restores it."""
+    """Streams the request's body, an operation's archive, to the node that unpacks it into a volume."""
     async with await _stream(request, await _operation(request)) as stream:
         async for data in request.content.iter_any():
             await stream.write(data)

@@ -1,8 +1,10 @@
-"""``/volumes``: this host's, as its engine has them. Below ``/pyswarm``, those of all hosts, with their nodes.
+"""The endpoints for volumes: ``/volumes`` for this host's volumes, and ``/pyswarm/volumes`` for the volumes of all
+hosts.
 
-A manager still asks the cluster, which knows the volumes in which services keep data: those are neither dangling
-nor pruned. While the cluster cannot answer, the engine does, except where that could remove such data. Volumes of
-other hosts can be named as ``HOST/NAME``, or selected with the filter ``node``.
+- A manager asks the cluster even for ``/volumes``, because the cluster knows the volumes in which services keep
+  data. Such volumes are neither dangling nor pruned.
+- While the cluster cannot answer, the engine does, except where that could remove such data.
+- In ``/volumes``, a volume of another host can be named as ``HOST/NAME``, or selected with the filter ``node``.
 """
 
 import contextlib
@@ -41,7 +43,9 @@ OnManager = Callable[[web.Request, ControlClient, str], Awaitable[web.StreamResp
 
 
 def _or_engine(answer: OnManager) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
-    """Calls ``answer`` with the manager and this node's id; without a manager, the engine answers."""
+    """Decorates a handler that needs a manager. The handler is called with the manager's client and this node's
+    ID; on a node that is no manager, the request goes to the engine instead.
+    """
 
     @functools.wraps(answer)
     async def handler(request: web.Request) -> web.StreamResponse:
@@ -58,7 +62,7 @@ def _or_engine(answer: OnManager) -> Callable[[web.Request], Awaitable[web.Strea
 
 @_or_engine
 async def listing(request: web.Request, control: ControlClient, own: str) -> web.StreamResponse:
-    """Lists the volumes of this host or, with the filter ``node``, of that one."""
+    """Lists the volumes of this host, or of the nodes in the filter ``node``."""
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES)
     if "node" in wanted:
         warnings: list[str] = []
@@ -77,8 +81,9 @@ async def listing(request: web.Request, control: ControlClient, own: str) -> web
 async def _of_host(
     control: ControlClient, own: str, wanted: dict[str, list[str]] | None = None, name: str = ""
 ) -> list[VolumeInfo] | None:
-    """This host's volumes, or None while the cluster cannot tell, as there is no leader or it does not hear from
-    this host."""
+    """Returns this host's volumes as the cluster lists them, without recorded host paths. Returns None if the
+    cluster cannot tell, because there is no leader or the leader does not hear from this host.
+    """
     missing: list[str] = []
     try:
         volumes = await control.list_volumes(wanted, own, name, missing.append)
@@ -88,7 +93,9 @@ async def _of_host(
 
 
 def _is_named(name: str, patterns: Sequence[str]) -> bool:
-    """Whether the name matches as in the engine's filter: by a part of it, or by a regular expression."""
+    """Returns whether any of the regular expressions in ``patterns`` matches a part of ``name``, as in the
+    engine's filter ``name``. Without patterns, every name matches.
+    """
     for pattern in patterns:
         with contextlib.suppress(re.error):
             if re.search(pattern, name):
@@ -97,8 +104,9 @@ def _is_named(name: str, patterns: Sequence[str]) -> bool:
 
 
 async def create(request: web.Request) -> web.StreamResponse:
-    """Lets the engine create a volume. Cluster volumes are refused: it would ignore that, or need Docker's own
-    swarm."""
+    """Forwards the creation of a volume to this host's engine. Refuses a ``ClusterVolumeSpec``, which the engine
+    would ignore or need Docker's own swarm for.
+    """
     body = await request.read()
     raw = decode_json(body)
     if isinstance(raw, dict) and not is_empty(raw.get("ClusterVolumeSpec")):
@@ -107,13 +115,15 @@ async def create(request: web.Request) -> web.StreamResponse:
 
 
 async def update(_request: web.Request) -> web.StreamResponse:
-    """Refuses, as Docker has this only for cluster volumes."""
+    """Refuses every update of a volume as not supported. Docker offers this endpoint only for its cluster
+    volumes.
+    """
     raise not_supported("an update of a volume")
 
 
 @_or_engine
 async def inspect(request: web.Request, control: ControlClient, own: str) -> web.StreamResponse:
-    """Shows a volume of this host, or of another as ``HOST/NAME``."""
+    """Shows a volume of this host, or a volume of another host that is named as ``HOST/NAME``."""
     ref = request.match_info["ref"]
     node, name = _node_and_name(ref, own)
     volumes = await (_of_host(control, own, name=name) if node == own else control.list_volumes(None, node, name))
@@ -126,7 +136,7 @@ async def inspect(request: web.Request, control: ControlClient, own: str) -> web
 
 @_or_engine
 async def remove(request: web.Request, control: ControlClient, own: str) -> web.StreamResponse:
-    """Removes a volume of this host, or of another as ``HOST/NAME``."""
+    """Removes a volume of this host, or a volume of another host that is named as ``HOST/NAME``."""
     node, name = _node_and_name(request.match_info["ref"], own)
     try:
         await control.remove_volume(name, node, flag(request, "force"))
@@ -138,11 +148,12 @@ async def remove(request: web.Request, control: ControlClient, own: str) -> web.
 
 
 async def prune(request: web.Request) -> web.StreamResponse:
-    """Removes this host's volumes that no container uses and, on a manager, in which no service keeps data.
+    """Removes this host's volumes that no container uses. On a manager, the volumes in which services keep data
+    are spared.
 
     Named volumes are included if the filter ``all`` says so, or if the client uses an API version without that
-    filter. But clients that know the filter tell their users that only anonymous volumes go, whatever version they
-    use.
+    filter. The exception is Docker's client from release 23 on, which tells its users that only anonymous volumes
+    are removed, whichever version it uses.
     """
     backend = request.app[BACKEND]
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES_PRUNE)
@@ -168,7 +179,11 @@ async def prune(request: web.Request) -> web.StreamResponse:
 
 
 async def _prune_engine(backend: Backend, engine: str, wanted: dict[str, list[str]]) -> Any:
-    """Has the engine prune by itself. One that does not know the filter ``all`` also removes named volumes."""
+    """Prunes the engine's unused volumes without asking the cluster, and returns the report.
+
+    An engine that does not know the filter ``all`` would also remove named volumes. If only anonymous volumes are
+    wanted, they are then removed one by one.
+    """
     spoken = await backend.engine.spoken(engine)
     named = wanted["all"][-1].lower() in ("1", "t", "true")
     if spoken.newest >= _ANONYMOUS_API or named:
@@ -201,14 +216,17 @@ def _quoted(wanted: dict[str, list[str]]) -> str:
 
 
 def _asks_of_anonymous(agent: str) -> bool:
-    """Whether this is Docker's client from 23 on, whose ``system prune --volumes`` says that anonymous volumes
-    go."""
+    """Returns whether the User-Agent is Docker's client of release 23 or later, whose ``system prune --volumes``
+    tells the user that only anonymous volumes are removed.
+    """
     found = re.match(r"Docker-Client/(\d+)\.", agent)
     return found is not None and int(found[1]) >= 23
 
 
 async def _is_kept(control: ControlClient, **wanted: list[str]) -> bool:
-    """Whether services keep data in such volumes, as far as this manager knows without a leader."""
+    """Returns whether a service keeps data in any volume that matches the filters ``wanted``, according to this
+    manager's own copy of the state.
+    """
     return bool(await control.reading(stale=True).kept_volumes(wanted))
 
 
@@ -217,7 +235,9 @@ def _pruned(gone: Sequence[VolumeInfo], names: Sequence[str]) -> dict[str, Any]:
 
 
 def _node_and_name(ref: str, own: str) -> tuple[str, str]:
-    """The node and the name of the volume that ``ref`` means."""
+    """Splits a volume's reference ``HOST/NAME`` into the node and the name. A plain name is a volume of this
+    node.
+    """
     host, slash, name = ref.partition("/")
     return (host, name) if slash else (own, ref)
 
@@ -227,7 +247,9 @@ def _name(volume: VolumeInfo, own: str) -> str:
 
 
 def _shown(volume: VolumeInfo, own: str = "") -> dict[str, Any]:
-    """A volume in Docker's JSON; without ``own`` under its plain name."""
+    """Returns a volume as Docker's JSON, with the cluster's details under ``Pyswarm``. If this node's ID is given,
+    a volume of another node is named ``HOST/NAME``.
+    """
     mount = volume.stored.spec.image_mount if volume.stored is not None else None
     declared_at = volume.stored.declared_at if volume.stored is not None else ()
     return {
@@ -268,7 +290,7 @@ def _shown(volume: VolumeInfo, own: str = "") -> dict[str, Any]:
 
 
 async def cluster_listing(request: web.Request) -> web.Response:
-    """Lists the volumes of all nodes; ``node`` and ``name`` in the query select some."""
+    """Lists the volumes of all nodes. The query's ``node`` and ``name`` narrow the list."""
     control = await request.app[BACKEND].reader(request)
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES)
     if flag(request, "stale"):
@@ -283,7 +305,9 @@ async def cluster_listing(request: web.Request) -> web.Response:
 
 
 async def _stale_listing(control: ControlClient) -> web.Response:
-    """Lists the volumes that this manager has stored, as only the leader can query nodes."""
+    """Lists only the volumes in which services keep data, from this manager's own copy of the state. It serves
+    requests with ``stale``, as only the leader can query nodes.
+    """
     hostnames = {node.id: node.description.hostname for node in await control.list_nodes()}
     services = {service.id: service for service in await control.list_services()}
     volumes = [
@@ -310,8 +334,9 @@ async def _stale_listing(control: ControlClient) -> web.Response:
 
 
 async def cluster_remove(request: web.Request) -> web.Response:
-    """Removes the volume of that name from the only node that has it, from ``node``, or with ``all`` from all
-    nodes. With ``warnings`` it says which services and copies that affects."""
+    """Removes the named volume: from the only node that has it, from the query's ``node``, or with ``all`` from
+    all nodes. With ``warnings`` in the query, the response says which services and copies are affected.
+    """
     control = await request.app[BACKEND].control()
     warnings = await control.remove_volume(
         request.match_info["name"], request.query.get("node", ""), flag(request, "force"), flag(request, "all")
@@ -320,7 +345,9 @@ async def cluster_remove(request: web.Request) -> web.Response:
 
 
 async def cluster_update(request: web.Request) -> web.Response:
-    """Changes the settings in the body, of the volume of that name on ``node`` or on the only node that has it."""
+    """Changes the named volume's settings to those in the body. The query's ``node`` selects the volume if several
+    nodes have that name.
+    """
     settings = convert(decode_json(await request.read()), dict[str, str], "the volume's settings")
     ref = on_host(request.query.get("node", ""), request.match_info["name"])
     control = await request.app[BACKEND].control()
@@ -331,14 +358,16 @@ async def cluster_update(request: web.Request) -> web.Response:
 
 
 async def cluster_adopt(request: web.Request) -> web.Response:
-    """Makes the ``slot`` of a service keep its data in the volume of that name on ``node``."""
+    """Makes a service's slot, given as the query's ``slot``, keep its data in the named volume on ``node``."""
     control = await request.app[BACKEND].control()
     node, slot = request.query.get("node", ""), request.query.get("slot", "")
     return json_response({"Warnings": await control.adopt_volume(request.match_info["name"], node, slot)})
 
 
 async def record_paths(request: web.Request) -> web.Response:
-    """Makes the ``Services`` keep the paths of their labels on the node ``NodeID``."""
+    """Records that the body's ``Services`` keep data in host paths on the node ``NodeID``, which keeps their tasks
+    on that node. The services' labels name the paths.
+    """
     record = convert(decode_json(await request.read()), PathsRecord, "the paths")
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.RECORD_PATHS, pb.RecordPathsRequest(record=msgspec.msgpack.encode(record)))
@@ -362,14 +391,16 @@ def _failover_request(request: web.Request) -> pb.FailoverRequest:
 
 
 async def plan_failover(request: web.Request) -> web.Response:
-    """Says what a failover would do, and how old the copies are."""
+    """Returns what a failover of the named volume would do, and how old its copies are."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.PLAN_FAILOVER, _failover_request(request))
     return json_response(msgspec.to_builtins(msgspec.msgpack.decode(reply.object, type=FailoverPlan)))
 
 
 async def fail_over(request: web.Request) -> web.Response:
-    """Starts the failover. With a plan's ``token``, it is refused if the volume or its standby has moved since."""
+    """Starts a failover of the named volume to its standby, and returns the operation. With the ``token`` of a
+    plan in the query, it is refused if the volume or its standby has moved since.
+    """
     control = await request.app[BACKEND].control()
     return operation_response(await control.call(calls.FAILOVER_VOLUME, _failover_request(request)))
 

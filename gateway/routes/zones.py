@@ -1,4 +1,4 @@
-"""``/pyswarm/zones``: the DNS zones in which the swarm keeps the records of its domains."""
+"""The endpoints ``/pyswarm/zones``, for the DNS zones in which the swarm keeps the records of its domains."""
 
 import msgspec
 from aiohttp import web
@@ -18,14 +18,14 @@ class _NewZone(msgspec.Struct, rename="pascal"):
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Lists the zones, with the hosts that each has."""
+    """Lists the DNS zones that the swarm manages, each with the hosts that its records point to."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_ZONES, pb.ListDomainsRequest(stale=flag(request, "stale")))
     return json_response([msgspec.msgpack.decode(data, type=ZoneStatus) for data in reply.objects])
 
 
 async def add(request: web.Request) -> web.Response:
-    """Adds a zone once its provider has answered, and does not wait for its records."""
+    """Adds a DNS zone once its provider has answered, and does not wait until its records are written."""
     zone = convert(decode_json(await request.read()), _NewZone, "zone")
     control = await request.app[BACKEND].control()
     await control.call(
@@ -36,7 +36,7 @@ async def add(request: web.Request) -> web.Response:
 
 
 async def remove(request: web.Request) -> web.Response:
-    """Forgets a zone, and leaves its records."""
+    """Stops managing a DNS zone. Its records stay at the provider."""
     control = await request.app[BACKEND].control()
     await control.call(calls.REMOVE_ZONE, pb.RemoveRequest(ref=request.match_info["name"]))
     return web.Response(status=204)

@@ -1,4 +1,4 @@
-"""Docker's event filters for events of the cluster; the engine filters its own. Pure."""
+"""Applies Docker's event filters to the events of the cluster. The engine filters its own events. Pure."""
 
 from collections.abc import Mapping, Sequence
 
@@ -12,8 +12,11 @@ KNOWN = frozenset({*_CLUSTER_KINDS, *_ENGINE_KINDS, "event", "label", "name", "s
 
 
 class EventFilter:
-    """``filters`` as parsed: values of one filter are alternatives, and all filters must match. Without
-    ``with_engine``, only events of the cluster pass."""
+    """Decides which events a client gets, by the parsed ``filters`` of its request.
+
+    All filters must match. The values of one filter are alternatives, except that all values of ``label`` must
+    match. Without ``with_engine``, only events of the cluster pass.
+    """
 
     def __init__(self, filters: Mapping[str, Sequence[str]], *, with_engine: bool = True) -> None:
         self._filters = filters
@@ -35,7 +38,7 @@ class EventFilter:
         self.for_engine = {name: list(values) for name, values in filters.items() if name != "name"}
 
     def passes(self, event: ClusterEvent) -> bool:
-        """Whether an event of the cluster matches."""
+        """Returns whether an event of the cluster matches all filters."""
         if not self.wants_cluster:
             return False
         for name, values in self._filters.items():
@@ -63,5 +66,7 @@ class EventFilter:
         return True
 
     def passes_name(self, name: str) -> bool:
-        """Whether an object of this name matches the filter ``name``."""
+        """Returns whether ``name`` begins with a value of the filter ``name``. Without that filter, every name
+        passes.
+        """
         return "name" not in self._filters or name.startswith(tuple(self._filters["name"]))

@@ -1,7 +1,7 @@
 """Merges the events of the cluster and of the engine into one stream.
 
-When one of the two is down, the events of the other continue. What was missed follows when it is back, as far as
-it remembers.
+While one source is down, the events of the other continue. When the source is back, the missed events follow, as
+far as it still has them.
 """
 
 import asyncio
@@ -26,22 +26,22 @@ from pyswarm.proto.control.client import ControlClient
 log = get_logger("gateway")
 
 RETRY_S = 1.0
-#: A client that watches does not wait longer for a manager, as events can still follow later. One that only asks
-#: for past events waits longer.
+#: How long a client that follows new events waits for a manager; missed events can still follow later. A client
+#: that asks only for past events waits for ``HISTORY_TIMEOUT_S``.
 OPEN_TIMEOUT_S = 1.0
 HISTORY_TIMEOUT_S = 10.0
 MAX_WAITING = 256
 
 
 class _EngineEvent(msgspec.Struct):
-    """The fields that are needed of an engine's event; the rest is passed on unread."""
+    """The fields of an engine's event that the gateway reads. The event itself is passed on unchanged."""
 
     time_ns: int = msgspec.field(name="timeNano", default=0)
     actor: dict[str, Any] = msgspec.field(name="Actor", default={})
 
 
 def shown(event: ClusterEvent) -> bytes:
-    """The event as a line of Docker's JSON."""
+    """Returns a cluster event as one line of Docker's JSON."""
     body = {
         "Type": event.type,
         "Action": event.action,
@@ -54,8 +54,11 @@ def shown(event: ClusterEvent) -> bytes:
 
 
 class EventStream:
-    """The events that one client asked for, in version ``api``. ``control`` returns a client of the local manager;
-    times are in nanoseconds since 1970."""
+    """Produces the events that one client asked for, from the cluster and from this host's engine.
+
+    ``api`` is the client's API version, and ``control`` returns a client of the local manager. Times are in
+    nanoseconds since 1970.
+    """
 
     def __init__(
         self,
@@ -78,9 +81,12 @@ class EventStream:
         self._unheard_since_ns = 0
 
     async def open(self, since_ns: int, *, more_comes: bool) -> None:
-        """Starts to watch the cluster, so that no event from now on is missed. If ``since_ns`` is not 0, events
-        that the cluster remembers since then are kept for ``past``. If no manager answers, ``live`` tries again
-        and includes them. Without ``more_comes`` they would be lost, so this raises Unavailable."""
+        """Starts to watch the cluster's events, so that no event from now on is missed.
+
+        If ``since_ns`` is not 0, the cluster's past events since then are kept for ``past``. ``more_comes`` says
+        that the caller will call ``live``. If no manager answers, ``live`` then retries and includes the past
+        events; without ``more_comes``, Unavailable is raised.
+        """
         refusal = "no answer"
         try:
             async with asyncio.timeout(OPEN_TIMEOUT_S if more_comes else HISTORY_TIMEOUT_S):
@@ -106,7 +112,7 @@ class EventStream:
         return (await self._control()).watch_events(since_ns, with_tasks=self._wanted.wants_tasks)
 
     async def close(self) -> None:
-        """Stops watching."""
+        """Stops watching the cluster's events."""
         if self._opened is not None:
             opened, self._opened = self._opened, None
             await opened.aclose()
@@ -114,7 +120,9 @@ class EventStream:
     # --- past events ---
 
     async def past(self, since_ns: int, until_ns: int, now_ns: int) -> list[bytes]:
-        """Remembered events of that time (``until_ns`` 0: up to now) from cluster and engine, sorted by time."""
+        """Returns the past events of the cluster and the engine between ``since_ns`` and ``until_ns`` as JSON
+        lines, sorted by time. An ``until_ns`` of 0 means up to now.
+        """
         found = [
             (event.time_ns, shown(event))
             for event in self._remembered
@@ -139,7 +147,9 @@ class EventStream:
     # --- new events ---
 
     async def live(self, since_ns: int) -> AsyncGenerator[bytes, None]:
-        """Events after ``since_ns``, until the caller stops."""
+        """Yields the new events of the cluster and the engine after ``since_ns``, in batches of JSON lines, until
+        the caller stops.
+        """
         waiting: asyncio.Queue[bytes] = asyncio.Queue(MAX_WAITING)
         owner = TaskGroupOwner("events")
         told_ns = max([since_ns, *(event.time_ns for event in self._remembered)])
@@ -163,8 +173,9 @@ class EventStream:
         waiting: asyncio.Queue[bytes],
         last: int,
     ) -> None:
-        """Passes on the events of the cluster or of the engine, and asks again from the last one when they break
-        off."""
+        """Puts the events of one source, the cluster or the engine, into the queue ``waiting``. When the source's
+        stream breaks off, reopens it after the last event. Returns only if this node is no longer a manager.
+        """
         reason = ""
         while True:
             try:

@@ -1,5 +1,5 @@
-"""Logs of the cluster in the engine's format, in one stream even if the stream from the managers has to be
-reopened.
+"""Streams the logs of tasks in the engine's format. The client sees one stream, even if the stream from the
+managers has to be reopened.
 
 The position in each task's log is remembered, as a line's time and its number among the lines of that time. After
 a break the leader is told these positions, so that no line is lost or repeated.
@@ -18,9 +18,10 @@ from pyswarm.proto.v1 import logs_pb2 as pb
 
 log = get_logger("gateway")
 
-#: For the first answer, before anything was sent to the client.
+#: How long to retry for the first message, before anything was sent to the client.
 OPEN_TIMEOUT_S = 5.0
-#: For managers that are elected, restarted or cut off while a client follows.
+#: How long to retry once the stream has begun. Managers may be elected, restarted or cut off while a client
+#: follows the logs.
 RECONNECT_TIMEOUT_S = 120.0
 RETRY_S = 0.2
 #: How much of unfinished lines is kept for one client. A longer line is sent in pieces.
@@ -29,7 +30,9 @@ _NODE, _SERVICE, _TASK = "com.docker.swarm.node.id", "com.docker.swarm.service.i
 
 
 class LogStream:
-    """The logs that one client asked for. ``control`` returns a client of the local manager."""
+    """Streams the logs of a service or task to one client in the engine's format, and resumes after a break in the
+    connection to the managers. ``control`` returns a client of the local manager.
+    """
 
     def __init__(
         self,
@@ -54,8 +57,11 @@ class LogStream:
         self._wanted = {s for s, asked in ((STDOUT, options.stdout), (STDERR, options.stderr)) if asked}
 
     async def data(self) -> AsyncGenerator[bytes, None]:
-        """The data for the client. The first piece is empty, and says that the request is accepted; before that,
-        the managers' errors are raised. Afterwards an error is written as the last piece."""
+        """Yields the log data for the client.
+
+        The first piece is empty, and shows that the request is accepted. An error of the managers before that
+        piece is raised; a later error is yielded as a message in the last piece.
+        """
         try:
             async with aclosing(self._messages()) as messages:
                 async for message in messages:
@@ -71,12 +77,16 @@ class LogStream:
             yield self.flush() + self._message(str(exc))
 
     def flush(self, task_ids: Container[str] | None = None) -> bytes:
-        """Returns the unfinished lines of these tasks, or of all, when no more of them will come."""
+        """Removes and returns the buffered incomplete lines of the tasks in ``task_ids``, or of all tasks. Call it
+        when the rest of those lines will not come.
+        """
         keys = [key for key in self._unfinished if task_ids is None or key[0] in task_ids]
         return b"".join(map(self._finish, keys))
 
     async def _messages(self) -> AsyncGenerator[pb.ReadLogsMessage, None]:
-        """The managers' messages, continued after breaks."""
+        """Yields the log messages from the managers. After a temporary failure, reconnects and resumes at the last
+        positions.
+        """
         heard_s, broken = self._clock.monotonic(), False
         while True:
             try:
@@ -90,7 +100,7 @@ class LogStream:
             except NotFound:
                 if not self._request.began_ns:
                     raise
-                return  # removed while the stream was broken, so there is nothing more
+                return  # The service or task was removed while the stream was broken, so no more logs will come.
             except PyswarmError as exc:
                 if isinstance(exc, LimitReached) and not self._request.began_ns:
                     raise
@@ -119,11 +129,14 @@ class LogStream:
     # --- in the engine's format ---
 
     def _message(self, text: str) -> bytes:
-        """A message in the form in which the engine reports errors within a stream."""
+        """Returns ``text`` in the form in which the engine reports an error within a log stream."""
         said = f"Error grabbing logs: {text}\n".encode()
         return said if self._tty else frame(SYSTEM, said)
 
     def _shown(self, chunk: pb.LogChunk) -> bytes:
+        """Returns the wanted lines of a chunk in the client's format, and advances the position in the task's
+        log.
+        """
         cursor = self._cursors.setdefault(chunk.task_id, Cursor())
         context = {_NODE: chunk.node_id, _SERVICE: chunk.service_id, _TASK: chunk.task_id}
         prefix = _details("", context) + b" "
@@ -146,8 +159,12 @@ class LogStream:
         return b"".join(shown)
 
     def _joined(self, key: tuple[str, int], head: bytes, text: bytes) -> bytes:
-        """Returns a line once its last part has come. Clients put the task's name before each frame, and the lines
-        of other tasks may come between the parts, so a line has to be one frame."""
+        """Buffers one part of a long line that the engine has split. Returns the whole line once its last part has
+        come or the buffer is full, and otherwise empty bytes.
+
+        A line has to be one frame: clients put the task's name before each frame, and the lines of other tasks may
+        come between the parts.
+        """
         part = text if key in self._unfinished else head + text
         self._unfinished.setdefault(key, []).append(part)
         self._unfinished_bytes += len(part)
@@ -164,7 +181,8 @@ class LogStream:
 
 
 def _details(attributes: str, context: dict[str, str]) -> bytes:
-    """``key=value`` pairs, sorted by key. ``context`` wins, so that a container cannot fake where a line comes
-    from."""
+    """Returns a log line's ``attributes`` merged with ``context``, as comma-separated ``key=value`` pairs sorted
+    by key. ``context`` wins, so that a container cannot fake where a line comes from.
+    """
     pairs = dict(pair.partition("=")[::2] for pair in attributes.split(",") if pair) | context
     return ",".join(f"{key}={pairs[key]}" for key in sorted(pairs)).encode()

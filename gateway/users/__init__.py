@@ -1,1 +1,3 @@
-"""What the gateway asks of the managers about users: who is let in, to which containers, and who was refused."""
+"""Serves the swarm's users with the managers' help: admits them over TCP, limits their access to containers, and
+audits refused requests.
+"""

@@ -12,7 +12,7 @@ from pyswarm.gateway.backend import BACKEND, Backend
 
 log = get_logger("gateway")
 
-#: The client waits for its refusal meanwhile, which also slows a flood down.
+#: The timeout for auditing a refusal. The client waits meanwhile, which also slows a flood of requests down.
 _TIMEOUT_S = 3.0
 _MAX_CHARS = 128
 #: The type of an entry, by the first element of the path.
@@ -31,8 +31,11 @@ _ACTIONS = {"GET": "read", "HEAD": "read", "DELETE": "remove"}
 
 
 def described(method: str, path: str) -> ClusterEvent:
-    """A request in the terms of the trail. ``path`` has no version. The body is not read, so a refused ``create``
-    has no name."""
+    """Returns the audit trail's entry for a request, with the object's type and name and the action derived from
+    ``method`` and ``path``.
+
+    ``path`` has no version prefix. The body is not read, so a refused ``create`` has no name.
+    """
     first, *rest = path.removeprefix("/pyswarm/").strip("/").split("/")
     action = _ACTIONS.get(method) or (rest.pop() if rest else first)
     name = rest[0] if rest and rest[0] != "json" else ""
@@ -46,7 +49,7 @@ def described(method: str, path: str) -> ClusterEvent:
 
 
 async def audit_refusal(request: web.Request, result: str = PermissionDenied.code) -> None:
-    """Has the leader note a refused request, even if its client disconnects meanwhile."""
+    """Has the leader add a refused request to the audit trail, even if the client disconnects meanwhile."""
     backend = request.app[BACKEND]
     event = described(request.method, versions.split(request.rel_url.raw_path)[1])
     event = replace(event, attributes={**event.attributes, "result": result})

@@ -1,4 +1,6 @@
-"""Lets the swarm's users in over TCP. The managers keep who they are, and certify this host for them."""
+"""Authenticates the swarm's users on the TCP listener. The managers store the users, and issue this host's server
+certificate.
+"""
 
 import asyncio
 import hashlib
@@ -13,24 +15,29 @@ from pyswarm.common.security.origin import Origin
 from pyswarm.common.security.tls import show_certificate
 from pyswarm.gateway.backend import Backend
 
-#: How long this host shows the same certificate: much shorter than that is valid.
+#: How long this host uses the same server certificate, which is much shorter than the certificate's lifetime.
 _RENEWED_AFTER_S = 3600.0
 _CA_TIMEOUT_S = 2.0
 
 
 class SwarmUsers:
-    """Asks the manager of this host. On a host that is no manager, nobody is let in."""
+    """Authenticates TLS clients as the swarm's users, with the users' CA and a server certificate from this host's
+    manager. A host that is no manager serves no users.
+    """
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._ca = b""
         self._public_addrs: list[str] = []
-        #: By CA and addresses, with the time from which on a new one is needed.
+        #: The TLS contexts by CA and addresses, each with the time at which it must be replaced.
         self._contexts: dict[tuple[bytes, tuple[str, ...]], tuple[ssl.SSLContext, float]] = {}
 
     async def context(self, addr: str) -> ssl.SSLContext:
-        """The certificate is valid for this host's name, the address to which the client has connected, and the
-        public addresses, which the host does not see behind NAT."""
+        """Returns the TLS server context for a client that has connected to the local address ``addr``.
+
+        The server certificate is valid for this host's name, for ``addr``, and for the host's public addresses,
+        which the host does not see behind NAT.
+        """
         now_s = self._backend.clock.monotonic()
         ca, public = await asyncio.gather(self._present_ca(), self._present_public_addrs())
         addrs = tuple(dict.fromkeys([addr, *public]))
@@ -43,7 +50,9 @@ class SwarmUsers:
         return context
 
     async def _present_ca(self) -> bytes:
-        """Asked for each connection, so that certificates of a new CA work at once on every manager."""
+        """Returns the certificate of the users' CA, or the last known certificate if the manager does not answer.
+        It is fetched for each connection, so that certificates of a new CA work at once on every manager.
+        """
         try:
             async with asyncio.timeout(_CA_TIMEOUT_S):
                 self._ca = await (await self._backend.control()).user_ca()
@@ -71,5 +80,7 @@ class SwarmUsers:
         return context
 
     def origin(self, certificate: bytes, name: str, source: str) -> Origin:
-        """Whether the certificate is still a user's is asked for each request."""
+        """Returns the identity of a client as a user of the swarm, with the fingerprint of its certificate.
+        Whether the certificate is still valid for a user is checked later, for each request.
+        """
         return Origin(f"user {name}", source, hashlib.sha256(certificate).hexdigest())

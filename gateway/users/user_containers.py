@@ -1,7 +1,8 @@
-"""What viewers and operators may do with containers: those of the tasks that they see, and no others.
+"""The container endpoints for viewers and operators, who may use only the containers of the tasks that they can
+see.
 
-No name or id of theirs reaches an engine. Containers are found through the managers, and exec instances among
-those that the same user created here.
+No container name or ID that such a user sends reaches an engine unchecked. A container is looked up through the
+managers, and an exec instance among the instances that the same user created through this gateway.
 """
 
 import re
@@ -30,8 +31,11 @@ _CONTAINER = re.compile(rf"[0-9a-f]{{12,64}}|.+\.[0-9a-z]{{{ID_LENGTH}}}")
 
 
 class _ExecConfig(msgspec.Struct, rename="pascal", omit_defaults=True):
-    """The engine gets this encoded again, never the client's JSON: it would read ``"privileged"`` or a repeated
-    key differently from the check."""
+    """The body of a request to create an exec instance.
+
+    The engine gets this struct encoded again, and never the client's JSON: it might read ``"privileged"`` or a
+    repeated key differently from the gateway's check.
+    """
 
     cmd: tuple[str, ...] = ()
     env: tuple[str, ...] = ()
@@ -48,18 +52,20 @@ class _ExecConfig(msgspec.Struct, rename="pascal", omit_defaults=True):
 
 
 class _Exec(NamedTuple):
-    """An exec instance: its node, and the rights with which it was created."""
+    """An exec instance that a user has created: its node, and the user's rights at that time."""
 
     node_id: str
     user: User
 
 
-#: By user name, then by id.
+#: The users' exec instances, by user name and then by exec ID.
 EXECS = web.AppKey("user_execs", dict[str, dict[str, _Exec]])
 
 
 async def inspect(request: web.Request) -> web.Response:
-    """As much of a container as ``docker exec`` asks for first. The engine's answer would describe the host."""
+    """Returns a minimal inspection of a task's container, with only the fields that ``docker exec`` needs. The
+    engine's full response would reveal details of the host.
+    """
     task = await visible_task(request)
     return json_response(
         {
@@ -72,14 +78,18 @@ async def inspect(request: web.Request) -> web.Response:
 
 
 async def stats(request: web.Request) -> web.StreamResponse:
-    """What a container uses of its host."""
+    """Forwards a request for the resource usage of a task's container to the engine that has it, if the caller can
+    see the task.
+    """
     task = await visible_task(request)
     path = f"/containers/{container_of(task)}/stats?{request.rel_url.raw_query_string}"
     return await request.app[BACKEND].engine.forward(request, await _engine(request, task.node_id), path=path)
 
 
 async def create_exec(request: web.Request) -> web.Response:
-    """Prepares a process in a container, if the leader allows it."""
+    """Creates an exec instance in a task's container for an operator, if the leader allows it. A privileged
+    instance is refused.
+    """
     backend, user = request.app[BACKEND], request[USER]
     # docker-py repeats the container in the body.
     config = convert(decode_json(await request.read()), _ExecConfig, "exec", {"Container": lambda _: True})
@@ -111,8 +121,9 @@ async def with_exec(request: web.Request) -> web.StreamResponse:
 
 
 def node_of_exec(request: web.Request) -> str:
-    """The node of the request's exec instance. Raises NotFound unless this user created it, and has lost no rights
-    since."""
+    """Returns the ID of the node that has the request's exec instance. Raises NotFound unless this user created
+    the instance, and has lost no rights since.
+    """
     user, exec_id = request[USER], request.match_info["id"]
     found = request.app[EXECS].get(user.name, {}).get(exec_id)
     if found is None or found.user.certificate != user.certificate or lost_rights(found.user, user):
@@ -121,11 +132,14 @@ def node_of_exec(request: web.Request) -> str:
 
 
 async def visible_task(request: web.Request) -> Task:
-    """The task of the request's container. Raises NotFound unless the caller sees it."""
+    """Returns the task whose container the request's path names. Raises NotFound unless the caller can see the
+    task.
+    """
     ref = request.match_info["ref"]
     task = await task_of(await request.app[BACKEND].control(), ref)
     if task is None:
-        # "docker exec" gives up after its inspection. But "docker inspect" also asks here for any other object.
+        # A refused inspection is audited too, because "docker exec" gives up after it. But that is done only for
+        # what looks like a container, as "docker inspect" also asks here for any other object.
         if request.method == "POST" or _CONTAINER.fullmatch(ref):
             await audit_refusal(request, NotFound.code)
         raise NotFound(f"No such container: {excerpt(ref)}")
