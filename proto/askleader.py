@@ -12,10 +12,11 @@ T = TypeVar("T")
 
 
 async def ask_leader(addrs: Iterable[str], ask: Callable[[str], Awaitable[T]], final: type[PyswarmError]) -> T:
-    """Asks each manager in turn, and the leader that it names, until one answers.
+    """Calls ``ask`` with the address of each manager in turn, and returns the first result. If a manager names
+    another as the leader, the leader is tried next.
 
-    Raises an error of the type ``final`` at once, as the next manager would say the same. If nobody answers,
-    raises the last error.
+    An error of the type ``final`` is raised at once, as the next manager would raise the same. If every attempt
+    fails, the last error is raised.
     """
     failure: PyswarmError = Unavailable("no manager is known to ask")
     for addr in addrs:

@@ -1,8 +1,11 @@
 """Rate-limits the calls of each node, so that no agent can overload a manager.
 
-Each call that a worker may make has an estimated cost. A node may save up a second's worth and, in the long run,
-use a tenth of a processor. Calls beyond that wait for their turn, so that only the node itself is slowed down. One
-that would wait for too long is refused, but only after a while, as a refusal costs time as well.
+- Each call that a worker may make has an estimated cost in processor time.
+- A node may use a tenth of a processor in the long run, and may save up one second for a burst.
+- A call beyond that budget waits, so that only its own node is slowed down.
+- A call that would wait longer than ``MAX_WAIT_S`` is refused, but only after that time, as a refusal costs
+  processor time too.
+- Heartbeats have a separate budget.
 """
 
 from collections.abc import Awaitable, Callable
@@ -31,7 +34,7 @@ SAVED_S = 1.0
 #: What a call costs, in seconds of processor time, and what each MiB of its request adds.
 CALL_S = 0.0005
 MIB_S = 0.02
-#: These calls store something, sign, or are answered with all that a node has to run.
+#: The costs of the expensive calls, which store something, sign, or are answered with all that a node has to run.
 DEARER_S = {
     "/pyswarm.v1.Dispatcher/Session": 0.005,
     "/pyswarm.v1.Dispatcher/Assignments": 0.005,
@@ -48,23 +51,26 @@ DEARER_S = {
 }
 HEARTBEAT = "/pyswarm.v1.Dispatcher/Heartbeat"
 MAX_WAIT_S = 5.0
-#: How often the log may name a node that waits.
+#: The least time between two warnings in the log about the same throttled node.
 TELL_AGAIN_S = 60.0
-#: More than two for each node of the largest swarm, so that only those of former nodes are dropped.
+#: The most budgets that are kept. That is more than two for each node of the largest swarm, so only the budgets of
+#: former nodes are dropped.
 _MAX_BUDGETS = 10_000
 _MIB = 1024 * 1024
 
 
 class CallBudget:
-    """What one node has used of its share."""
+    """The rate limit of one node's calls: a token bucket that holds estimated processor time."""
 
     def __init__(self) -> None:
-        #: When the node has earned all that it has used.
+        #: The time at which the node's share will have paid for all of its calls so far.
         self._earned_at_s = 0.0
         self.told_at_s = float("-inf")
 
     def wait_s(self, cost_s: float, now_s: float) -> float | None:
-        """How long a call has to wait for its turn. None if that is too long; then nothing is counted."""
+        """Charges a call of ``cost_s`` to the budget, and returns how many seconds the call must wait. Returns
+        None, and charges nothing, if the wait would exceed ``MAX_WAIT_S``.
+        """
         earned_at_s = max(self._earned_at_s, now_s - SAVED_S / SHARE) + cost_s / SHARE
         if earned_at_s - now_s > MAX_WAIT_S:
             return None
@@ -73,7 +79,9 @@ class CallBudget:
 
 
 def cost_s(method: str, request: object) -> float:
-    """The estimated cost of a call. The messages of a stream are not known yet when it is opened."""
+    """Returns a call's estimated cost in seconds of processor time, from its method and the size of its request. A
+    stream's messages do not count, as they are not known when it is opened.
+    """
     size = request.ByteSize() if isinstance(request, Message) else 0
     return DEARER_S.get(method, CALL_S) + MIB_S * size / _MIB
 
@@ -85,11 +93,14 @@ else:  # generic only in the type stubs
 
 
 class CallBudgetInterceptor(_Interceptor):
-    """Lets calls of nodes wait. It comes after ``RoleInterceptor``, so that it counts members only."""
+    """A gRPC interceptor that delays or refuses the calls of a node that exceeds its rate limit. It comes after
+    ``RoleInterceptor``, so that it counts only members of the cluster.
+    """
 
     def __init__(self, clock: Clock, collectors: CollectorRegistry) -> None:
         self._clock = clock
-        #: By node id. Heartbeats have a share of their own: a node that is only busy must not be taken for dead.
+        #: The budgets by node ID and by whether they are for heartbeats. Heartbeats have their own budget, so that
+        #: a busy node is not taken for dead.
         self._budgets: dict[tuple[str, bool], CallBudget] = {}
         self._held = Counter(
             "pyswarm_node_calls_held_total",
@@ -102,8 +113,9 @@ class CallBudgetInterceptor(_Interceptor):
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[Any]],
         handler_call_details: grpc.HandlerCallDetails,
     ) -> Any:
-        """Adds the wait to the methods that all nodes may call. What only managers may call is not limited
-        here."""
+        """Returns the method's handler with the rate limit in front of it. Methods that only managers may call are
+        not limited.
+        """
         handler = await continuation(handler_call_details)
         method = handler_call_details.method
         if handler is None or "worker" not in ROLES.get(method, ()):
@@ -117,6 +129,9 @@ class CallBudgetInterceptor(_Interceptor):
             await abort_with(context, exc)
 
     async def _take_turn(self, node_id: str, beats: bool, cost: float) -> None:
+        """Waits until the node's budget allows a call. If the wait would be too long, raises Unavailable after
+        ``MAX_WAIT_S``.
+        """
         budget = self._budgets.get((node_id, beats)) or CallBudget()
         remember(self._budgets, (node_id, beats), budget, _MAX_BUDGETS)
         now_s = self._clock.monotonic()

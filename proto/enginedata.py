@@ -1,4 +1,5 @@
-"""Passes data between a socket and a call of ``EngineLinks.Carry``; both ends of the call do the same.
+"""Copies data between a socket and a gRPC call of ``EngineLinks.Carry``, which relays a connection to a node's
+Docker Engine. Both ends of the call use these functions.
 
 Each direction ends separately, as the input of ``docker exec -i`` ends long before the output does. Nothing is
 read ahead: a chunk is taken from one side when the other has room for it, so a slow reader slows the sender down.
@@ -12,7 +13,7 @@ from typing import Any
 
 from pyswarm.proto.v1 import enginelink_pb2 as pb
 
-#: The most that is taken at once, and so the most that waits here in each direction.
+#: The most bytes that are read at once, and so the most that are buffered in each direction.
 PIECE_BYTES = 256 * 1024
 #: A connection that begins with this request leads to a port of a container, and not to the engine. The request
 #: has no body, and is sent in one piece.
@@ -20,8 +21,9 @@ PORT_REQUEST = re.compile(rb"POST /pyswarm/ports/([\w.-]+)/(\d{1,5}) HTTP/1\.1\r
 
 
 async def send_from(sock: socket.socket, call: Any) -> None:
-    """Sends what comes from the socket, until its other end stops sending. A broken connection counts as its
-    end."""
+    """Copies data from the socket to the gRPC call until the socket's peer stops sending or the connection breaks,
+    and then sends an end marker.
+    """
     loop = asyncio.get_running_loop()
     with suppress(ConnectionError):
         while data := await loop.sock_recv(sock, PIECE_BYTES):
@@ -30,20 +32,21 @@ async def send_from(sock: socket.socket, call: Any) -> None:
 
 
 async def receive_into(sock: socket.socket, call: Any) -> None:
-    """Writes what the call brings to the socket, until the call ends."""
+    """Copies the data of the gRPC call's messages to the socket, until the call ends."""
     while (message := await next_of(call)) is not None:
         await write_to(sock, message)
 
 
 async def next_of(call: Any) -> pb.EngineData | None:
-    """The next message of a call; None at its end."""
+    """Returns the next message of a gRPC call, or None when the call has ended."""
     message = await call.read()
     return message if isinstance(message, pb.EngineData) else None
 
 
 async def write_to(sock: socket.socket, message: pb.EngineData) -> None:
-    """Writes one message to the socket. If its other end takes no more, the message is dropped, as there may still
-    be data in the other direction."""
+    """Writes a message's data to the socket, and half-closes the socket if the message marks the end. Errors are
+    ignored, as there may still be data in the other direction.
+    """
     with suppress(OSError):
         if message.data:
             await asyncio.get_running_loop().sock_sendall(sock, message.data)
@@ -52,5 +55,7 @@ async def write_to(sock: socket.socket, message: pb.EngineData) -> None:
 
 
 def port_path(container: str, port: int) -> str:
-    """The path of a ``PORT_REQUEST``."""
+    """Returns the HTTP path that asks a node's agent for a connection to a port of a container (see
+    ``PORT_REQUEST``).
+    """
     return f"/pyswarm/ports/{container}/{port}"

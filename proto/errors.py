@@ -31,7 +31,7 @@ ERROR_KEY = "pyswarm-error"
 LEADER_KEY = "pyswarm-leader"
 #: gRPC reports this in place of a stream's status if a write comes just as the stream ends (grpc/grpc#36066).
 _FAILED_WRITE = "Internal error from Core"
-#: Parts of gRPC's messages, and the reasons that users are shown for them.
+#: The reason that users are shown for each known fragment of gRPC's error messages.
 _REASONS = {
     "Connection refused": "Connection refused",
     "No route to host": "No route to host",
@@ -43,12 +43,15 @@ _REASONS = {
     "Socket closed": "the connection broke",
     _FAILED_WRITE: "the connection broke",
 }
-#: Details are sent in headers, percent-encoded, and a peer may drop headers beyond 8 KiB.
+#: The size limit for an error's text. It is sent in a header, percent-encoded, and a peer may drop headers beyond
+#: 8 KiB.
 MAX_DETAILS_BYTES = 1500
 
 
 class SessionInvalid(PyswarmError):
-    """The session was replaced or has expired; the agent must open a new one."""
+    """The error for an agent whose session with the leader was replaced or has expired. The agent must open a new
+    session.
+    """
 
     http_status = 503
     code = "session_invalid"
@@ -72,8 +75,9 @@ _STATUS: tuple[tuple[type[PyswarmError], grpc.StatusCode], ...] = (
 
 
 async def abort_with(context: "grpc.aio.ServicerContext[Any, Any]", exc: BaseException) -> NoReturn:
-    """Ends the call with ``exc``. Anything but a PyswarmError is logged here, and the caller gets an internal
-    error."""
+    """Ends a gRPC call with the error ``exc``, encoded so that the caller can raise the same class. Any exception
+    other than a PyswarmError is logged, and the caller gets an internal error.
+    """
     if not isinstance(exc, PyswarmError):
         log.error("call failed", peer=context.peer(), exc_info=exc)
         await context.abort(grpc.StatusCode.INTERNAL, "internal error", ((ERROR_KEY, PyswarmError.code),))
@@ -88,7 +92,7 @@ async def abort_with(context: "grpc.aio.ServicerContext[Any, Any]", exc: BaseExc
 
 @asynccontextmanager
 async def errors_to_caller(context: "grpc.aio.ServicerContext[Any, Any]") -> AsyncIterator[None]:
-    """Ends the call with the error that the block raises, if it raises one."""
+    """Catches any exception of the block, and ends the gRPC call with it as the error."""
     try:
         yield
     except Exception as exc:  # noqa: BLE001 - the boundary: every failure becomes an answer
@@ -101,8 +105,9 @@ def _trailing(exc: grpc.aio.AioRpcError) -> dict[str, str]:
 
 
 def error_from_rpc(exc: grpc.aio.AioRpcError, addr: str = "") -> PyswarmError:
-    """The error that a failed call stands for. If no server of ours answered, the message names ``addr``
-    instead."""
+    """Converts a failed gRPC call to the PyswarmError that the server raised. If no pyswarm server answered, the
+    error describes the failure and names the manager at ``addr``.
+    """
     trailing = _trailing(exc)
     code = trailing.get(ERROR_KEY)
     text = exc.details() or ""
@@ -125,14 +130,16 @@ def error_from_rpc(exc: grpc.aio.AioRpcError, addr: str = "") -> PyswarmError:
 
 
 class UnsentCallError(grpc.aio.AioRpcError):
-    """The stream for the call (``proto.multiplex``) broke before the call was sent."""
+    """The error for a call that was never sent, because its shared stream (``proto.multiplex``) broke first. It is
+    safe to retry.
+    """
 
     def __init__(self, details: str) -> None:
         super().__init__(grpc.StatusCode.UNAVAILABLE, grpc.aio.Metadata(), grpc.aio.Metadata(), details, None)
 
 
 def was_never_sent(exc: grpc.aio.AioRpcError) -> bool:
-    """Whether the call failed because there was no connection, so that certainly nobody acted on it."""
+    """Returns whether a failed call certainly never reached a server, so that retrying it is safe."""
     return isinstance(exc, UnsentCallError) or (
         exc.code() is grpc.StatusCode.UNAVAILABLE
         and ERROR_KEY not in _trailing(exc)
@@ -141,12 +148,16 @@ def was_never_sent(exc: grpc.aio.AioRpcError) -> bool:
 
 
 def answered(exc: grpc.aio.AioRpcError) -> bool:
-    """Whether a server of ours refused the call; otherwise the connection failed."""
+    """Returns whether a failed call's error came from a pyswarm server, rather than from gRPC itself, as for a
+    broken connection or a timeout.
+    """
     return ERROR_KEY in _trailing(exc)
 
 
 def _reason(details: str) -> str:
-    """The part of gRPC's message that helps users: a known reason, or the last of its causes."""
+    """Returns a short reason for users from gRPC's error message: the text for a known cause, or else the last
+    cause that the message names.
+    """
     for known, reason in _REASONS.items():
         if known in details:
             return reason
@@ -154,5 +165,7 @@ def _reason(details: str) -> str:
 
 
 def role_refusal(role: str, method: str) -> str:
-    """The reason for refusing a method, given without its service, to a node of this role."""
+    """Returns the error message for a node whose ``role`` may not call ``method``. The method's name is given
+    without its service.
+    """
     return f"a {role} may not call {method}"

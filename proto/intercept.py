@@ -7,14 +7,17 @@ from typing import Any
 
 import grpc
 
-#: What is called before each message of a stream. It may end the call.
+#: A function that is awaited before each message of a streamed response. It may abort the call.
 Check = Callable[[], Awaitable[None]]
-#: Gets the request, or the iterator over requests, and the context. It may end the call, or return a check.
+#: A function that gets a call's request, or the iterator over its requests, and its context. It may abort the
+#: call, or return a ``Check``.
 Admit = Callable[[Any, Any], Awaitable[Check | None]]
 
 
 def behind(admit: Admit, handler: Any) -> Any:
-    """The method of ``handler``, which is called only after ``admit`` has returned."""
+    """Returns a gRPC method handler that awaits ``admit`` before it runs ``handler``. If ``admit`` returns a
+    check, that check is awaited before each message that the handler yields.
+    """
     inner = handler.unary_unary or handler.unary_stream or handler.stream_unary or handler.stream_stream
 
     async def reply(request: Any, context: Any) -> Any:

@@ -1,7 +1,8 @@
-"""The table of the jobs that the leader has nodes do for operations on volumes (``agent.volumes.jobs``).
+"""The table of the jobs that the leader gives to nodes, as steps of operations on volumes
+(``agent.volumes.jobs``).
 
-Nodes of other releases know a job by its action and its encoding, so neither may change. Requests and results are
-encoded as those of queries are (``proto.queries``).
+Nodes of other releases know a job by its name and its encoding, so neither may change. Requests and results are
+encoded like the bodies of queries (``proto.queries``).
 """
 
 from dataclasses import dataclass
@@ -34,20 +35,23 @@ MovedVolumes = tuple[MovedVolume, ...]
 
 @dataclass(frozen=True)
 class JobKind(Generic[Request, Result]):
-    """One kind of job. The type checker compares its orders and its handler with it."""
+    """Declares one kind of job that the leader can give to a node: its name on the wire, and the types of its
+    request and result. The type checker checks the job's senders and its handler against these types.
+    """
 
     name: str
     request: type[Request]
     result: type[Result]
 
 
-#: Only ends the operation's previous job on that node.
+#: A job that does nothing but end the operation's previous job on that node.
 NOTHING = JobKind("", _EMPTY, _EMPTY)
 
 #: The result is an encoded ``BackupResult`` if the order has ``reports_pause``, and else a ``Snapshot``.
 CREATE_BACKUP = JobKind("backup.create", BackupOrder, bytes)
 CREATE_BACKUP_SET = JobKind("backup.create-set", BackupSetOrder, BackupSetResult)
-#: Only the first half of that: the node keeps its copies for an order with ``is_captured``.
+#: The first half of ``CREATE_BACKUP_SET``: the node captures the volumes, and keeps the copies for a later order
+#: with ``is_captured``.
 CAPTURE_VOLUMES = JobKind("backup.capture", BackupSetOrder, BackupSetResult)
 SURVEY_VOLUMES = JobKind("backup.survey", list[str], dict[str, Survey])
 VERIFY_BACKUP = JobKind("backup.verify", ReadOrder, _EMPTY)

@@ -1,11 +1,11 @@
-"""Converts positions in logs to messages and back."""
+"""Converts a position in a task's log between a ``Cursor`` and its protobuf message."""
 
 from pyswarm.common.docker.log_frames import Cursor, StreamMark
 from pyswarm.proto.v1 import logs_pb2 as pb
 
 
 def position_of(task_id: str, cursor: Cursor) -> pb.LogPosition:
-    """The message for a cursor."""
+    """Converts a cursor in a task's log to its protobuf message."""
     return pb.LogPosition(
         task_id=task_id,
         stdout_time=cursor.stdout.time,
@@ -16,7 +16,7 @@ def position_of(task_id: str, cursor: Cursor) -> pb.LogPosition:
 
 
 def cursor_of(position: pb.LogPosition) -> Cursor:
-    """The cursor for a message; an empty message stands for the beginning."""
+    """Converts a protobuf log position to a cursor. An empty message stands for the beginning of the log."""
     return Cursor(
         StreamMark(position.stdout_time, position.stdout_count),
         StreamMark(position.stderr_time, position.stderr_count),

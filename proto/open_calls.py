@@ -1,4 +1,4 @@
-"""Ends some of a server's open calls and spares the others, which gRPC's own ``stop`` cannot do."""
+"""Ends some of a gRPC server's open calls and spares the rest, which gRPC's own ``stop`` cannot do."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -10,7 +10,8 @@ import grpc.aio
 
 from pyswarm.proto.intercept import behind
 
-#: A status waits behind the messages that its caller has not read yet, which may never happen.
+#: How long to wait until a call's final status is sent. The status waits behind messages that the caller has not
+#: read, and may never read.
 _STATUS_TIMEOUT_S = 1.0
 
 if TYPE_CHECKING:
@@ -20,7 +21,9 @@ else:  # generic only in the type stubs
 
 
 class OpenCalls(_Interceptor):
-    """Keeps track of all calls except those whose method begins with ``spared_prefix``."""
+    """A gRPC interceptor that tracks a server's open calls, so that ``end`` can abort them. Calls whose method
+    begins with ``spared_prefix`` are not tracked.
+    """
 
     def __init__(self, spared_prefix: str) -> None:
         self._spared_prefix = spared_prefix
@@ -31,7 +34,9 @@ class OpenCalls(_Interceptor):
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[Any]],
         handler_call_details: grpc.HandlerCallDetails,
     ) -> Any:
-        """Records each call for as long as it is served."""
+        """Returns the method's handler, wrapped so that each call is tracked while it runs. The handler of a
+        spared method is returned unchanged.
+        """
         handler = await continuation(handler_call_details)
         if handler is None or handler_call_details.method.startswith(self._spared_prefix):
             return handler
@@ -43,9 +48,9 @@ class OpenCalls(_Interceptor):
             task.add_done_callback(self._contexts.pop)
 
     async def end(self, grace_s: float) -> None:
-        """Ends the calls that are still open after ``grace_s`` seconds.
+        """Waits up to ``grace_s`` for the tracked calls to finish, and then aborts the calls that are still open.
 
-        Their callers get the status of a broken connection, not a refusal, as a change may have been made.
+        Their callers get the status of a broken connection, and not a refusal, as a change may have been made.
         """
         if self._contexts:
             await asyncio.wait(self._contexts, timeout=grace_s)

@@ -46,7 +46,9 @@ _EMPTY = type(None)
 
 @dataclass(frozen=True)
 class Query(Generic[Request, Reply]):
-    """One kind of query. The type checker compares its senders and its handler with it."""
+    """Declares one kind of query that the leader can send to a node: its name on the wire, and the types of its
+    request and reply. The type checker checks the query's senders and its handler against these types.
+    """
 
     name: str
     request: type[Request]
@@ -54,14 +56,18 @@ class Query(Generic[Request, Reply]):
 
 
 def encode_body(value: _Body, of: type[_Body]) -> bytes:
-    """A request or reply as it is sent."""
+    """Encodes a query's request or reply of the type ``of``: None as empty bytes, bytes unchanged, and anything
+    else as MessagePack.
+    """
     if of is _EMPTY:
         return b""
     return value if isinstance(value, bytes) else msgspec.msgpack.encode(value)
 
 
 def decode_body(body: bytes, of: type[_Body]) -> _Body:
-    """A request or reply as it was meant. Raises one of ``UNREADABLE_DATA``."""
+    """Decodes a query's request or reply as the type ``of``, reversing ``encode_body``. Raises one of the
+    exceptions in ``UNREADABLE_DATA``.
+    """
     if of is _EMPTY:
         return cast(_Body, None)
     return cast(_Body, body) if of is bytes else msgspec.msgpack.decode(body, type=of)
@@ -86,7 +92,7 @@ RUN_JOB = Query("job.run", JobOrder, NodeJobStatus)
 REQUEST_REPOSITORY = Query("repository.request", DiskRequest, _EMPTY)
 
 FIND_IMAGE = Query("image.find", ImageQuery, ImageCopy)
-#: The paths of the volumes that an image declares; None if the node does not have the image.
+#: The reply has the paths of the volumes that an image declares, or is None if the node does not have the image.
 IMAGE_VOLUMES: Query[ImageQuery, list[str] | None] = Query(
     "image.volumes", ImageQuery, cast(Any, list[str] | None)
 )
@@ -109,7 +115,7 @@ LINK_ENGINE = Query("engine.link", str, _EMPTY)
 SIGNAL_EXEC = Query("exec.signal", ExecSignal, _EMPTY)
 SIGNAL_CONTAINER = Query("container.signal", ContainerSignal, _EMPTY)
 
-#: Shows that the daemon that has the node's session is still there.
+#: Tests whether the daemon that holds the node's session still runs.
 PING = Query("node.ping", _EMPTY, _EMPTY)
 NODE_PROOFS = Query("node.proofs", _EMPTY, list[NodeProof])
 NODE_REPORT = Query("node.report", _EMPTY, bytes)

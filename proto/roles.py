@@ -1,4 +1,20 @@
-"""The table of who may call what on the cluster's port, and the interceptor that enforces it."""
+"""The table of which nodes may call which gRPC methods on the cluster's port, and the interceptor that enforces
+it.
+
+- The caller must have a certificate of this cluster, and must not have been removed from it. An open stream ends
+  at its next message once its caller is removed.
+- A method that is not in ``ROLES`` is refused.
+- Both the role in the caller's certificate and its role in the store must allow the method. A demoted manager
+  keeps its certificate for a while, but not its rights.
+- A caller that this manager's store does not know may use only Raft's methods and the methods that are open to
+  workers. The latter check for themselves which nodes they serve.
+- While this manager may have missed a removal, because it is replaying its log or hears no leader, it serves only
+  its own host. Raft and the services that only the leader provides are exempt, and etcd's methods need only the
+  replayed log.
+
+The rights of users are checked elsewhere: in ``gateway/auth/rights.py``, and by the roles in
+``proto/control/calls.py``.
+"""
 
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
@@ -49,21 +65,25 @@ ROLES: dict[str, frozenset[str]] = {
     "/pyswarm.v1.Raft/Stream": _MANAGERS,
     "/pyswarm.v1.Raft/Join": _MANAGERS,
     "/pyswarm.v1.Raft/Leave": _MANAGERS,
-    # Of etcd's own protocol: the overlay's map, for workers (``overlay.etcd.relay``).
+    # These methods of etcd's own protocol relay the overlay's map to workers (``overlay.etcd.relay``).
     "/etcdserverpb.KV/Range": _ALL,
     "/etcdserverpb.Watch/Watch": _ALL,
 }
 
-#: What a manager says, in every release, to managers whose node its store does not have.
+#: The beginning of the error for a caller whose node this manager's store does not have. It is the same in every
+#: release.
 UNKNOWN_CALLER = "this manager does not know node"
-#: What a manager accepts from managers that it does not know: its store may be behind, and catches up by Raft.
+#: The methods that a manager serves to managers that it does not know. Its store may be behind, and catches up by
+#: Raft.
 _OF_UNKNOWN_MANAGERS = frozenset({"/pyswarm.v1.Raft/Stream", "/pyswarm.v1.Raft/Join", "/pyswarm.v1.Raft/Leave"})
-#: Raft keeps its own list of members, and is how a leader comes about. The others are served by the leader alone.
+#: The services that stay open while this manager may have missed a removal. Raft keeps its own list of members,
+#: and is needed to elect a leader. The other services are provided only by the leader.
 _ALWAYS_OPEN = tuple(
     f"/pyswarm.v1.{service}/"
     for service in ("Raft", "Dispatcher", "SynchronousVolumes", "LogBroker", "NodeQueries")
 )
-#: Networks must not depend on Raft's leader. etcd has a quorum of its own, which a manager that is cut off lacks.
+#: The prefix of etcd's methods, which are served without a Raft leader because networks must not depend on that
+#: leader. etcd has its own quorum, which a manager that is cut off lacks.
 _ETCD = "/etcdserverpb."
 #: How long a node's call waits for a leader, so that an election does not fail it.
 LEADER_TIMEOUT_S = 5.0
@@ -71,19 +91,25 @@ _POLL_S = 0.05
 
 
 class LogProgress(Protocol):
-    """Tells whether a manager's store can lack the removal of a node."""
+    """Tells how up to date a manager's store is, and so whether the manager may have missed the removal of a
+    node.
+    """
 
     @property
     def node_id(self) -> str:
-        """The manager's own node."""
+        """The ID of the manager's own node."""
 
     @property
     def has_replayed(self) -> bool:
-        """False after a restart, while the store is that of the last snapshot."""
+        """Whether the manager has replayed its Raft log since its start. Until then, its store is that of the last
+        snapshot.
+        """
 
     @property
     def hears_leader(self) -> bool:
-        """If not, the other managers may have gone on without this one."""
+        """Whether the manager is in contact with a leader. If it is not, the other managers may have made changes
+        without it.
+        """
 
 
 if TYPE_CHECKING:
@@ -92,21 +118,23 @@ else:  # generic only in the type stubs
     _Interceptor = grpc.aio.ServerInterceptor
 
 
-#: A stream of calls, each of which is checked by itself and answered with the reason when it is refused.
+#: The method whose stream carries multiplexed calls. Each of those calls is checked separately, and gets its own
+#: refusal.
 _CALLS = "/pyswarm.v1.Control/Session"
 
 
 class RoleInterceptor(_Interceptor):
-    """Refuses a call unless the certificate is from this cluster, the node is a member, and its role may call the
-    method.
+    """A gRPC interceptor that refuses a call unless the caller's certificate is from this cluster, its node was
+    not removed, and its role may call the method.
 
-    ``is_removed`` tells whether a node was removed from the cluster while its certificate is still valid. When a
-    manager that ``leads`` refuses such a node, the node gives up its tasks.
-    ``role_of`` returns a node's present role, or None if the node is unknown: a manager that became a worker, or
-    was removed, keeps a manager's certificate for a while, but not its rights. Methods that workers may call check
-    themselves which nodes they serve. ``guard`` gets method and metadata of each call from this cluster first, and
-    may refuse it with a PyswarmError of its own. While ``progress`` says that any node may have been removed, only
-    the manager's own host is served.
+    - ``is_removed`` tells whether a node was removed from the cluster while its certificate is still valid.
+    - ``leads`` tells whether this manager is the leader. Only the leader's refusal makes a removed node give up
+      its tasks.
+    - ``role_of`` returns a node's present role, or None if the node is unknown.
+    - ``guard`` gets the method and metadata of each call from this cluster first, and may refuse it with its own
+      PyswarmError.
+    - ``progress`` tells whether this manager may have missed a removal, in which case most methods are served only
+      to its own host.
     """
 
     def __init__(
@@ -128,8 +156,11 @@ class RoleInterceptor(_Interceptor):
         self._clock = clock or SystemClock()
 
     def check(self, method: str, peer: PeerIdentity, metadata: Mapping[str, str]) -> None:
-        """Raises PermissionDenied, or the error of ``guard``, unless ``peer`` may call ``method`` now. Also used
-        for the calls within a stream (``proto.multiplex``), each of which is checked."""
+        """Raises an error unless ``peer`` may call ``method`` now: PermissionDenied, the error of ``guard``, or
+        Unavailable while this manager cannot tell whether the peer is a member.
+
+        It is also used for each call within a multiplexed stream (``proto.multiplex``).
+        """
         if peer.cluster_id != self._cluster_id:
             raise PermissionDenied("the certificate is of another swarm")
         self._guard(method, metadata)
@@ -144,13 +175,21 @@ class RoleInterceptor(_Interceptor):
             raise Unavailable(f"{UNKNOWN_CALLER} {peer.node_id} to be a member until it has heard from a leader")
 
     def _may_be_removed(self, method: str, peer: PeerIdentity) -> bool:
+        """Returns whether a call must be refused for now, because this manager's store may lack the removal of the
+        calling node.
+        """
         progress = self._progress
         if progress is None or peer.node_id == progress.node_id or method.startswith(_ALWAYS_OPEN):
             return False
         return not (progress.has_replayed and (progress.hears_leader or method.startswith(_ETCD)))
 
     async def _await_leader(self, method: str, peer: PeerIdentity) -> None:
-        """Managers and etcd's clients do not wait, as they try another manager."""
+        """Waits up to ``LEADER_TIMEOUT_S`` until this manager is up to date enough to judge the caller, so that an
+        election does not fail the call.
+
+        Calls of methods that only managers may use, and of etcd's methods, do not wait, as their callers try
+        another manager.
+        """
         if ROLES.get(method) != _ALL or method.startswith(_ETCD):
             return
         until_s = self._clock.monotonic() + LEADER_TIMEOUT_S
@@ -186,7 +225,9 @@ class RoleInterceptor(_Interceptor):
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[Any]],
         handler_call_details: grpc.HandlerCallDetails,
     ) -> Any:
-        """Adds the check in front of the method, as the caller's certificate is only known there."""
+        """Returns the method's handler with the check of the caller in front of it. The check runs within the
+        handler, as only there is the caller's certificate known.
+        """
         handler = await continuation(handler_call_details)
         if handler is None:
             return None

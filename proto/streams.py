@@ -1,7 +1,7 @@
 """A two-way byte stream between two nodes, or between a node and a manager (``manager.nodes.streams``).
 
-Nobody can connect to a node, so both ends call a manager. Each end reads only a few pieces ahead, so a slow reader
-slows the sender down, and no memory grows with the data.
+Nodes accept no connections, so both nodes call a manager, which relays the data. Each end reads only a few pieces
+ahead, so a slow reader slows the sender down, and memory does not grow with the amount of data.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from pyswarm.proto.v1 import images_pb2 as pb
 from pyswarm.proto.v1 import images_pb2_grpc
 
 PIECE_BYTES = 512 * 1024
-#: How long an end that has failed waits for the other one to take note.
+#: How long an end that has failed waits for the other end to receive its error.
 LINGER_S = 2.0
 _READ_AHEAD = 2
 _MAX_ERROR_CHARS = 300
@@ -28,7 +28,7 @@ _CUT = "the connection broke during the transfer"
 
 
 class Frame(NamedTuple):
-    """One message in either direction."""
+    """One message of a byte stream, in either direction: data, the end of the data, or an error."""
 
     data: bytes = b""
     end: bool = False
@@ -37,23 +37,27 @@ class Frame(NamedTuple):
 
 
 def frame_of(message: pb.GivenData | pb.ReturnedData) -> Frame:
-    """The part of a message that both directions have."""
+    """Converts a protobuf message of either direction of a byte stream to a ``Frame``."""
     return Frame(message.data, message.end, message.failure, message.failure_code)
 
 
 def failure_frame(error: BaseException) -> Frame:
-    """Tells the other end why this one gives up."""
+    """Returns the frame that tells the other end of a stream that this end has failed with ``error``. The text of
+    an unexpected exception is not revealed.
+    """
     if not isinstance(error, PyswarmError):
         return Frame(failure="the other end of the transfer has failed", failure_code=Unavailable.code)
     return Frame(failure=str(error), failure_code=Unavailable.code if error.retryable else error.code)
 
 
 class ByteStream:
-    """One end of a stream. One task may read while others write. Whoever makes it runs ``pump``."""
+    """One end of a two-way byte stream between nodes. One task may read while other tasks write. The stream's
+    creator must run ``pump``, which receives the other end's frames.
+    """
 
     def __init__(self, send: Callable[[Frame], Awaitable[None]]) -> None:
         self._send = send
-        #: An empty piece is the end, or stands for ``_error``.
+        #: The received pieces. An empty piece marks the end of the data, or wakes the reader for ``_error``.
         self._pieces: asyncio.Queue[bytes] = asyncio.Queue(_READ_AHEAD)
         self._error: PyswarmError | None = None
         self._has_failed = asyncio.Event()
@@ -61,8 +65,9 @@ class ByteStream:
         self.sent_bytes = self.received_bytes = 0
 
     async def read(self) -> bytes:
-        """The next piece; empty only if the other end has sent everything. Raises that end's error, or Unavailable
-        if the stream was cut."""
+        """Returns the next piece of data, or empty bytes once the other end has sent everything. Raises the other
+        end's error, or Unavailable if the connection broke.
+        """
         self._check()
         data = b"" if self._is_read else await self._pieces.get()
         self._check()
@@ -75,14 +80,14 @@ class ByteStream:
             yield data
 
     async def write(self, data: bytes) -> None:
-        """Sends data once the other end has room for it. Raises as ``read``."""
+        """Sends data, and waits while the other end has no room for it. Raises the same errors as ``read``."""
         for start in range(0, len(data), PIECE_BYTES):
             piece = data[start : start + PIECE_BYTES]
             await self._write(Frame(piece))
             self.sent_bytes += len(piece)
 
     async def write_eof(self) -> None:
-        """Says that nothing more comes from this end."""
+        """Tells the other end that this end sends no more data. Further calls do nothing."""
         if not self._is_written:
             self._is_written = True
             await self._write(Frame(end=True))
@@ -113,7 +118,9 @@ class ByteStream:
             self._pieces.put_nowait(b"")
 
     async def pump(self, frames: AsyncIterator[Frame]) -> None:
-        """Takes in what the other end sends, until the call ends."""
+        """Receives the other end's ``frames`` and queues their data for ``read``, until they end. Aborts the
+        stream if the other end reports a failure, or if the frames end before the data is complete.
+        """
         is_complete = False
         try:
             async for frame in frames:
@@ -135,10 +142,11 @@ class ByteStream:
 
 
 def connect_peer(identity: TLSIdentity, end: StreamEnd) -> AbstractAsyncContextManager[ByteStream]:
-    """A stream to another node, which has to name this one at the same manager.
+    """Returns a context manager that opens a byte stream to another node through a manager. The other node must
+    open the same stream at that manager, and name this node as its peer.
 
-    An exception that leaves the context reaches the other end. Otherwise leaving waits until that end has finished
-    too, and raises its error.
+    An exception that leaves the block is sent to the other end. Otherwise, leaving waits until the other end has
+    finished too, and raises its error.
     """
     return _connect(identity, end.addr, pb.GivenData(order_id=end.id, peer=end.peer))
 
@@ -146,7 +154,9 @@ def connect_peer(identity: TLSIdentity, end: StreamEnd) -> AbstractAsyncContextM
 def connect_manager(
     identity: TLSIdentity, addr: str, service: str, request: bytes = b""
 ) -> AbstractAsyncContextManager[ByteStream]:
-    """A stream to a service of the manager at ``addr``. Leaving the context is as with ``connect_peer``."""
+    """Returns a context manager that opens a byte stream to the named ``service`` of the manager at ``addr``.
+    Leaving the block works as with ``connect_peer``.
+    """
     return _connect(identity, addr, pb.GivenData(service=service, request=request))
 
 
@@ -179,7 +189,9 @@ async def _connect(identity: TLSIdentity, addr: str, first: pb.GivenData) -> Asy
 
 
 class _Call:
-    """A node's call of ``Images.Give``."""
+    """Wraps a node's gRPC call of ``Images.Give``, which carries a byte stream. It sends and receives frames, and
+    turns gRPC's errors into Unavailable.
+    """
 
     def __init__(self, call: Any, addr: str) -> None:
         self._call = call

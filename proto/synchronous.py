@@ -1,4 +1,4 @@
-"""The calls of an agent to the leader about its volumes with a synchronous standby."""
+"""The agent's client for its calls to the leader about volumes with a synchronous standby."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -15,26 +15,32 @@ from pyswarm.proto.askleader import ask_leader
 from pyswarm.proto.v1 import synchronous_pb2 as pb
 from pyswarm.proto.v1 import synchronous_pb2_grpc
 
-#: A host that is gone does not even refuse a connection, and writes wait while the next manager is tried.
+#: The timeout for connecting to one manager. It is short because a host that is gone does not even refuse a
+#: connection, and a volume's writes wait while the next manager is tried.
 CONNECT_TIMEOUT_S = 2.0
 CALL_TIMEOUT_S = 5.0
 _CONNECTING = (grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING)
 
 
 class SynchronousClient:
-    """Each call tries every manager once, and raises PyswarmError if no leader has answered. ``managers`` returns
-    their addresses, the likely leader first."""
+    """Sends an agent's reports and fencing requests about synchronously replicated volumes to the leader.
+
+    ``managers`` returns the managers' addresses, the likely leader first. Each call tries every manager once, and
+    raises PyswarmError if no leader has answered.
+    """
 
     def __init__(self, identity: Callable[[], TLSIdentity], managers: Callable[[], Sequence[str]]) -> None:
         self._identity = identity
         self._managers = managers
 
     async def report(self, reports: Sequence[SyncReport]) -> None:
-        """Tells the leader of all copies that this node has."""
+        """Reports the state of this node's copies of synchronously replicated volumes to the leader."""
         await self._call("Report", pb.ReportRequest(reports=msgspec.msgpack.encode(reports)))
 
     async def fence(self, request: FenceRequest) -> FenceAnswer:
-        """Asks whether this node may go on."""
+        """Asks the leader to record that a synchronous volume's standby may lack writes. Returns the answer, which
+        says whether this node may go on with its copy of the volume.
+        """
         reply = await self._call("Fence", pb.FenceCall(request=msgspec.msgpack.encode(request)))
         try:
             return msgspec.msgpack.decode(reply.answer, type=FenceAnswer)

@@ -1,4 +1,6 @@
-"""The connection of a client to the managers: any call of the table, paged reads, and streams."""
+"""The base class of the Control service's client. It makes any call of the table in ``calls.py``, reads paged
+lists, and opens the streams of logs, events and backups.
+"""
 
 import copy
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
@@ -30,16 +32,18 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 T = TypeVar("T", bound=Object)
 Filters = Mapping[str, Sequence[str]]
-#: Called with each warning of a reply.
+#: A function that is called with each warning of a reply.
 Warn = Callable[[str], None]
 
 
 def ignore_warning(_warning: str) -> None:
-    """Drops warnings, for callers that have nobody to show them to."""
+    """Does nothing. It is the default ``warn`` callback, for callers that have nobody to show warnings to."""
 
 
 class BaseClient:
-    """Calls the managers at ``addrs``, as `ManagerCalls` does. Streams come from the first one."""
+    """A client of the managers' Control service. A call goes to the first reachable manager of ``addrs``, and a
+    stream always to the first address.
+    """
 
     def __init__(
         self,
@@ -55,8 +59,11 @@ class BaseClient:
         self._timeout_s: float | None = None
 
     def reading(self, *, stale: bool = False, timeout_s: float | None = None) -> Self:
-        """The same client with another timeout, for reads. With ``stale`` any manager answers from its own
-        store, without asking the leader."""
+        """Returns a copy of this client for reads, which shares its connections.
+
+        With ``stale``, a manager answers from its own store, without asking the leader. ``timeout_s`` replaces the
+        calls' default timeouts.
+        """
         reader = copy.copy(self)
         reader._stale, reader._timeout_s = stale, timeout_s
         return reader
@@ -66,12 +73,15 @@ class BaseClient:
         await self._managers.close()
 
     async def call(self, call: Call[Request, Reply], request: Request, *, timeout_s: float | None = None) -> Reply:
-        """Makes a call, by default with the timeout that the table gives it. Raises a PyswarmError."""
+        """Makes a call of the Control service, and returns its reply. The timeout defaults to the call's entry in
+        ``calls.py``. Raises PyswarmError.
+        """
         return await self._managers.call(call, request, timeout_s or self._timeout_s or call.timeout_s)
 
     def read_logs(self, request: logs_pb2.ReadLogsRequest) -> AsyncGenerator[logs_pb2.ReadLogsMessage, None]:
-        """The logs of a service or a task, from the first manager. A stream that breaks is not opened again
-        here."""
+        """Returns the stream of log messages of a service or a task, from the first manager. A stream that breaks
+        is not reopened.
+        """
         origin = origin_metadata()
         return messages_of(
             self._identity, self._addrs[0], lambda c: logs_pb2_grpc.LogsStub(c).Read(request, metadata=origin)
@@ -80,8 +90,9 @@ class BaseClient:
     async def watch_events(
         self, since_ns: int, *, with_tasks: bool = False
     ) -> AsyncGenerator[list[ClusterEvent], None]:
-        """Events as the first manager sees them. The first list, which may be empty, has those since
-        ``since_ns``."""
+        """Yields batches of cluster events as the first manager sees them. The first batch, which may be empty,
+        has the past events since ``since_ns``.
+        """
         request = events_pb2.WatchEventsRequest(since_ns=since_ns, with_tasks=with_tasks)
         origin = origin_metadata()
         messages = messages_of(
@@ -92,7 +103,7 @@ class BaseClient:
                 yield [msgspec.msgpack.decode(event, type=ClusterEvent) for event in message.events]
 
     async def read_backup(self) -> AsyncGenerator[bytes, None]:
-        """A backup of the swarm, in chunks."""
+        """Yields a backup of the swarm's state in chunks, from the first manager."""
         messages = messages_of(
             self._identity,
             self._addrs[0],
@@ -113,6 +124,7 @@ class BaseClient:
             return [obj async for part in parts for obj in part]
 
     async def _parts(self, kind: str, filters: Filters | None, of: type[T]) -> AsyncGenerator[list[T], None]:
+        """Yields the objects of a ``kind`` that match ``filters``, one page at a time."""
         request = pb.ListRequest(kind=kind, filters=filter_values(filters), stale=self._stale)
         while True:
             reply = await self.call(calls.LIST, request)
@@ -123,17 +135,19 @@ class BaseClient:
 
 
 def filter_values(filters: Filters | None) -> dict[str, pb.Values]:
-    """Docker's filters as a request carries them."""
+    """Converts Docker's filters to the protobuf form that a request carries."""
     return {name: pb.Values(values=values) for name, values in (filters or {}).items()}
 
 
 def decode_list(reply: pb.ListReply, of: type[T], warn: Warn = ignore_warning) -> list[T]:
-    """The objects of a reply. ``warn`` is called for each of its warnings."""
+    """Returns the objects in a list reply, decoded as the type ``of``. Calls ``warn`` with each of the reply's
+    warnings.
+    """
     for warning in reply.warnings:
         warn(warning)
     return [msgspec.msgpack.decode(data, type=of) for data in reply.objects]
 
 
 def decode(reply: pb.ObjectReply, of: type[T]) -> T:
-    """The object of a reply."""
+    """Returns the object in a reply, decoded as the type ``of``."""
     return msgspec.msgpack.decode(reply.object, type=of)

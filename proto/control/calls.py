@@ -1,7 +1,7 @@
 """The table of the Control service's calls.
 
-The server's methods, the client's timeouts and retries, the checks of roles and the audit trail are derived from
-it. ``proto/v1/control.proto`` describes the messages.
+The server's methods, the client's timeouts and retries, the checks of roles and the audit trail are all derived
+from this table. ``proto/v1/control.proto`` describes the messages.
 """
 
 import enum
@@ -18,26 +18,29 @@ Reply = TypeVar("Reply", bound=Message)
 SERVICE = pb.DESCRIPTOR.services_by_name["Control"]
 
 _DEFAULT_TIMEOUT_S = 10.0
-#: Removing a network waits for tasks that are stopping, and removing a secret or config for an update's end.
+#: The timeout for slow removals. Removing a network waits for tasks that are stopping, and removing a secret or
+#: config waits for the end of an update.
 _REMOVE_TIMEOUT_S = 30.0
-#: All nodes are asked, and some may be slow.
+#: The timeout for calls that query all nodes, some of which may be slow.
 _ALL_NODES_TIMEOUT_S = 30.0
-#: A new backup store or DNS zone is tested.
+#: The timeout for calls that test a new backup store or DNS zone.
 _STORE_TIMEOUT_S = 30.0
-#: A child process checks a URL, or sends a message to it.
+#: The timeout for calls in which a child process checks a notification's URL, or sends a message to it.
 _NOTIFY_TIMEOUT_S = 35.0
-#: A node reads up to gigabytes.
+#: The timeout for comparing a volume's files, for which a node reads up to gigabytes.
 _COMPARE_TIMEOUT_S = 180.0
-#: A node that does not answer is waited for until it is down.
+#: The timeout for a node's failover, which waits until a node that does not answer is down.
 _SILENCE_TIMEOUT_S = 60.0
-#: A project has up to hundreds of services and secrets.
+#: The timeout for calls about a whole project, which has up to hundreds of services and secrets.
 _PROJECT_TIMEOUT_S = 60.0
-#: A host runs its doctor.
+#: The timeout for a host's report, for which the host runs ``pyswarm doctor``.
 _REPORT_TIMEOUT_S = 60.0
 
 
 class Effect(enum.Enum):
-    """What a call does, which decides whether it is retried when the leader is lost before it answers."""
+    """Whether a call only reads, is idempotent, or makes any other change. That decides whether it is retried when
+    the leader is lost before it answers.
+    """
 
     #: Changes nothing, and is retried.
     READ = enum.auto()
@@ -49,23 +52,28 @@ class Effect(enum.Enum):
 
 @dataclass(frozen=True)
 class Call(Generic[Request, Reply]):
-    """One unary method. Only managers' hosts may call it, for themselves or on behalf of a user."""
+    """Declares one unary method of the Control service: its messages, its effect, the role that a user needs, and
+    its timeout.
 
-    #: An audited call is named by a verb and a kind of object, which become the action and type of its event.
+    Only managers' hosts may call such a method, for themselves or on behalf of a user.
+    """
+
+    #: The method's name. An audited call is named by a verb and a kind of object, which become the action and type
+    #: of its event.
     name: str
     request: type[Request]
     reply: type[Reply]
     effect: Effect
-    #: The least role of a user, which the leader checks. With None the call is neither checked nor audited: the
-    #: role of the gateway's route applies, and the handler limits what the user sees.
+    #: The lowest role that a user needs, which the leader checks. With None the call is neither checked nor
+    #: audited: the role of the gateway's route applies, and the handler limits what the user sees.
     role: Literal["operator", "admin"] | None
     timeout_s: float = _DEFAULT_TIMEOUT_S
     _: KW_ONLY
-    #: What an admin must have allowed an operator besides.
+    #: A permission that an admin must have granted to an operator in addition to the role.
     permission: str = ""
-    #: The reply may have megabytes, so the call does not share a stream with others.
+    #: Whether the reply may have megabytes, so that the call must not share a stream with other calls.
     large_reply: bool = False
-    #: The client may send it twice, although it is audited twice then.
+    #: Whether the client may repeat the call at another manager, even though it may then be audited twice.
     always_fail_over: bool = False
 
     @property
@@ -75,7 +83,9 @@ class Call(Generic[Request, Reply]):
 
     @property
     def fails_over(self) -> bool:
-        """Whether the client retries at another manager although the first may have received the call."""
+        """Whether the client retries the call at another manager even if the first manager may have received
+        it.
+        """
         return self.always_fail_over or (self.effect is Effect.READ and self.role is None)
 
 

@@ -53,25 +53,30 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class ControlClient(BaseClient):
-    """A method for each call that several callers need."""
+    """A typed client of the managers' Control service, with a method for each call that several callers need.
+    Other calls are made with ``call``.
+    """
 
     async def get_service(self, ref: str) -> Service:
-        """One service, by id, name or id prefix, as in all the other ``get`` methods."""
+        """Returns the service whose ID, name or ID prefix is ``ref``. The other ``get`` methods find their objects
+        in the same way.
+        """
         return await self._get("service", ref, Service)
 
     async def list_services(self, filters: Filters | None = None) -> list[Service]:
-        """Filters are Docker's, with the values of each as a list."""
+        """Returns the services that match ``filters``, which are Docker's filters with a list of values each."""
         return await self._list("service", filters, Service)
 
     async def service_statuses(self, filters: Filters | None = None) -> list[ServiceStatus]:
-        """How many tasks of each service run. Takes the same filters as for services."""
+        """Returns the numbers of running, desired and completed tasks of each service that matches ``filters``."""
         return await self._list("service_status", filters, ServiceStatus)
 
     async def create_service(
         self, spec: ServiceSpec, registry_auth: str = "", warn: Warn = ignore_warning
     ) -> Service:
-        """Creates a service, whose networks may be given by name. ``warn`` is called for what is allowed but
-        probably a mistake."""
+        """Creates a service and returns it. Its networks may be given by name. ``warn`` is called for each setting
+        that is allowed but probably a mistake.
+        """
         request = pb.CreateRequest(spec=encode_spec(spec), registry_auth=registry_auth)
         return _service(await self.call(calls.CREATE_SERVICE, request), warn)
 
@@ -87,9 +92,13 @@ class ControlClient(BaseClient):
         resolve_image: bool = False,
         restart: bool = False,
     ) -> Service:
-        """``version`` is the one that the spec was read with. With ``rollback`` the service gets its previous
-        spec. Without new credentials, ``registry_auth_from`` says whose to keep: ``spec`` or ``previous-spec``.
-        With ``resolve_image`` a new build of the same image is rolled out. ``restart`` only replaces the tasks."""
+        """Replaces a service's spec, and returns the updated service. ``version`` is the service's version when
+        the spec was read.
+
+        With ``rollback``, the service gets its previous spec instead. Without new credentials,
+        ``registry_auth_from`` says which to keep: those of ``spec`` or of ``previous-spec``. With
+        ``resolve_image``, a new build of the same image is rolled out. ``restart`` only replaces the tasks.
+        """
         request = pb.UpdateRequest(
             ref=ref,
             version=version,
@@ -103,20 +112,22 @@ class ControlClient(BaseClient):
         return _service(await self.call(calls.UPDATE_SERVICE, request), warn)
 
     async def remove_service(self, ref: str) -> list[str]:
-        """Removes a service. Returns warnings once that is stored; the tasks stop later."""
+        """Removes a service, and returns warnings as soon as the removal is stored. The tasks stop later."""
         return list((await self.call(calls.REMOVE_SERVICE, pb.RemoveRequest(ref=ref))).warnings)
 
     async def why(self, ref: str, slot: str = "") -> ServiceDiagnosis:
-        """Why tasks of a service do not run. ``slot`` limits this to one of them or, for a global service, to a
-        node."""
+        """Returns a diagnosis of why tasks of a service do not run. ``slot`` limits it to one slot or, for a
+        global service, to one node.
+        """
         request = pb.WhyRequest(ref=ref, slot=slot)
         return decode(await self.call(calls.WHY, request), ServiceDiagnosis)
 
     async def check_stack(
         self, removed: Sequence[str], networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
     ) -> tuple[str, str, str]:
-        """The kind and name of the first part that would be refused, and the error; empty texts if there is none.
-        The services ``removed`` count as gone."""
+        """Checks whether a stack's networks and services would be accepted, once the services in ``removed`` are
+        gone. Returns the kind and name of the first that would be refused and the error, or three empty texts.
+        """
         request = pb.CheckStackRequest(
             removed=removed,
             networks=[encode_spec(spec) for spec in networks],
@@ -126,20 +137,25 @@ class ControlClient(BaseClient):
         return reply.kind, reply.name, reply.error
 
     async def check_networks(self, refs: Sequence[str] = ()) -> NetworkCheck:
-        """What all hosts find of their parts of these networks, or of all, and have repaired."""
+        """Makes all hosts check and repair their overlay networks, and returns the findings for the networks
+        ``refs``, or for all networks.
+        """
         request = pb.CheckNetworksRequest(networks=refs)
         reply = await self.call(calls.CHECK_NETWORKS, request)
         return decode(reply, NetworkCheck)
 
     async def reach_engine(self, node_id: str) -> str:
-        """The URL of a unix socket on the first manager's host that leads to a node's engine."""
+        """Returns the URL of a Unix socket on the manager's host that is relayed to the Docker Engine of the node
+        ``node_id``.
+        """
         request = pb.ReachEngineRequest(node_id=node_id)
         reply = await self.call(calls.REACH_ENGINE, request)
         return f"unix://{reply.socket}"
 
     async def create_exec(self, container: str) -> None:
-        """Raises PermissionDenied unless the current caller may start a process in a task's container. The answer
-        is audited."""
+        """Asks the leader whether the current caller may start a process in a task's container, and raises
+        PermissionDenied if not. The decision is audited; no process is created.
+        """
         await self.call(calls.CREATE_EXEC, pb.CreateExecRequest(ref=container))
 
     async def signal_exec(self, node_id: str, exec_id: str, number: int) -> None:
@@ -150,7 +166,9 @@ class ControlClient(BaseClient):
     async def list_images(
         self, filters: Filters | None = None, node: str = "", warn: Warn = ignore_warning
     ) -> list[ImageInfo]:
-        """Images of all nodes or of one. ``warn`` is called for nodes that do not answer."""
+        """Returns the images of all nodes, or only of ``node``. ``warn`` is called for each node that does not
+        answer.
+        """
         request = pb.ImagesRequest(node=node, filters=filter_values(filters))
         reply = await self.call(calls.LIST_IMAGES, request)
         return decode_list(reply, ImageInfo, warn)
@@ -158,26 +176,30 @@ class ControlClient(BaseClient):
     async def prune_images(
         self, filters: Filters | None = None, node: str = "", warn: Warn = ignore_warning
     ) -> list[ImagesPruned]:
-        """Removes images that no container needs; returns what each node removed."""
+        """Prunes unused images on all nodes, or only on ``node``. Returns what each node has removed."""
         request = pb.ImagesRequest(node=node, filters=filter_values(filters))
         reply = await self.call(calls.PRUNE_IMAGES, request)
         return decode_list(reply, ImagesPruned, warn)
 
     async def push_image(self, name: str, node: str = "", key: str = "", push_id: str = "") -> ImagePush:
-        """Has all nodes or one get an image. With the key and id of an earlier answer, says how far they are."""
+        """Starts to copy an image to all nodes, or only to ``node``, and returns each node's progress. With the
+        ``key`` and ``push_id`` of an earlier result, it only returns the progress of that push.
+        """
         request = pb.PushImageRequest(name=name, node=node, key=key, push_id=push_id)
         reply = await self.call(calls.FOLLOW_IMAGE if push_id else calls.PUSH_IMAGE, request)
         arrivals = tuple(msgspec.msgpack.decode(data, type=ImageArrival) for data in reply.arrivals)
         return ImagePush(key=reply.key, push_id=reply.push_id, arrivals=arrivals, warnings=tuple(reply.warnings))
 
     async def find_image(self, name: str, key: str) -> list[ImageCopy]:
-        """The nodes with an image of that name; ``key`` is that of the content that is looked for."""
+        """Returns the nodes' copies of the image called ``name``. ``key`` identifies the content that the caller
+        is looking for.
+        """
         request = pb.FindImageRequest(name=name, key=key)
         reply = await self.call(calls.FIND_IMAGE, request)
         return decode_list(reply, ImageCopy)
 
     async def give_image(self, node_id: str, name: str, key: str, manager_id: str, order_id: str) -> None:
-        """Has a node send an image to a manager."""
+        """Orders the node ``node_id`` to send an image to the manager ``manager_id``."""
         request = pb.GiveImageRequest(
             node_id=node_id, name=name, key=key, manager_id=manager_id, order_id=order_id
         )
@@ -186,7 +208,9 @@ class ControlClient(BaseClient):
     async def list_volumes(
         self, filters: Filters | None = None, node: str = "", name: str = "", warn: Warn = ignore_warning
     ) -> list[VolumeInfo]:
-        """Volumes of all nodes or of one. ``warn`` is called for nodes that do not answer."""
+        """Returns the volumes of all nodes, or only of ``node``. ``warn`` is called for each node that does not
+        answer.
+        """
         request = pb.VolumesRequest(name=name, node=node, filters=filter_values(filters))
         reply = await self.call(calls.LIST_VOLUMES, request)
         return decode_list(reply, VolumeInfo, warn)
@@ -194,8 +218,9 @@ class ControlClient(BaseClient):
     async def remove_volume(
         self, name: str, node: str = "", force: bool = False, all_nodes: bool = False
     ) -> list[str]:
-        """Removes a volume with its data. Without ``node`` it must be on one node only, unless ``all_nodes`` is
-        set."""
+        """Removes a volume with its data, and returns warnings. Without ``node``, only one node may have such a
+        volume, unless ``all_nodes`` is set.
+        """
         request = pb.VolumesRequest(name=name, node=node, force=force, all_nodes=all_nodes)
         return list((await self.call(calls.REMOVE_VOLUME, request)).warnings)
 
@@ -207,36 +232,40 @@ class ControlClient(BaseClient):
     async def prune_volumes(
         self, filters: Filters | None = None, node: str = "", warn: Warn = ignore_warning
     ) -> list[VolumeInfo]:
-        """Removes volumes that neither a container nor a service needs; returns those that were removed."""
+        """Removes the volumes that neither a container nor a service needs, on all nodes or only on ``node``.
+        Returns the removed volumes.
+        """
         request = pb.VolumesRequest(node=node, filters=filter_values(filters))
         return decode_list(await self.call(calls.PRUNE_VOLUMES, request), VolumeInfo, warn)
 
     async def list_backups(self) -> list[Backup]:
-        """The backups of volumes."""
+        """Returns the backups of volumes."""
         return await self._list("backup", None, Backup)
 
     async def kept_volumes(self, filters: Filters | None = None) -> list[Volume]:
-        """Volumes in which services keep data, filtered by ``node`` and ``name``. No node is asked."""
+        """Returns the stored records of the volumes in which services keep data, filtered by ``node`` and
+        ``name``. No node is queried.
+        """
         return await self._list("volume", filters, Volume)
 
     async def get_task(self, ref: str) -> Task:
-        """One task."""
         return await self._get("task", ref, Task)
 
     async def list_tasks(self, filters: Filters | None = None) -> list[Task]:
-        """Tasks, including those that ended and are still on record."""
+        """Returns the tasks that match ``filters``, including ended tasks that are still on record."""
         return await self._list("task", filters, Task)
 
     def tasks_in_parts(self, filters: Filters | None = None) -> AsyncGenerator[list[Task], None]:
-        """The same, a part at a time, as all tasks of a large swarm take up gigabytes."""
+        """Yields the tasks that match ``filters`` one page at a time, as all tasks of a large swarm take up
+        gigabytes.
+        """
         return self._parts("task", filters, Task)
 
     async def get_network(self, ref: str) -> Network:
-        """One cluster network."""
         return await self._get("network", ref, Network)
 
     async def list_networks(self, filters: Filters | None = None) -> list[Network]:
-        """The cluster's networks, without the engines' own."""
+        """Returns the cluster's networks that match ``filters``. The engines' own networks are not included."""
         return await self._list("network", filters, Network)
 
     async def create_network(self, spec: NetworkSpec) -> Network:
@@ -249,11 +278,13 @@ class ControlClient(BaseClient):
         await self.call(calls.REMOVE_NETWORK, request)
 
     async def get_node(self, ref: str) -> Node:
-        """One node, with its current reachability and whether it leads."""
+        """Returns the node ``ref``. For a manager, it includes the current reachability and whether the node is
+        the leader.
+        """
         return await self._get("node", ref, Node)
 
     async def list_nodes(self, filters: Filters | None = None) -> list[Node]:
-        """The members of the cluster."""
+        """Returns the cluster's nodes that match ``filters``."""
         return await self._list("node", filters, Node)
 
     async def update_node(self, ref: str, version: int, spec: NodeSpec) -> Node:
@@ -261,7 +292,9 @@ class ControlClient(BaseClient):
         return decode(await self.call(calls.UPDATE_NODE, _update(ref, version, spec)), Node)
 
     async def readmit_node(self, ref: str) -> Node:
-        """Lets a node back in whose certificate is no longer accepted."""
+        """Readmits a node whose certificate the managers no longer accept, so that it can get a new certificate.
+        Returns the node.
+        """
         return decode(await self.call(calls.READMIT_NODE, pb.ReadmitRequest(ref=ref)), Node)
 
     async def remove_node(self, ref: str, force: bool = False) -> list[str]:
@@ -269,11 +302,11 @@ class ControlClient(BaseClient):
         return list((await self.call(calls.REMOVE_NODE, pb.RemoveRequest(ref=ref, force=force))).warnings)
 
     async def get_secret(self, ref: str) -> Secret:
-        """One secret, without its payload."""
+        """Returns the secret ``ref``, without its payload."""
         return await self._get("secret", ref, Secret)
 
     async def list_secrets(self, filters: Filters | None = None) -> list[Secret]:
-        """All secrets, without their payloads."""
+        """Returns the secrets that match ``filters``, without their payloads."""
         return await self._list("secret", filters, Secret)
 
     async def create_secret(self, spec: SecretSpec) -> Secret:
@@ -283,9 +316,11 @@ class ControlClient(BaseClient):
     async def update_secret(
         self, ref: str, version: int, spec: SecretSpec, stack: str = "", warn: Warn = ignore_warning
     ) -> Secret:
-        """Changes labels and content. A spec without content keeps it; another content makes a new version.
+        """Changes a secret's labels and content, and returns the secret. A spec without content keeps the present
+        content, and a different content creates a new version.
 
-        Services that follow it are updated at once, or later if the caller updates those of ``stack`` next.
+        Services that follow the secret are updated at once. If ``stack`` is given, that happens later, as the
+        caller updates that stack's services next.
         """
         reply = await self.call(calls.UPDATE_SECRET, _update(ref, version, spec, stack))
         for warning in reply.warnings:
@@ -297,19 +332,19 @@ class ControlClient(BaseClient):
         await self.call(calls.REMOVE_SECRET, pb.RemoveRequest(ref=ref))
 
     async def get_config(self, ref: str) -> Config:
-        """One config."""
         return await self._get("config", ref, Config)
 
     async def list_configs(self, filters: Filters | None = None) -> list[Config]:
-        """All configs, with their payloads."""
+        """Returns the configs that match ``filters``, with their payloads."""
         return await self._list("config", filters, Config)
 
     async def create_config(self, spec: ConfigSpec) -> Config:
-        """Creates a config."""
         return decode(await self.call(calls.CREATE_CONFIG, _create(spec)), Config)
 
     async def update_config(self, ref: str, version: int, spec: ConfigSpec, stack: str = "") -> Config:
-        """Changes labels and content, as for a secret."""
+        """Changes a config's labels and content, and returns the config. A different content creates a new
+        version. ``stack`` means the same as in ``update_secret``.
+        """
         return decode(await self.call(calls.UPDATE_CONFIG, _update(ref, version, spec, stack)), Config)
 
     async def remove_config(self, ref: str) -> None:
@@ -317,11 +352,11 @@ class ControlClient(BaseClient):
         await self.call(calls.REMOVE_CONFIG, pb.RemoveRequest(ref=ref))
 
     async def file_history(self, kind: FileKind, ref: str) -> FileHistory:
-        """The versions of a secret or config that are kept."""
+        """Returns the versions of a secret or config that are still kept."""
         return await self._get(f"{kind}_versions", ref, FileHistory)
 
     async def get_cluster(self) -> Cluster:
-        """The cluster, without its CA's key."""
+        """Returns the cluster object, without its CA's private key."""
         return await self._get("cluster", "", Cluster)
 
     async def update_cluster(
@@ -334,7 +369,11 @@ class ControlClient(BaseClient):
         ca_cert: bytes = b"",
         ca_key: bytes = b"",
     ) -> Cluster:
-        """``version`` 0 stands for the current one. Without ``spec`` the settings stay."""
+        """Changes the cluster's settings, rotates its join tokens or unlock key, or starts to change to the root
+        certificate ``ca_cert``. Returns the updated cluster.
+
+        A ``version`` of 0 stands for the current version. Without ``spec``, the settings stay as they are.
+        """
         request = pb.UpdateClusterRequest(
             version=version,
             spec=encode_spec(spec) if spec else b"",
@@ -347,21 +386,24 @@ class ControlClient(BaseClient):
         return decode(await self.call(calls.UPDATE_CLUSTER, request), Cluster)
 
     async def caller(self) -> User:
-        """The user on whose behalf this request is made, as this manager knows them now. Raises PermissionDenied
-        for a certificate that is not valid any more."""
+        """Returns the user on whose behalf the present request is made, from this manager's own store. Raises
+        PermissionDenied if the user's certificate is no longer valid.
+        """
         request = pb.GetRequest(kind="caller", stale=True)
         return decode(await self.call(calls.GET, request), User)
 
     async def list_users(self) -> list[User]:
-        """The users of the API over TCP."""
+        """Returns the users who may use the API over TCP."""
         return await self._list("user", None, User)
 
     async def create_user(self, user: User, csr_pem: bytes) -> UserCertificate:
-        """Creates a user with a certificate for the key of the request."""
+        """Creates a user, and returns the certificate that was issued for the signing request ``csr_pem``."""
         return decode(await self.call(calls.CREATE_USER, _user_request(user, csr_pem)), UserCertificate)
 
     async def update_user(self, user: User, csr_pem: bytes = b"") -> UserCertificate:
-        """Changes a user's role, stacks and permissions. With a request also the certificate."""
+        """Changes a user's role, stacks and permissions. With the signing request ``csr_pem``, also replaces the
+        user's certificate, and returns the new certificate.
+        """
         return decode(await self.call(calls.UPDATE_USER, _user_request(user, csr_pem)), UserCertificate)
 
     async def remove_user(self, name: str) -> None:
@@ -369,7 +411,7 @@ class ControlClient(BaseClient):
         await self.call(calls.REMOVE_USER, pb.RemoveRequest(ref=name))
 
     async def user_ca(self) -> bytes:
-        """The certificate of the users' CA, PEM, as this manager knows it."""
+        """Returns the certificate of the users' CA in PEM, from this manager's own store."""
         return (await self.certify_server(b"", ())).ca
 
     async def rotate_user_ca(self) -> None:
@@ -377,11 +419,11 @@ class ControlClient(BaseClient):
         await self.call(calls.ROTATE_USER_CA, pb.Empty())
 
     async def list_registries(self) -> list[RegistryLogin]:
-        """The registries that the swarm is logged in to, without credentials."""
+        """Returns the registries that the swarm is logged in to, without their credentials."""
         return await self._list("registry", None, RegistryLogin)
 
     async def login_registry(self, registry: str, username: str, auth: str) -> None:
-        """Logs the swarm in to a registry that has accepted the credentials."""
+        """Stores the swarm's credentials for a registry. The caller must have verified them with the registry."""
         request = pb.LoginRegistryRequest(ref=registry, username=username, auth=auth)
         await self.call(calls.LOGIN_REGISTRY, request)
 
@@ -390,23 +432,27 @@ class ControlClient(BaseClient):
         await self.call(calls.LOGOUT_REGISTRY, pb.RemoveRequest(ref=registry))
 
     async def registry_auth(self, image: str) -> str:
-        """The swarm's credentials for the registry of an image, empty if there are none, or if they are not
-        for the current caller."""
+        """Returns the swarm's encoded credentials for the registry of ``image``. The result is empty if there are
+        none, or if the current caller may not use them.
+        """
         return (await self._get("registry_auth", image, RegistryAuth)).value
 
     async def certify_server(self, csr_pem: bytes, served_at: Sequence[str]) -> UserCertificate:
-        """A certificate with which this host can serve the API to users at these names and addresses, and that of
-        the authority which signs the users' certificates."""
+        """Returns a server certificate with which this host can serve the API to users at the names and addresses
+        ``served_at``, together with the certificate of the users' CA.
+        """
         request = pb.CertifyServerRequest(csr_pem=csr_pem, served_at=served_at)
         return decode(await self.call(calls.CERTIFY_SERVER, request), UserCertificate)
 
     async def audit_refusal(self, event: ClusterEvent, timeout_s: float) -> None:
-        """Puts a request of the current caller, which was refused on this host, into the audit trail."""
+        """Adds to the audit trail a request of the current caller that this host's gateway has refused."""
         request = pb.AuditRefusalRequest(event=encode_spec(event))
         await self.call(calls.AUDIT_REFUSAL, request, timeout_s=timeout_s)
 
     async def read_audit(self, filters: Filters) -> list[ClusterEvent]:
-        """Who changed what, the oldest first; ``manager.access.audit`` says what can be filtered."""
+        """Returns the entries of the audit trail that match ``filters``, the oldest first.
+        ``manager.access.audit`` describes the filters.
+        """
         return await self._list("audit", filters, ClusterEvent)
 
 

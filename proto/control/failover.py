@@ -21,13 +21,16 @@ from pyswarm.proto.control.streams import control_calls
 from pyswarm.proto.errors import answered, error_from_rpc, role_refusal, was_never_sent
 from pyswarm.proto.multiplex.caller import ServiceCalls
 
-#: A manager process that died is started again by its daemon within this time, on a busy host too.
+#: How long a call is retried while no manager can be reached. The daemon restarts a dead manager process within
+#: this time, even on a busy host.
 RESTART_TIMEOUT_S = 10.0
 RETRY_S = 0.1
 
 
 class ManagerCalls:
-    """Calls the managers at ``addrs`` in turn, until one can be reached."""
+    """Sends calls of the Control service to the first reachable manager of ``addrs``, and retries them where that
+    is safe.
+    """
 
     def __init__(
         self,
@@ -49,8 +52,11 @@ class ManagerCalls:
             await calls.close()
 
     async def call(self, call: Call[Request, Reply], request: Request, timeout_s: float) -> Reply:
-        """Tries each manager until one is reached. If none is, tries again for a while, as a manager that died is
-        soon started again. A change that may have arrived is not sent twice."""
+        """Sends a call to each manager in turn until one answers, and returns the reply.
+
+        If no manager can be reached, it retries for a while, as a dead manager is soon restarted. A call that may
+        have arrived is repeated only if ``call.fails_over``; otherwise OutcomeUnknown is raised.
+        """
         deadline_s = self._clock.monotonic() + min(self._retry_timeout_s, timeout_s)
         while True:
             failure: PyswarmError = Unavailable("no manager of the swarm is known")
@@ -80,8 +86,9 @@ class ManagerCalls:
 
 
 def _for_user(error: PyswarmError, method: str) -> PyswarmError:
-    """The error for the user. If managers refuse this node as a worker, it was demoted and does not know it
-    yet."""
+    """Returns NotAManager if ``error`` says that a worker may not call ``method``, and otherwise ``error`` itself.
+    Such a refusal means that this node was demoted and does not know it yet.
+    """
     if isinstance(error, PermissionDenied) and str(error) == role_refusal("worker", method):
         return NotAManager(ONLY_A_WORKER)
     return error

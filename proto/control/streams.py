@@ -1,4 +1,6 @@
-"""Opens calls to a manager: small ones share one stream, and each long-lived one has a connection of its own."""
+"""Opens calls to a manager. Small calls share one gRPC stream, and each long-lived stream has its own
+connection.
+"""
 
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
@@ -14,23 +16,25 @@ from pyswarm.proto.multiplex.caller import ServiceCalls
 
 
 def control_calls(channel: grpc.aio.Channel) -> ServiceCalls:
-    """The Control service behind ``channel``."""
+    """Returns a client that sends calls of the Control service over ``channel``, multiplexed on one stream unless
+    their replies may be large.
+    """
     return ServiceCalls(channel, SERVICE, frozenset(call.name for call in CALLS if call.large_reply))
 
 
 async def messages_of(
     identity: TLSIdentity, addr: str, open_call: Callable[[grpc.aio.Channel], Any]
 ) -> AsyncGenerator[Any, None]:
-    """The messages of a call to the manager at ``addr``. Raises the manager's error, or Unavailable when the
-    connection broke.
+    """Opens a streaming call to the manager at ``addr`` with ``open_call``, and yields its messages. Raises the
+    manager's error, or Unavailable when the connection breaks.
 
-    Each stream has a connection of its own, so that no call has to wait behind one that is read slowly.
+    Each stream has its own connection, so that no call has to wait behind a stream that is read slowly.
     """
     async with identity.channel(addr) as channel:
         call = open_call(channel)
         try:
-            # A call and its iterator refer to each other. Unless that is closed, a call that is left early keeps
-            # its connection until the next garbage collection.
+            # A call and its iterator refer to each other. Unless the iterator is closed, a call that is left early
+            # keeps its connection until the next garbage collection.
             async with aclosing(aiter(call)) as messages:
                 async for message in messages:
                     yield message

@@ -7,10 +7,11 @@ reply may be large are still sent separately. ``caller`` has the client's side, 
 messages are in ``proto/v1/calls.proto``.
 """
 
-#: Metadata with which a server accepts a stream. Without it, no call on the stream was looked at.
+#: The metadata key with which a server accepts a stream. If it is missing, the server has not read any call on the
+#: stream.
 ACCEPTED_KEY = "pyswarm-accepted"
 #: The method of a service whose stream carries the other calls.
 STREAM_METHOD = "Session"
-#: No more is added to a message above this size, which is far below what a server accepts. A larger answer is sent
-#: alone.
+#: Once a message has this size, no more calls or answers are added to it. The size is far below what a server
+#: accepts.
 MAX_MESSAGE_BYTES = 1024 * 1024

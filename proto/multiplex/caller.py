@@ -1,4 +1,6 @@
-"""The client's side: sends the calls of a service over one stream of a channel, opened with the first call."""
+"""The client's side of multiplexing: sends the calls of a service over one gRPC stream, which is opened with the
+first call.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -15,9 +17,10 @@ from pyswarm.proto.errors import UnsentCallError, answered
 from pyswarm.proto.multiplex import ACCEPTED_KEY, MAX_MESSAGE_BYTES, STREAM_METHOD
 from pyswarm.proto.v1 import calls_pb2 as pb
 
-#: Larger requests are sent separately: they would delay the others, and may be more than a server accepts.
+#: The largest request that shares the stream. A larger request is sent as a separate call: it would delay the
+#: other calls, and may be more than a server accepts.
 MAX_SHARED_BYTES = 256 * 1024
-#: Calls beyond this number are sent separately as well.
+#: The most calls in flight on a stream. Further calls are sent as separate calls.
 MAX_IN_FLIGHT = 1000
 #: After this many timeouts in a row without any answer, new calls use another stream.
 SILENT_LIMITS = 3
@@ -28,11 +31,15 @@ Metadata = Sequence[tuple[str, str]]
 
 
 class _NotTaken(Exception):
-    """The server refused the stream before it looked at any call."""
+    """Raised for a call whose stream the server refused before it read any call, so that the call can be sent
+    again separately.
+    """
 
 
 class _CallStream:
-    """A stream, and the calls on it that wait for answers."""
+    """The client's end of one gRPC stream that carries many calls. It sends the calls in batches, and matches the
+    answers to them.
+    """
 
     def __init__(self) -> None:
         #: Set when no more calls may be added.
@@ -51,11 +58,15 @@ class _CallStream:
 
     @property
     def has_room(self) -> bool:
-        """Whether another call may be added."""
+        """Whether the stream has fewer than ``MAX_IN_FLIGHT`` calls in flight, so that another call may be
+        added.
+        """
         return len(self._waiting) + len(self._cancelled) < MAX_IN_FLIGHT
 
     async def call(self, method: str, request: bytes, timeout_s: float, metadata: Metadata) -> bytes:
-        """Sends a call and waits for its reply. Raises AioRpcError as a separate call would, and _NotTaken."""
+        """Sends a call on the stream, and returns its reply. Raises AioRpcError as a separate call would, or
+        _NotTaken if the server refused the stream.
+        """
         loop = asyncio.get_running_loop()
         self._last_id = number = self._last_id + 1
         future: asyncio.Future[bytes] = loop.create_future()
@@ -90,11 +101,12 @@ class _CallStream:
             self.closed = True
 
     async def run(self, open_call: Callable[[AsyncIterator[pb.Calls]], Any]) -> None:
-        """Carries calls until the stream ends, then fails those that still wait."""
+        """Opens the stream and delivers its answers until it ends. Then fails the calls that still wait."""
         call = self._call = open_call(self._messages())
         failure = _failed(grpc.StatusCode.CANCELLED, "the connection was closed")
         try:
-            # Nothing is written before this: a write that crosses a refusal makes gRPC drop the refusal.
+            # Nothing is written until the server has accepted the stream: a write that crosses a refusal makes
+            # gRPC drop the refusal.
             self._accepted = any(key == ACCEPTED_KEY for key, _ in await call.initial_metadata() or ())
             self._wake.set()
             async for answers in call:
@@ -111,7 +123,9 @@ class _CallStream:
             self._waiting.clear()
 
     def _fate(self, number: int, failure: grpc.aio.AioRpcError) -> Exception:
-        """The error of a call that was waiting when the stream ended."""
+        """Returns the error for a call that was still waiting when the stream ended with ``failure``. The error's
+        type tells whether the server may have received the call.
+        """
         if not self._accepted and answered(failure):
             return _NotTaken()
         if number > self._sent_id:
@@ -154,9 +168,10 @@ class _CallStream:
 
 
 class Multiplexer:
-    """Sends calls of ``service``, a full name, over ``channel``, and closes the channel in the end.
+    """Sends the unary calls of a gRPC service over one shared stream of ``channel``, and owns that channel.
 
-    Requests and replies are bytes. ``alone`` names methods whose replies may be large.
+    ``service`` is the service's full name, and requests and replies are bytes. The methods in ``alone``, whose
+    replies may be large, are sent as separate calls, and so are large requests.
     """
 
     def __init__(self, channel: grpc.aio.Channel, service: str, alone: frozenset[str] = frozenset()) -> None:
@@ -173,8 +188,9 @@ class Multiplexer:
         self._owner = TaskGroupOwner(f"calls-of-{service}")
 
     async def call(self, method: str, request: bytes, timeout_s: float, metadata: Metadata = ()) -> bytes:
-        """Sends a call; returns the reply. Raises AioRpcError, for which ``proto.errors`` tells whether anybody
-        may have acted on the call."""
+        """Sends a call, and returns its reply. Raises AioRpcError; ``proto.errors.was_never_sent`` tells whether
+        it is safe to retry.
+        """
         began_s = asyncio.get_running_loop().time()
         if method in self._alone or len(request) > MAX_SHARED_BYTES:
             return await self._call_alone(method, request, timeout_s, metadata)
@@ -208,7 +224,9 @@ M = TypeVar("M", bound=Message)
 
 
 class ServiceCalls:
-    """A multiplexer for the typed messages of ``service``."""
+    """Sends the calls of a gRPC service through a ``Multiplexer``, and converts their requests and replies between
+    protobuf messages and bytes.
+    """
 
     def __init__(self, channel: grpc.aio.Channel, service: ServiceDescriptor, alone: frozenset[str]) -> None:
         self._calls = Multiplexer(channel, service.full_name, alone)

@@ -1,9 +1,9 @@
 """Limits what all streams of one node may use of a server: concurrent calls, and memory for responses.
 
-The size of an answer is known only once it exists, which is too late to refuse the call. So a call is charged at
-its start with the size of its method's largest recent answers, and later with that of its own answer, until the
-caller has read it. Calls are started in small lots, so that the first answers are measured before the last calls
-start.
+The size of an answer is known only once it exists, which is too late to refuse the call. So a call is first
+charged with the size of its method's largest recent answers, and later with the size of its own answer, until the
+caller has read it. Calls are started in small batches, so that the first answers are measured before the last
+calls start.
 """
 
 import asyncio
@@ -11,11 +11,11 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
-#: The limit for calls, or cancellations, in one message. No client of ours has more under way, so the stream is
-#: ended.
+#: The most calls, or cancellations, in one message. pyswarm's client never has more in flight, so a stream that
+#: exceeds the limit is ended.
 MAX_IN_FLIGHT = 1000
-#: While this many calls of a node wait to start, or requests of this size, nothing more is read from it. Clients
-#: of ours leave fewer waiting, so their cancellations are always read.
+#: While this many calls of a node wait to start, or their requests have this size, nothing more is read from the
+#: node. pyswarm's client leaves fewer calls waiting, so its cancellations are always read.
 MAX_QUEUED = 2 * MAX_IN_FLIGHT
 MAX_QUEUED_BYTES = 16 * 1024 * 1024
 #: No further call of a node starts while its running calls and unread answers are charged with this much.
@@ -24,43 +24,52 @@ MAX_UNREAD_BYTES = 16 * 1024 * 1024
 MIN_CHARGE_BYTES = 64 * 1024
 #: How much may be charged in one turn of the event loop.
 LOT_BYTES = 1024 * 1024
-#: A node of ours opens two or three, and more after breaks that this side notices later.
+#: The most open streams of one node. A node usually has two or three, and more after broken connections that the
+#: server has not noticed yet.
 MAX_STREAMS = 16
 
 
 class Charges:
-    """What to charge a call of each method: the size of its largest recent answers."""
+    """Estimates how many bytes the answer to a call will take, from the largest recent answers of its method. A
+    call is charged with that estimate against its node's memory limit.
+    """
 
     def __init__(self, methods: Mapping[str, object]) -> None:
         self._bytes = dict.fromkeys(methods, 0)
 
     def of(self, method: str) -> int:
-        """The charge for a call of ``method``, in bytes."""
+        """Returns the bytes to reserve for the answer to a call of ``method``."""
         return max(self._bytes.get(method, 0), MIN_CHARGE_BYTES)
 
     def weighed(self, method: str, size: int) -> None:
-        """Takes the size of an answer into account."""
+        """Updates the estimate for ``method`` with the size of an answer. The estimate rises at once, and decays
+        slowly.
+        """
         known = self._bytes.get(method)
         if known is not None:
             self._bytes[method] = max(size, known - known // 16)
 
 
 class PeerStream(Protocol):
-    """A stream, as far as ``Peer`` needs it."""
+    """What ``PeerStreams`` needs of one stream of calls in order to start its queued calls."""
 
     @property
     def idle(self) -> bool:
-        """Whether none of its calls runs and none of its answers is unread."""
+        """Whether the stream has no running call and no unread answer."""
 
     def next_charge(self) -> int | None:
-        """The charge for its next call, in bytes; None when no call waits."""
+        """Returns the bytes to reserve for the answer to the stream's next queued call, or None if no call is
+        queued.
+        """
 
     def begin_next(self) -> None:
-        """Starts the next call."""
+        """Starts the stream's next queued call."""
 
 
 class PeerStreams:
-    """All streams of one node."""
+    """Schedules the calls on all streams of one node, within that node's limits for queued calls and for the
+    memory of answers.
+    """
 
     def __init__(self) -> None:
         self.queued = 0
@@ -72,27 +81,31 @@ class PeerStreams:
         self._changed = asyncio.Event()
 
     def open(self, stream: PeerStream) -> bool:
-        """Adds a stream; returns False if the node has too many."""
+        """Registers a stream of the node. Returns False, and registers nothing, if the node already has
+        ``MAX_STREAMS``.
+        """
         if len(self._streams) >= MAX_STREAMS:
             return False
         self._streams.append(stream)
         return True
 
     def close(self, stream: PeerStream) -> bool:
-        """Removes a stream; returns whether it was the last."""
+        """Unregisters a stream, and returns whether it was the node's last stream."""
         self._streams.remove(stream)
         self.changed()
         return not self._streams
 
     def changed(self) -> None:
-        """Looks for calls to start in the loop's next turn, as there are new ones or there is room for some."""
+        """Schedules the start of queued calls for the event loop's next turn, and wakes the readers that wait for
+        room. Call it when calls have arrived, or when memory was released.
+        """
         self._changed.set()
         if not self._turn_is_due:
             self._turn_is_due = True
             asyncio.get_running_loop().call_soon(self._turn)
 
     async def room_to_read(self) -> None:
-        """Waits until more calls of the node may be read."""
+        """Waits until the node's queued calls are below their limits, so that more calls may be read."""
         while self.queued >= MAX_QUEUED or self.queued_bytes >= MAX_QUEUED_BYTES:
             self._changed.clear()
             await self._changed.wait()
@@ -109,8 +122,12 @@ class PeerStreams:
                 return
 
     def _next(self) -> tuple[Callable[[], None], int] | None:
-        """The next call to start, with its charge; streams take turns. An idle stream may always start one, or
-        else a stream whose answers nobody reads would block the node's others."""
+        """Returns the function that starts the next call, with that call's charge in bytes, or None if no call may
+        start.
+
+        The streams take turns. An idle stream may start a call even beyond the memory limit, or else a stream
+        whose answers nobody reads would block the node's other streams.
+        """
         for _ in range(len(self._streams)):
             stream = self._streams[0]
             self._streams.rotate(-1)

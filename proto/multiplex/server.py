@@ -1,4 +1,6 @@
-"""The server's side: runs each call of a stream as a task, under the same rules as a separate call."""
+"""The server's side of multiplexing: runs each call of a stream as a task, under the same rules as a separate
+call.
+"""
 
 import asyncio
 from collections import deque
@@ -20,17 +22,21 @@ from pyswarm.proto.v1 import calls_pb2 as pb
 
 log = get_logger("rpc")
 
-#: No call of ours waits longer. One with a longer or invalid limit is ended after this time.
+#: The longest timeout of a call. pyswarm's clients never ask for more; a longer or invalid timeout is replaced by
+#: this value.
 MAX_TIMEOUT_S = 3600.0
-#: A message may have as much from other answers as is added to one.
+#: The largest reply. It leaves room for the other answers that may share its message.
 MAX_REPLY_BYTES = tls.MAX_MESSAGE_BYTES - 2 * MAX_MESSAGE_BYTES
 
-#: Raises a PyswarmError unless the peer may call the method, given by its full path, with this metadata.
+#: A function that raises a PyswarmError unless the peer may call the method, given by its full path, with this
+#: metadata.
 Admit = Callable[[str, PeerIdentity, Mapping[str, str]], None]
 
 
 class Method(NamedTuple):
-    """A method of a service, with the conversion of its messages from and to bytes."""
+    """The handler of one method of a service, with the functions that parse its request and serialize its
+    reply.
+    """
 
     parse: Callable[[bytes], Any]
     run: Callable[[Any, Any], Awaitable[Any]]
@@ -38,7 +44,7 @@ class Method(NamedTuple):
 
 
 class _Aborted(Exception):
-    """The method ended its call with an error."""
+    """Raised by ``CallContext.abort``, in order to end one multiplexed call with an error status."""
 
     def __init__(self, code: grpc.StatusCode, details: str, trailing: Any) -> None:
         super().__init__(details)
@@ -46,7 +52,9 @@ class _Aborted(Exception):
 
 
 class CallContext:
-    """The context that a method gets, with the parts of gRPC's own context that our methods use."""
+    """A stand-in for gRPC's ``ServicerContext`` for one multiplexed call, with only the methods that pyswarm's
+    handlers use.
+    """
 
     def __init__(self, stream: Any, call: pb.Call, until_s: float) -> None:
         self._stream = stream
@@ -54,19 +62,19 @@ class CallContext:
         self._until_s = until_s
 
     def time_remaining(self) -> float:
-        """Seconds until the caller gives up."""
+        """Returns the seconds until the call's deadline."""
         return max(0.0, self._until_s - asyncio.get_running_loop().time())
 
     def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
-        """The call's own metadata."""
+        """Returns the metadata of this call, and not of the stream that carries it."""
         return self._metadata
 
     def peer(self) -> str:
-        """The address of the caller."""
+        """Returns the network address of the caller."""
         return str(self._stream.peer())
 
     def auth_context(self) -> Any:
-        """The caller's certificate."""
+        """Returns gRPC's authentication context of the stream, which has the caller's certificate."""
         return self._stream.auth_context()
 
     async def abort(self, code: grpc.StatusCode, details: str = "", trailing_metadata: Any = ()) -> NoReturn:
@@ -75,7 +83,7 @@ class CallContext:
 
 
 class _StreamRefused(Exception):
-    """The client did something that no client of ours does, so its stream is ended."""
+    """Raised when a client violates the multiplexing protocol, in order to end its whole stream."""
 
     def __init__(self, code: grpc.StatusCode, details: str) -> None:
         super().__init__(details)
@@ -83,7 +91,7 @@ class _StreamRefused(Exception):
 
 
 class _QueuedCall(NamedTuple):
-    """A call that has not started."""
+    """A call that was received and has not started yet, with its deadline and the size of its request."""
 
     call: pb.Call
     until_s: float
@@ -91,7 +99,7 @@ class _QueuedCall(NamedTuple):
 
 
 class _ActiveCall:
-    """A call under way."""
+    """A running call: its task, the bytes reserved for its answer, and whether it was answered or given up."""
 
     def __init__(self, charge: int) -> None:
         self.charge = charge
@@ -101,14 +109,14 @@ class _ActiveCall:
         self.given_up = False
 
     def give_up(self) -> None:
-        """Ends the call without an answer."""
+        """Cancels the call without sending an answer, because the caller no longer waits for it."""
         self.given_up = True
         if self.task is not None:
             self.task.cancel()
 
 
 class _Session:
-    """One stream of a client."""
+    """The server's end of one client's stream: it queues and runs the stream's calls, and sends their answers."""
 
     def __init__(self, serves: "CallServer", peer: PeerIdentity, shared: PeerStreams, context: Any) -> None:
         self._serves = serves
@@ -131,7 +139,9 @@ class _Session:
         self._wake.set()
 
     async def read(self, messages: AsyncIterator[pb.Calls]) -> None:
-        """Takes the calls that arrive. Raises _StreamRefused."""
+        """Reads the client's messages until they end, queues their calls and applies their cancellations. Raises
+        _StreamRefused if the client violates the protocol.
+        """
         async for message in messages:
             for what, count in (("calls", len(message.calls)), ("cancellations", len(message.cancelled))):
                 if count > MAX_IN_FLIGHT:
@@ -145,15 +155,18 @@ class _Session:
             await self._shared.room_to_read()
 
     def reading_ended(self, reading: "asyncio.Task[None]") -> None:
-        """Ends the stream, as nothing more is read: after the last answer, or at once if reading failed."""
+        """Records that the task ``reading`` has finished. The stream then ends after its last answer, or at once
+        if reading failed.
+        """
         self._read_all = True
         if not reading.cancelled():
             self._failure = reading.exception()
         self._wake.set()
 
     async def write(self) -> AsyncGenerator[pb.Answers]:
-        """Yields the answers until the client has them all and sends no more calls. Raises the error of
-        reading."""
+        """Yields batches of answers, until the client sends no more calls and all calls are done. If reading the
+        client's messages failed, raises that error.
+        """
         while not (self._read_all and not self._queue and not self._running and not self._answers):
             await self._wake.wait()
             self._wake.clear()
@@ -173,7 +186,9 @@ class _Session:
             raise self._failure
 
     async def stop(self) -> None:
-        """Ends all calls, as gRPC does when a connection is gone."""
+        """Cancels all queued and running calls of the stream and drops their answers, as gRPC does when a
+        connection is gone.
+        """
         for number in list(self._queue):
             self._unqueue(number)
         running = [one.task for one in self._running.values() if one.task is not None]
@@ -208,17 +223,19 @@ class _Session:
 
     @property
     def idle(self) -> bool:
-        """Whether none of its calls runs and none of its answers is unread."""
+        """Whether the stream has no running call and no unread answer."""
         return not self._running and not self._answers
 
     def next_charge(self) -> int | None:
-        """The charge for its next call, in bytes; None when no call waits."""
+        """Returns the bytes to reserve for the answer to the stream's next queued call, or None if no call is
+        queued.
+        """
         if not self._queue:
             return None
         return self._serves.charges.of(self._queue[next(iter(self._queue))].call.method)
 
     def begin_next(self) -> None:
-        """Starts the next call, unless its time is up already."""
+        """Starts the stream's next queued call as a task, or drops the call if its deadline has passed."""
         call, until_s, _ = self._unqueue(next(iter(self._queue)))
         loop = asyncio.get_running_loop()
         if until_s <= loop.time():
@@ -254,8 +271,9 @@ class _Session:
         one.answered = True
 
     def _own_up(self, call: pb.Call, one: _ActiveCall, task: "asyncio.Task[None]") -> None:
-        """Answers with an error if a call ended without a response while somebody waits for one: because it was
-        cancelled by mistake, or because its answer cannot be sent."""
+        """Answers with OutcomeUnknown if a call's task has ended without an answer while the caller still waits.
+        That happens if the task was cancelled by mistake, or if its answer cannot be sent.
+        """
         error = None if task.cancelled() else task.exception()
         if one.answered or one.given_up:
             return
@@ -303,7 +321,9 @@ class _Session:
 
 
 class CallServer:
-    """Serves the streams of one service, given by its full name. Each call on them has to pass ``admit``."""
+    """Serves the multiplexed streams of one gRPC service, given by its full name. Each call on a stream must pass
+    the check ``admit``.
+    """
 
     def __init__(self, service: str, methods: Mapping[str, Method], admit: Admit) -> None:
         self.service = service
@@ -315,12 +335,14 @@ class CallServer:
         self._peers: dict[str, PeerStreams] = {}
 
     def close(self) -> None:
-        """Prepares to stop: tells clients to send their further calls elsewhere."""
+        """Tells all clients to start no more calls on their streams, because the server is about to stop."""
         for session in self._sessions:
             session.close()
 
     async def serve(self, messages: AsyncIterator[pb.Calls], context: Any) -> AsyncIterator[pb.Answers]:
-        """Serves a stream, as the body of its method."""
+        """Runs the calls that arrive in ``messages``, and yields their answers. It is the body of the service's
+        streaming method.
+        """
         try:
             peer = peer_identity(context)
             shared = self._peers.setdefault(peer.node_id, PeerStreams())
