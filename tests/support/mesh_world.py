@@ -44,7 +44,9 @@ class World:
             host.tell("reconcile")
 
     def settle(self) -> None:
-        """Called before every test, so that each begins with the two tasks published."""
+        """Publishes the two default tasks, and waits until every host's port leads to both. It is called before
+        every test.
+        """
         for host in self.net.hosts:
             host.tell("attach", NETWORK)
         self.update(PLACED)
@@ -60,13 +62,13 @@ OFTEN = 32
 
 
 def reached(space: Space, addr: str, port: int, kind: str = "tcp") -> set[str]:
-    """Returns the servers that answer some connections."""
+    """Connects to a port many times, and returns the names of the servers that answered."""
     return {server for server, _ in ask_often(space, addr, port, OFTEN, kind=kind)}
 
 
 @contextmanager
 def mesh_world(transports: tuple[str, str, str] = ("auto", "auto", "auto")) -> Iterator[World]:
-    """The world, with the overlay of each host running."""
+    """Yields three hosts with running overlays, each with its transport from ``transports``."""
     require_root()
     require_binary("ip", "bridge", "nsenter", "nft", "iptables", "tcpdump")
     with three_hosts() as net:

@@ -18,7 +18,9 @@ def files(directory: Path, contents: dict[str, str | bytes]) -> None:
 
 
 def translated(directory: Path, *only: str, volumes: Any = None, **services: Any) -> Translation:
-    """The project ``p``, whose user's home is beside it. A service that is a list has these volumes."""
+    """Writes the Compose project ``p`` with these services, and returns its translation for a swarm. A service
+    that is given as a list has that list as its volumes. HOME is beside the project's directory.
+    """
     given = {name: one if isinstance(one, dict) else {"volumes": one} for name, one in services.items()}
     model = {name: {"image": "busybox", "restart": "always", **one} for name, one in given.items()}
     files(directory, {"compose.yaml": json.dumps({"services": model, "volumes": volumes or {}}, indent=1)})
@@ -27,5 +29,5 @@ def translated(directory: Path, *only: str, volumes: Any = None, **services: Any
 
 
 def template_of(services: list[dict[str, Any]], name: str) -> Any:
-    """The task template of one of the project's services."""
+    """Returns the task template of the project's service with this name."""
     return next(spec["TaskTemplate"] for spec in services if spec["Name"] == f"p_{name}")

@@ -30,7 +30,9 @@ JOB_S = 2.0
 
 
 class Hosts(Swarm):
-    """``db`` runs on h1. It also stands in for the job runner."""
+    """A swarm in virtual time for tests of volume moves, in which ``db`` runs on h1. It also stands in for the job
+    runner, and records each job in ``jobs``.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -70,7 +72,7 @@ class Hosts(Swarm):
         return results
 
     def place(self, name: str = "db") -> str:
-        """The host on which a container of the service may exist."""
+        """Returns the hosts on which a container of the service may exist, separated by commas."""
         tasks = (t for t in self.store.view.tasks.by_service(name) if t.is_placed and not t.status.state.ended)
         return ",".join(task.node_id.removeprefix("node-") for task in tasks)
 

@@ -21,7 +21,7 @@ SERVICE = "pyswarm.test.Echo"
 
 
 def raw_stream(channel: grpc.aio.Channel, serialize: Any = calls_pb2.Calls.SerializeToString) -> Any:
-    """A stream on which a caller may do what ours would not."""
+    """Opens the service's shared stream directly, so that a test can send what ``Multiplexer`` would not."""
     return channel.stream_stream(
         f"/{SERVICE}/{STREAM_METHOD}",
         request_serializer=serialize,
@@ -30,7 +30,9 @@ def raw_stream(channel: grpc.aio.Channel, serialize: Any = calls_pb2.Calls.Seria
 
 
 class EchoServer:
-    """A service whose methods may be called by themselves and, with ``streams``, on a stream."""
+    """A gRPC test server whose methods can be called as unary RPCs or on a shared stream. It records each call's
+    method in ``alone`` or ``shared``.
+    """
 
     def __init__(self, pki: Pki) -> None:
         self.identity = pki.identity("manager")
@@ -99,7 +101,7 @@ class EchoServer:
         return bytes(int(request))
 
     async def _break_off(self, _request: bytes, _context: Any) -> bytes:
-        """Something it waits for was cancelled, not the call itself."""
+        """Raises CancelledError because a future that it awaits was cancelled, and not the call itself."""
         inner: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         inner.cancel()
         return await inner
@@ -137,13 +139,13 @@ class EchoServer:
 
 @pytest.fixture
 def pki() -> Pki:
-    """The certificates of a cluster."""
+    """Returns the CA of a new cluster."""
     return Pki()
 
 
 @pytest.fixture
 async def echo(pki: Pki) -> AsyncIterator[EchoServer]:
-    """A service that runs."""
+    """Yields a running echo server."""
     running = EchoServer(pki)
     await running.start()
     yield running
@@ -152,14 +154,14 @@ async def echo(pki: Pki) -> AsyncIterator[EchoServer]:
 
 @pytest.fixture
 async def calls(pki: Pki, echo: EchoServer) -> AsyncIterator[Multiplexer]:
-    """A manager's calls of it, which share a stream."""
+    """Yields a manager's client of the echo server, whose calls share a stream."""
     multiplexer = Multiplexer(pki.identity("manager").channel(echo.addr), SERVICE)
     yield multiplexer
     await multiplexer.close()
 
 
 async def refusal(call: Awaitable[bytes]) -> grpc.aio.AioRpcError:
-    """How a call that must fail failed."""
+    """Awaits a call that must fail, and returns its gRPC error."""
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await call
     return caught.value

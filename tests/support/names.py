@@ -1,4 +1,4 @@
-"""Keeps apart what tests make that run side by side on one machine."""
+"""Gives labs and namespaces unique names, so that tests can run side by side on one machine."""
 
 import os
 from pathlib import Path

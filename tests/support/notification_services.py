@@ -31,7 +31,9 @@ _LATENCY_S = 0.05
 
 @dataclass(frozen=True)
 class Api:
-    """What a service takes, and how it answers. Each path leads to a field of a request's body."""
+    """The URL, limits and response statuses of a notification service to mock. Each path names a field of a
+    request's body, with dots for nesting.
+    """
 
     url: str
     text_path: str
@@ -66,7 +68,9 @@ WEBHOOK = Api("", "Text", {}, 10_000, too_long_status=413)
 
 
 class Service:
-    """A running mock. ``accepted`` has the bodies that it took, and ``statuses`` all its answers."""
+    """The state of a running mock of a notification service. ``accepted`` has the bodies that it accepted, and
+    ``statuses`` the statuses of all its answers.
+    """
 
     addr: str
 
@@ -139,7 +143,7 @@ def mocked(api: Api) -> Iterator[Service]:
 
 
 def problems(count: int, name: str = "app") -> list[Notification]:
-    """Returns the announcements of failing services."""
+    """Returns ``count`` notifications that each say that a service keeps failing."""
     return [
         Notification(
             event="problem",

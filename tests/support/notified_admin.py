@@ -19,7 +19,9 @@ OPS = "ntfy://ops.test/s3cret"
 
 
 class Admin:
-    """Has the target ``ops``. Deliveries to ``broken`` URLs fail, and those to ``refusing`` ones are given up."""
+    """Runs a manager's notifier on a simulated swarm, and collects the notifications that it delivers, by default
+    to the target ``ops``. Deliveries to ``broken`` URLs fail, and deliveries to ``refusing`` URLs are given up.
+    """
 
     def __init__(self, user: User) -> None:
         self.user, self.world = user, user.world
@@ -62,7 +64,9 @@ class Admin:
         self.owner.spawn(notifier.run(), "notify")
 
     def received(self, after_s: float, url: str = OPS) -> list[Any]:
-        """Waits, and takes the messages that a URL has got."""
+        """Lets ``after_s`` seconds pass, and then removes and returns the messages that were delivered to the
+        URL.
+        """
         self.world.wait(after_s)
         taken = [json.loads(each.message or "{}") for each in self.orders if each.url == url]
         self.orders = [each for each in self.orders if each.url != url]

@@ -13,13 +13,13 @@ from support.etcd_lab import free_port
 
 
 class Ntfy:
-    """The address of a server, which need not be running."""
+    """An ntfy server on a free loopback port, which runs only within ``running``."""
 
     def __init__(self) -> None:
         self._addr = f"127.0.0.1:{free_port('127.0.0.1')}"
 
     def url(self, topic: str = "ops") -> str:
-        """Returns the URL of a target."""
+        """Returns the notification URL for a topic on this server."""
         return f"ntfy://{self._addr}/{topic}"
 
     def messages(self, topic: str = "ops") -> list[dict[str, Any]]:

@@ -95,9 +95,8 @@ class Outside:
         return set(self.run(*PYTHON, _ASK_UDP, addr, str(port), "0", str(count)).splitlines())
 
     def keep_asking(self, addrs: list[str], port: int, pause_s: float = 0.005) -> "RequestLoop":
-        """Sends one request after the other until it is stopped.
-
-        The pauses leave the processors to what is tested.
+        """Starts and returns a background client that sends HTTP requests to the addresses in turn, until it is
+        stopped. The pauses leave the processors to the code under test.
         """
         argv = [*self._enter, *PYTHON, _KEEP_ASKING, ",".join(addrs), str(port), str(pause_s), str(SLOW_S)]
         self._clients.append(RequestLoop(argv))
@@ -110,10 +109,10 @@ class Outside:
 
 
 class RequestLoop:
-    """A client that sends requests without end.
+    """A background process that sends HTTP requests until it is stopped.
 
-    After ``stop``, it has ``counts`` by result, each failure in ``gaps``, and in ``slow`` when requests ended for
-    which TCP had to repeat a packet, and which part took long.
+    After ``stop``, ``counts`` has the number of each result and ``gaps`` each failure. ``slow`` describes the slow
+    requests for which TCP had to retransmit a packet.
     """
 
     def __init__(self, argv: list[str]) -> None:
@@ -145,7 +144,9 @@ class RequestLoop:
 
 
 def traces(lab: Lab, host: str) -> dict[str, str]:
-    """Returns what published ports may leave on a host."""
+    """Returns a host's network state that published ports change, such as nftables tables, routing rules and
+    devices, so that a test can check for leftovers.
+    """
     netns = Path("/run/netns") / lab.netns(host)
 
     def inside(*argv: str) -> str:

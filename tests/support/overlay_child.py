@@ -98,12 +98,14 @@ async def _obey(
 
 
 async def no_engine() -> EngineView:
-    """Stands for the engine, which these hosts do not have."""
+    """Raises OverlayError in place of querying the engine, which these hosts do not have."""
     raise OverlayError("there is no engine")
 
 
 async def main(node_id: str, underlay_addr: str, transport: str, directory: str = "") -> None:
-    """Answers until standard input ends. With a ``directory`` for its files, the host can run WireGuard."""
+    """Runs the overlay, and carries out commands from standard input until that ends. With a ``directory`` for its
+    files, the host can run WireGuard.
+    """
     collectors = CollectorRegistry()
     # The resync comes later than any test waits, so that repairs can only be due to the kernel's reports.
     parts = OverlayParts(

@@ -43,7 +43,7 @@ class Space:
         self.ip("link", "set", "lo", "up")
 
     def ip(self, *argv: str, ok: bool = True) -> str:
-        """Runs ``ip`` inside."""
+        """Runs ``ip`` in the namespace, and returns its output."""
         return run("ip", "-n", self.name, *argv, ok=ok)
 
     def inside(self, *argv: str) -> list[str]:
@@ -156,7 +156,7 @@ class OverlayHost(Space):
 
 
 class Net:
-    """Three hosts on a switch."""
+    """Three hosts on a switch, all made of network namespaces, and the containers that tests add to them."""
 
     def __init__(self) -> None:
         self.prefix = own(f"ov{secrets.token_hex(2)}")
@@ -208,7 +208,7 @@ class Net:
         return self._servers[-1].pid
 
     def close(self) -> None:
-        """Removes everything."""
+        """Kills the servers, overlays and forwarders, and removes all namespaces."""
         for server in self._servers:
             server.kill()
             server.wait()
@@ -238,7 +238,9 @@ def mac_of(addr: str) -> str:
 
 
 def state(containers: dict[str, str], nodes: tuple[str, ...] = ("n1", "n2", "n3")) -> dict[str, Any]:
-    """Returns the cluster's state, from the node of each address."""
+    """Returns an overlay state with these nodes, one network, and a ready endpoint for each entry of
+    ``containers``, which maps addresses to nodes.
+    """
     return {
         "nodes": [{"node_id": node, "hostname": node, "underlay_addr": f"192.168.7.{node[1:]}"} for node in nodes],
         "networks": [NETWORK],

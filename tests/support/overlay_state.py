@@ -18,7 +18,9 @@ from pyswarm.overlay.etcd.model import EndpointEntry, EntryKey, OverlayState
 
 
 def overlay_state(view: View) -> OverlayState:
-    """All nodes, networks, services, and the endpoint of every task that may run."""
+    """Returns the overlay map that the store's content calls for: all nodes, networks and services, and the
+    endpoint of every task that may run.
+    """
     isolated, protected = isolated_stacks(view), names_with_protected_path(view)
     ports = replicated_ports(view.volumes.values())
     nodes = {n.id: node_entry(n, replicates=ports.get(n.id, ())) for n in view.nodes.values() if n.underlay_addr}
@@ -49,7 +51,9 @@ def _has_ready_twin(view: View, task: Task) -> bool:
 
 
 def differences(before: OverlayState, after: OverlayState) -> dict[EntryKey, object]:
-    """What each entry that differs was before, None for a new one."""
+    """Returns the earlier value of each entry that differs between two states, by kind and key. The value is None
+    for a new entry.
+    """
     found: dict[EntryKey, object] = {}
     for kind in ("nodes", "networks", "services", "endpoints"):
         old, new = getattr(before, kind), getattr(after, kind)

@@ -20,7 +20,9 @@ def key_pem(key: Key) -> bytes:
 
 
 def certificate_pem(key: Key, *names: str, subject: str = "leaf", issuer: tuple[str, Key] | None = None) -> bytes:
-    """A certificate for ``key``, signed by itself unless ``issuer`` has another name and key."""
+    """Returns a certificate for ``key`` and these DNS names. It is self-signed unless ``issuer`` gives another
+    name and key.
+    """
     issuer_name, issuer_key = issuer or (subject, key)
     now = datetime.now(UTC)
     builder = (
@@ -38,6 +40,8 @@ def certificate_pem(key: Key, *names: str, subject: str = "leaf", issuer: tuple[
 
 
 def own_certificate(*names: str) -> bytes:
-    """The content of a secret that serves these names."""
+    """Returns a self-signed certificate for these names followed by its key, as the content of a domain's
+    secret.
+    """
     key = new_key()
     return certificate_pem(key, *names) + key_pem(key)

@@ -29,7 +29,7 @@ def within(cluster: Cluster, host: str, name: str, command: str) -> tuple[int, s
 
 
 def reaches(cluster: Cluster, host: str, name: str, addr: str) -> bool:
-    """Whether a container gets an answer from an address."""
+    """Returns whether an address answers a ping from a container."""
     return within(cluster, host, name, f"ping -c1 -W1 {addr}")[0] == 0
 
 

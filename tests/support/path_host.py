@@ -33,7 +33,9 @@ from support.pki import Pki
 
 
 class PathHost:
-    """``root / "srv"`` exists, and ``root / "engine"`` is its engine's directory."""
+    """A node that runs the agent's real jobs on host paths, with a temporary directory as its root. ``root /
+    "srv"`` exists, and ``root / "engine"`` counts as its engine's directory.
+    """
 
     def __init__(self, directory: Path, floor_bytes: int = 0, *, has_real_mounts: bool = False) -> None:
         self.root, self.engine, self._sequence = directory / "root", FakeEngine(), 0
@@ -72,7 +74,9 @@ class PathHost:
         return why_left_out(path.removeprefix(str(self.root)), own=["/engine"])
 
     def set_mounts(self, *mounts: tuple[Path, str, str]) -> None:
-        """Each is a mount point, a type and a source."""
+        """Writes the host's fake mount table: the root file system and these mounts, each as (mount point, type,
+        source).
+        """
         rows = [(Path("/"), "ext4", "/dev/sda1"), *mounts]
         self._mountinfo.write_text(
             "".join(f"1 1 8:1 / {point} rw shared:1 - {kind} {source} rw\n" for point, kind, source in rows)
@@ -90,7 +94,7 @@ class PathHost:
         return status
 
     async def do(self, action: JobKind[Any, Any], request: object, operation_id: str = "op") -> Any:
-        """The result of a job that has to succeed."""
+        """Runs a job, asserts that it succeeds, and returns its decoded result."""
         status = await self.run(action, request, operation_id)
         assert not status.error
         return msgspec.msgpack.decode(status.result) if status.result else None

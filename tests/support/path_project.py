@@ -28,7 +28,9 @@ chown -R 70:71 *; chmod 2750 data bound; chmod 600 index
 
 
 class PathProject:
-    """Its files are made on ``host``, as by an earlier ``docker compose up``."""
+    """The Compose project ``notes``, which keeps its data in host paths. The constructor creates that data on
+    ``host``, as an earlier ``docker compose up`` would have.
+    """
 
     def __init__(self, cluster: Cluster, directory: Path, host: str) -> None:
         self._cluster, self._file = cluster, directory / "compose.yaml"
@@ -39,7 +41,7 @@ class PathProject:
         return pyswarm(self._cluster, "compose", "-p", "notes", "-f", str(self._file), *argv)
 
     def hosts(self) -> set[str]:
-        """Where its services run."""
+        """Waits until the project's services run, and returns their hosts."""
         return {self._cluster.wait_running(f"notes_{name}", 1)[0].node for name in ("app", "logs")}
 
     def write(self, row: str) -> None:
@@ -47,6 +49,6 @@ class PathProject:
         inside(self._cluster, "notes_app", f"echo {row} | tee -a {_FILES}")
 
     def contents(self) -> str:
-        """The rows, owners and modes that its task sees."""
+        """Returns the contents, owners and modes of the data files, as the task of ``app`` sees them."""
         script = f"cat {_FILES}; stat -c '%n %u %g %a' /data /data/logs /bound {_FILES}"
         return inside(self._cluster, "notes_app", script)

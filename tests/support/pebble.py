@@ -14,8 +14,11 @@ _LOOPBACK = "127.0.0.1"
 
 
 class Pebble:
-    """Its directory is at ``directory_url``, behind a certificate that ``ca_file`` verifies. It knows only the
-    names given to ``resolve``, and forgets accounts, orders and its root when it stops."""
+    """A pebble ACME server and its DNS server, as two processes.
+
+    The ACME directory is at ``directory_url``, behind a certificate that ``ca_file`` verifies. The server knows
+    only the names given to ``resolve``, and forgets accounts, orders and its root when it stops.
+    """
 
     def __init__(self, directory: Path, host: str, netns: str, http_port: int, lifetime_s: int, dns: str) -> None:
         directory.mkdir(parents=True, exist_ok=True)

@@ -13,7 +13,9 @@ from pyswarm.manager.ca import create_root, sign_node_certificate
 
 
 class Pki:
-    """One cluster's authority. One that takes the place of another needs a ``serial``."""
+    """A cluster's CA for tests, which issues nodes' certificates. A CA that replaces another CA needs a
+    ``serial``.
+    """
 
     def __init__(self, cluster_id: str = "", serial: str = "") -> None:
         self.cluster_id = cluster_id or new_id()
@@ -63,7 +65,7 @@ class Pki:
 
 
 def expired(identity: TLSIdentity, root: tuple[bytes, bytes]) -> TLSIdentity:
-    """The same key with a certificate that was valid until yesterday."""
+    """Returns the identity with the same key, and a certificate that expired yesterday."""
     key = load_pem_private_key(identity.key_pem, password=None)
     request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
     certificate = sign_node_certificate(

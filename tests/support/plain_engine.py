@@ -11,7 +11,9 @@ READING = ("GET", "HEAD")
 
 
 class PlainEngine(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
-    """Serves on a unix socket. ``server`` is its name in the next answers."""
+    """A fake Docker Engine on a unix socket, which records each request and answers 200. ``server`` is the Server
+    header of its next answers.
+    """
 
     daemon_threads = True
 

@@ -38,7 +38,7 @@ replace = msgspec.structs.replace
 
 
 def mode_of(kind: str, count: int = 1, at_once: int | None = None) -> ServiceMode:
-    """A mode by its name; ``count`` is replicas or completions."""
+    """Returns the service mode named ``kind``. ``count`` is the number of replicas or completions."""
     if kind == "global":
         return ServiceMode(everywhere=GlobalService())
     if kind == "global-job":
@@ -57,7 +57,9 @@ def service_of(
     run: int = 0,
     **policy: object,
 ) -> Service:
-    """A service with that mode; ``run`` is a job's iteration, ``policy`` its restart policy."""
+    """Returns a service with this mode. ``run`` is a job's iteration, and ``policy`` has the fields of its restart
+    policy.
+    """
     template = TaskSpec(
         container_spec=ContainerSpec(image=image),
         restart_policy=RestartPolicy(**policy),  # type: ignore[arg-type]
@@ -71,7 +73,6 @@ def service_of(
 def node_of(
     name: str, state: str = "ready", availability: str = "active", drain_order: str = "stop-first", **labels: str
 ) -> Node:
-    """A node."""
     spec = NodeSpec(
         availability=NodeAvailability(availability), labels=labels, pyswarm=NodeExtras(drain_order=drain_order)
     )
@@ -79,14 +80,14 @@ def node_of(
 
 
 def nodes_of(*nodes: Node) -> dict[str, Node]:
-    """The nodes by id."""
+    """Returns the nodes by ID."""
     return {node.id: node for node in nodes}
 
 
 def task_of(
     service: Service, task_id: str, slot: int, state: str = "running", node: str = "n1", **more: object
 ) -> Task:
-    """A task with the service's present spec."""
+    """Returns a task of the service, with the service's present spec."""
     job = service.job_status
     base = Task(
         id=task_id,
@@ -106,13 +107,15 @@ def task_of(
 
 
 def ran(state: str, since_s: float, ended_s: float | None = None) -> TaskStatus:
-    """The status of a task that began to run at ``since_s``."""
+    """Returns the status of a task that began to run at ``since_s``."""
     ended = timestamp(ended_s) if ended_s is not None else None
     return TaskStatus(state=TaskState(state), running_since=timestamp(since_s), ended_at=ended)
 
 
 def summary(result: Plan) -> list[tuple[object, ...]]:
-    """The actions of a plan: ``create KEY desired reason``, ``change TASK desired reason``, ``status STATE``."""
+    """Returns a plan's actions as tuples: ("create", slot or node, desired state, reason), ("change", task ID,
+    desired state, reason) or ("status", state).
+    """
     found: list[tuple[object, ...]] = []
     for step in result.steps:
         for action in step.actions:
@@ -126,5 +129,5 @@ def summary(result: Plan) -> list[tuple[object, ...]]:
 
 
 def planned(waiting: Iterable[Task], snapshot: SchedulerSnapshot) -> Iterator[TaskPlacement]:
-    """The scheduler's placements that change something."""
+    """Runs the scheduler's planning for the waiting tasks, and yields the placements that change something."""
     return (placement for placement in plan_placements(waiting, snapshot, NOW_S) if placement is not None)

@@ -35,7 +35,7 @@ _CHECK = f'pg_amcheck --install-missing --heapallindexed >&2; psql -AtF " " -c "
 
 
 def import_image(cluster: Cluster, hosts: Iterable[str]) -> None:
-    """Gives hosts the image."""
+    """Imports the Debian image that has PostgreSQL into the engines of these hosts."""
     for host in hosts:
         archive = str(debian_image.root_file_system())
         cluster.lab.docker(host, "import", archive, debian_image.NAME, timeout_s=_TIMEOUT_S)
@@ -58,7 +58,7 @@ def wait_ready(cluster: Cluster, name: str) -> RunningTask:
 
 
 def begin_load(cluster: Cluster, task: RunningTask, transactions_per_s: int = 50) -> None:
-    """Runs pgbench until the task ends."""
+    """Starts pgbench in the background in the task's container, where it runs until the task ends."""
     script = f"{ENV}; exec pgbench --no-vacuum --client=2 --time=86400 --rate={transactions_per_s}"
     cluster.lab.docker(task.node, "exec", "--detach", task.container, "sh", "-c", script)
 
@@ -70,7 +70,9 @@ def check(cluster: Cluster, task: RunningTask) -> int:
 
 
 def check_volumes(cluster: Cluster, host: str, data: str, wal: str) -> int:
-    """As ``check``, for a database that is started on two unused volumes of a host."""
+    """Starts a database on two unused volumes of a host, asserts that it is intact, and returns how many
+    transactions it has.
+    """
     script = f"{ENV}; rm -f $PGDATA/postmaster.pid; {AS_POSTGRES} pg_ctl --timeout=300 start >&2; {_CHECK}"
     run = ("run", "--rm", "--network=none", f"--volume={data}:/data", f"--volume={wal}:/wal", debian_image.NAME)
     return _transactions(cluster.lab.docker(host, *run, "sh", "-ec", script, timeout_s=_TIMEOUT_S).stdout)

@@ -28,8 +28,11 @@ exec {postgres.AS_POSTGRES} postgres
 
 
 class PostgresProject:
-    """Its service is ``NAME_db``. Marks are rows by which a test tells one state of the data from another.
-    ``hosts`` are those that have imported the image."""
+    """Deploys and checks a Compose project whose service ``NAME_db`` runs PostgreSQL on a host path.
+
+    Marks are rows by which a test tells one state of the data from another. ``hosts`` are the hosts that have
+    imported the image.
+    """
 
     def __init__(self, cluster: Cluster, directory: Path, name: str, path: str, hosts: Sequence[str]) -> None:
         self._hosts = hosts
@@ -37,7 +40,7 @@ class PostgresProject:
         self._file = directory / "compose.yaml"
 
     def compose(self, *argv: str) -> str:
-        """Returns all output of a command that succeeds."""
+        """Runs ``pyswarm compose`` on the project, which must succeed, and returns all its output."""
         command = ("pyswarm", "compose", "-p", self.name, "-f", str(self._file), *argv)
         done = self.cluster.lab.sh(self.cluster.ask, *command, timeout_s=_TIMEOUT_S)
         return done.stdout + done.stderr
@@ -61,7 +64,7 @@ class PostgresProject:
         return said
 
     def task(self) -> RunningTask:
-        """Waits until the database accepts connections."""
+        """Waits until the database accepts connections, and returns its task."""
         return postgres.wait_ready(self.cluster, f"{self.name}_db")
 
     def query(self, statement: str) -> str:

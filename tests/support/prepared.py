@@ -1,4 +1,4 @@
-"""Runs the ``pyswarm`` command without its start.
+"""Runs the ``pyswarm`` command without paying for the interpreter's start and the imports.
 
 A start takes ten times longer than most commands, and the tests run hundreds of them. So one process per worker
 has everything imported, and each command runs in a fork of it, with its own arguments, environment, directory,
@@ -49,7 +49,9 @@ async def run_prepared(argv: tuple[str, ...], env: dict[str, str], timeout_s: fl
 
 @functools.cache
 def _template() -> socket.socket:
-    """Returns the socket for requests. The process ends when it is closed, however the worker ends."""
+    """Starts the process that forks for each command, once, and returns the socket for requests to it. The process
+    ends when the socket is closed, however the test worker ends.
+    """
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with theirs:
         process = subprocess.Popen([sys.executable, __file__], stdin=theirs)

@@ -13,7 +13,7 @@ from pyswarm.cli.shared.errors import CliError
 
 @pytest.fixture(autouse=True, name="shop")
 def in_shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The working directory, which gives a project the name ``shop``."""
+    """Changes into a new directory named ``shop``, which gives a project that name, and returns the directory."""
     (tmp_path / "shop").mkdir()
     monkeypatch.chdir(tmp_path / "shop")
     return tmp_path / "shop"
@@ -39,5 +39,5 @@ def refusal(files: Mapping[str, str], variables: Mapping[str, str] | None = None
 
 
 def web(*settings: str) -> str:
-    """A file with the service ``web``, whose settings begin in line 4."""
+    """Returns the text of a Compose file with the service ``web``, whose ``settings`` begin in line 4."""
     return "services:\n  web:\n    image: web\n" + "".join(f"    {line}\n" for line in settings)

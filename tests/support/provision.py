@@ -8,7 +8,7 @@ from pyswarm.common.network.host_addresses import HostAddress
 
 
 def host(number: int, **changes: Any) -> ServerFacts:
-    """A clean Debian host."""
+    """Returns the facts of a clean Debian host, with ``changes`` applied."""
     clean = ServerFacts(
         name=f"root@h{number}",
         hostname=f"h{number}",
@@ -22,13 +22,15 @@ def host(number: int, **changes: Any) -> ServerFacts:
 
 
 def member(number: int, *, manager: bool = False) -> ServerFacts:
-    """The host of ``node(number)``."""
+    """Returns the facts of a host that is in the swarm as ``node(number)``."""
     swarm = {"NodeID": f"id{number}", "LocalNodeState": "active", "ControlAvailable": manager}
     return host(number, swarm=swarm, has_membership_file=True)
 
 
 def node(number: int, state: str = "ready", manager: str = "") -> dict[str, Any]:
-    """A worker, or a manager that is the leader, reachable, unreachable or locked."""
+    """Returns a node as the API shows it: a worker, or a manager if ``manager`` is leader, reachable, unreachable
+    or locked.
+    """
     status = {
         "Reachability": "unreachable" if manager == "unreachable" else "reachable",
         "Leader": manager == "leader",

@@ -35,7 +35,7 @@ LOOPBACK = "127.0.0.1"
 
 
 def certificate(*names: str, rsa_bits: int = 0) -> str:
-    """A self-signed certificate and its key."""
+    """Returns a self-signed certificate for these names followed by its key, in PEM."""
     key = rsa.generate_private_key(65537, rsa_bits) if rsa_bits else ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "test")])
     now, day = datetime.datetime.now(datetime.UTC), datetime.timedelta(days=1)
@@ -52,12 +52,12 @@ def certificate(*names: str, rsa_bits: int = 0) -> str:
 
 
 def der(pem: str) -> bytes:
-    """The first certificate, as a client receives it."""
+    """Returns the first certificate of a PEM text in DER, as a client receives it."""
     return x509.load_pem_x509_certificate(pem.encode()).public_bytes(serialization.Encoding.DER)
 
 
 def tls(*protocols: str) -> ssl.SSLContext:
-    """A client that accepts any certificate; tests compare the one that was sent."""
+    """Returns a client's TLS context that accepts any certificate. Tests compare the certificate that was sent."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.set_alpn_protocols(list(protocols or ["http/1.1"]))
@@ -73,9 +73,13 @@ async def until(condition: Callable[[], object], what: str, timeout_s: float = 1
 
 
 class App:
-    """A task. It answers with what it received, except below these paths: ``/ws`` echoes, ``/hold`` sends one line
-    and the next after `release`, ``/slow`` answers after `release`, and ``/status/N`` with that status. If it
-    `crashes`, ``/crash`` closes the connection, ``/reset`` resets it, and ``/unread`` does so before the body."""
+    """A web server that stands for a task behind the proxy.
+
+    It answers with what it received, except at these paths: ``/ws`` echoes, ``/hold`` sends one line and the next
+    after `release`, ``/slow`` answers after `release`, and ``/status/N`` answers with that status. If it
+    `crashes`, ``/crash`` closes the connection, ``/reset`` resets it, and ``/unread`` resets it before reading the
+    body.
+    """
 
     def __init__(self, task_id: str) -> None:
         self.server = ProxyServer(task_id, LOOPBACK, free_port(LOOPBACK))
@@ -150,6 +154,8 @@ class Reply(NamedTuple):
 
 
 class ProxyBench:
+    """Runs a `ProxyService` with a real haproxy on loopback, and sends requests through it."""
+
     def __init__(self, run_dir: Path, clock: Clock, address: str) -> None:
         self.http_port, self.https_port = free_port(LOOPBACK), free_port(LOOPBACK)
         self.process = HaproxyProcess(
@@ -167,7 +173,7 @@ class ProxyBench:
         self.service = self.new_service()
 
     def new_service(self) -> ProxyService:
-        """Starts a service as a new daemon does."""
+        """Starts and returns a new `ProxyService` for the same haproxy, as a restarted daemon does."""
         self.service = ProxyService(
             self.process,
             self._clock,
@@ -193,7 +199,7 @@ class ProxyBench:
         await until(lambda: self.applied >= fence, "the write is reported as applied", 30)
 
     async def serve(self, *routes: ProxyRoute) -> None:
-        """Returns once the routes are in effect, with a certificate for each name."""
+        """Gives the proxy these routes and a certificate for each name, and waits until they are applied."""
         for name in {domain.name for each in routes for domain in each.domains} - self.certificates.keys():
             self.certificates[name] = certificate(name)
         self.service.configure(self.settings, self.certificates)
@@ -207,12 +213,14 @@ class ProxyBench:
             return await api.ask(command)
 
     def request(self, name: str, path: str = "/", method: str = "GET", **options: Any) -> Any:
-        """An HTTPS request on a connection that is kept."""
+        """Returns the context manager of an HTTPS request through the proxy, on a keep-alive connection."""
         url = f"https://{LOOPBACK}:{self.https_port}{path}"
         return self.session.request(method, url, headers={"Host": name}, server_hostname=name, **options)
 
     async def task_of(self, name: str, path: str = "/", method: str = "GET") -> str | int:
-        """The task that answers, or else the status."""
+        """Sends a request through the proxy, and returns the ID of the task that answers, or the status if that is
+        not 200.
+        """
         async with self.request(name, path, method) as response:
             return (await response.json())["task"] if response.status == 200 else response.status
 
@@ -224,7 +232,9 @@ class ProxyBench:
     async def connection(
         self, sni: str | None, *protocols: str, to: str = LOOPBACK, source: str = ""
     ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
-        """A connection with TLS for this name, or, without a name, to the port of HTTP."""
+        """Yields the reader and writer of a connection to the proxy: with TLS for the name ``sni``, or to the HTTP
+        port without a name.
+        """
         reader, writer = await asyncio.open_connection(
             to,
             self.https_port if sni else self.http_port,
@@ -273,7 +283,7 @@ async def exchange(
     *headers: str,
     method: str = "GET",
 ) -> Reply:
-    """One request on an open connection."""
+    """Sends one HTTP/1.1 request on an open connection, and returns the reply."""
     writer.write("\r\n".join((f"{method} {target} HTTP/1.1", f"Host: {host}", *headers, "", "")).encode())
     status, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
     fields = {name.lower(): value for name, _, value in (line.partition(": ") for line in lines)}

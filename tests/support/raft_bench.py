@@ -26,7 +26,9 @@ def members(*names: str) -> tuple[Member, ...]:
 
 
 class RaftBench:
-    """One engine, named ``me``, with its outbox and clock."""
+    """One Raft engine named ``me``, which the test drives by hand: the test delivers its messages, reads its
+    outbox and moves its clock.
+    """
 
     def __init__(self, folder: Path, *names: str) -> None:
         self.now = 1000.0
@@ -60,7 +62,7 @@ class RaftBench:
         self.engine.receive(sender, message)
 
     def campaign(self) -> None:
-        """Waits until this node asks for votes. Everybody agrees in the pre-vote."""
+        """Advances the clock and grants every pre-vote, until the engine is a candidate."""
         for _ in range(40):
             self.tick(0.1)
             for node_id, message in list(self.sent):
@@ -73,14 +75,14 @@ class RaftBench:
         raise AssertionError("never campaigned")
 
     def lead(self, *voters: str) -> None:
-        """Wins an election."""
+        """Makes the engine the leader, with the votes of ``voters``."""
         self.campaign()
         for voter in voters:
             self.receive(voter, VoteReply(self.engine.term, True, False))
         assert self.engine.state == LEADER
 
     def acknowledge(self, node_id: str) -> None:
-        """Reports that a member has everything sent to it."""
+        """Acknowledges, as the member ``node_id``, every Append that the engine has sent to that member."""
         for message in self.take(Append, node_id):
             assert isinstance(message, Append)
             match = message.prev_index + len(message.entries)
@@ -92,7 +94,9 @@ Maker = Callable[..., RaftBench]
 
 @contextmanager
 def benches(tmp_path: Path) -> Iterator[Maker]:
-    """Makes engines and closes their files."""
+    """Yields a function that makes a `RaftBench` for the named members, and closes the storage of all benches
+    afterwards.
+    """
     made: list[RaftBench] = []
 
     def make(*names: str) -> RaftBench:
@@ -123,7 +127,9 @@ def confirm(
     index: int = 0,
     entry_term: int = 0,
 ) -> None:
-    """Answers a restarted node, which asks what is known of it, as one member."""
+    """Answers a restarted engine's LastSeenRequest as the member ``by``, with the term and log position that this
+    member last saw of it.
+    """
     engine.tick(now)
     request = next(m for m in sent if isinstance(m, LastSeenRequest))
     sent.clear()

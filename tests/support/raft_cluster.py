@@ -60,7 +60,9 @@ class Ledger:
 
 
 class Network:
-    """Delivers at once, except from and to the pairs in ``cut``. ``filter`` may change or drop a message."""
+    """An in-process network for Raft nodes, which delivers at once, except between the (sender, receiver) pairs in
+    ``cut``. ``filter`` may change or drop a message.
+    """
 
     def __init__(self) -> None:
         self.nodes: dict[str, RaftNode] = {}
@@ -121,7 +123,9 @@ class Sender:
 
 
 class RaftCluster:
-    """Nodes by name. A ``start`` after ``stop`` is a restart from disk."""
+    """Starts, stops and joins Raft nodes by name, in one process. A ``start`` after ``stop`` is a restart from
+    disk.
+    """
 
     def __init__(self, folder: Path, **settings: object) -> None:
         self.folder = folder

@@ -20,8 +20,9 @@ def content_of(folder: Path) -> bytes:
 
 
 def readable(folder: Path, unlock_key: bytes = b"") -> bytes:
-    """Returns the plain content of journal and snapshots, and everything else as it is. No manager may write there
-    meanwhile."""
+    """Returns what somebody with the keys can read in a manager's Raft directory: its files as they are, and the
+    decrypted journal and snapshots. No manager may write there meanwhile.
+    """
     given = UnlockKeys()
     if unlock_key:
         given.add(unlock_key)

@@ -13,7 +13,10 @@ API_VERSION = "1.47"
 
 
 class Recorder:
-    """``posted``: path, query, headers and body of each change. ``answers``: path -> the answer to a GET."""
+    """A fake daemon that records the POST requests of a client.
+
+    ``posted`` has the path, query, headers and body of each. ``answers`` has the answer to a GET by its path.
+    """
 
     def __init__(self, host: str) -> None:
         self.host = host
@@ -21,7 +24,7 @@ class Recorder:
         self.answers: dict[str, Any] = {}
 
     async def answer(self, request: web.Request) -> web.Response:
-        """Answers any request."""
+        """Records and accepts a POST to Docker's API, and answers other requests from ``answers``, or with 404."""
         path = "/" + request.path.partition("/v")[2].partition("/")[2]
         headers = {"Server": "pyswarm/0 (linux)", "Api-Version": API_VERSION}
         if request.path.endswith("/_ping"):
@@ -41,7 +44,7 @@ class Recorder:
 
 @asynccontextmanager
 async def recording_daemon(folder: Path) -> AsyncIterator[Recorder]:
-    """Runs on a unix socket in ``folder``."""
+    """Runs a `Recorder` on a unix socket in ``folder`` during the block, and yields it."""
     socket = folder / "recorder.sock"
     recorder = Recorder(f"unix://{socket}")
     app = web.Application()
@@ -56,9 +59,8 @@ async def recording_daemon(folder: Path) -> AsyncIterator[Recorder]:
 
 
 def said(value: Any) -> Any:
-    """Returns ``value`` without parts that mean nothing (null, false, zero, empty ones, however nested).
-
-    Keeps a chosen mode.
+    """Returns a JSON value without the fields that are null, false, zero or empty, at any depth. A service's
+    chosen mode is kept even if it is empty.
     """
     if isinstance(value, dict):
         kept = {key: said(item) for key, item in value.items() if key != "Mode" or isinstance(item, str)}

@@ -109,11 +109,13 @@ class Hosts(Swarm):
         await self.clock.advance(SETTLE_S)
 
     def proof(self) -> NodeProof:
-        """What the old node's host stores if it leaves now."""
+        """Returns the signed proof of its identity that the old node's host would store if it left now."""
         return sign_proof(self.identity, timestamp(self.clock.now()))
 
     async def lose(self, message: str = LEFT_MESSAGE) -> None:
-        """The old node is down for good, and has not reported the end of its task."""
+        """Destroys the old node's host, so that the node is down for good and never reports the end of its
+        task.
+        """
 
         def explain(tx: Transaction) -> None:
             node = tx.view.nodes.find(OLD)
@@ -131,7 +133,7 @@ class Hosts(Swarm):
         await self.clock.advance(SETTLE_S)
 
     async def places(self) -> dict[int, str]:
-        """The host on which each slot runs."""
+        """Lets the swarm settle, and returns the host on which each slot of ``db`` runs."""
         await self.clock.advance(SETTLE_S)
         view = self.store.view
         running = (task for task in self.running(view.services.find("db")) if not self._is_lost(task.node_id))
@@ -142,7 +144,9 @@ class Hosts(Swarm):
         return node is None or node.status.state is NodeState.DOWN
 
     async def shown(self) -> list[tuple[str, str, str]]:
-        """The copies that ``service why`` lists, each with its command."""
+        """Returns the copies of the volumes of ``db`` that ``service why`` lists, each as (host, text, suggested
+        command).
+        """
         found = await self.copies.of(self.store.view.services.find("db"), None)
         return [(copy.hostname, copy.text, copy.hint.partition(": ")[2]) for copy in found]
 

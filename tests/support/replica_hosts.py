@@ -1,4 +1,4 @@
-"""Hosts with real btrfs volumes that a real manager has replicate. Only their engines are fakes."""
+"""Hosts with real btrfs volumes, which a real manager replicates between them. Only their engines are fakes."""
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
@@ -20,7 +20,9 @@ SIZE_BYTES = MIN_SIZE_BYTES[BTRFS]
 
 
 class ReplicaCluster:
-    """``volumes`` and ``ids`` belong to the hosts h1, h2 and so on."""
+    """A test cluster whose hosts replicate real btrfs volumes. ``volumes`` and ``ids`` have an entry for each of
+    the hosts h1, h2 and so on.
+    """
 
     def __init__(self, jobs: JobCluster, volumes: list[HostVolumes]) -> None:
         self.jobs, self.volumes, self.store = jobs, volumes, jobs.store
@@ -43,7 +45,7 @@ class ReplicaCluster:
         return volume
 
     def live(self, position: int, name: str = "data") -> Path:
-        """What a container on that host would see."""
+        """Returns the directory that a container would mount for the volume, on the host at index ``position``."""
         return self.volumes[position].store.paths(name).live
 
 

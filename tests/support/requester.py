@@ -92,7 +92,7 @@ class Requester:
 
 
 class _Course:
-    """The course of one request, to tell which part of it took long."""
+    """The times at which the phases of one request ended, to tell which phase took long."""
 
     def __init__(self) -> None:
         self._at = datetime.now()
@@ -102,7 +102,7 @@ class _Course:
         self.repeated = 0
 
     def note(self, what: str) -> None:
-        """Notes that a part is over."""
+        """Records that the phase ``what`` has just ended."""
         self._passed.append((what, time.monotonic() - self._began))
 
     def slow(self) -> str:
@@ -116,7 +116,7 @@ class _Course:
 
 
 def _repeated_packets(connection: socket.socket) -> int:
-    """Returns how many packets this end has sent again, as `struct tcp_info` has it."""
+    """Returns how many packets this end has retransmitted, from `struct tcp_info`."""
     return int.from_bytes(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 104)[100:], sys.byteorder)
 
 

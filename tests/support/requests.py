@@ -17,7 +17,7 @@ SPEC = {
 
 
 class Api:
-    """Requests to a rig."""
+    """A callable that sends an HTTP request to a rig's gateway, and returns the status and the decoded JSON."""
 
     def __init__(self, rig: Rig, session: aiohttp.ClientSession) -> None:
         self.rig = rig

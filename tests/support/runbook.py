@@ -62,7 +62,9 @@ def missing_lines(shown: list[str], printed: str) -> list[str]:
 
 
 class Runbook:
-    """One page. ``values`` has what a reader would type in place of the page's examples, such as an ID."""
+    """Runs the commands of one runbook page on a lab, and checks their output against the page. ``values`` has
+    what a reader would type in place of the page's examples, such as an ID.
+    """
 
     def __init__(self, name: str, lab: Lab, directory: Path) -> None:
         self.values = {"192.0.2.1": lab.ip("h1")}

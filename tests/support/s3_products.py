@@ -32,7 +32,7 @@ def admin(endpoint: str) -> Minio:
 
 @contextmanager
 def minio(directory: Path, host: str = "127.0.0.1") -> Iterator[str]:
-    """Yields the ``host:port`` of a server that has ``BUCKET``."""
+    """Runs a MinIO server with the bucket ``BUCKET`` during the block, and yields its ``host:port``."""
     endpoint = _free_endpoint(host)
     env = {"MINIO_ROOT_USER": ACCESS_KEY, "MINIO_ROOT_PASSWORD": SECRET_KEY, "MINIO_SITE_REGION": REGION}
     env |= {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "HOME": str(directory), "PATH": os.defpath}
@@ -51,7 +51,7 @@ def minio(directory: Path, host: str = "127.0.0.1") -> Iterator[str]:
 
 @contextmanager
 def garage(directory: Path, host: str = "127.0.0.1") -> Iterator[str]:
-    """Yields the ``host:port`` of a server that has ``BUCKET``."""
+    """Runs a Garage server with the bucket ``BUCKET`` during the block, and yields its ``host:port``."""
     endpoint, rpc, config = _free_endpoint(host), _free_endpoint(host), directory / "garage.toml"
     directory.mkdir(parents=True, exist_ok=True)
     config.write_text(f"""

@@ -18,8 +18,9 @@ BUCKET = "backups"
 
 
 class S3Server:
-    """Has the bucket ``BUCKET``, whose objects are the files below ``bucket_dir``. It caches their sizes, so
-    ``restart`` it after changing one."""
+    """An ``rclone serve s3`` process with the bucket ``BUCKET``, whose objects are the files below ``bucket_dir``.
+    It caches their sizes, so ``restart`` it after changing a file.
+    """
 
     def __init__(self, directory: Path, host: str) -> None:
         self._directory = directory
@@ -69,7 +70,7 @@ def s3_server(directory: Path, host: str = "127.0.0.1") -> Iterator[S3Server]:
 
 @contextmanager
 def serving_on_switch(lab: Lab, server: S3Server) -> Iterator[None]:
-    """Runs a server on a lab's switch, which does not outlive the lab."""
+    """Runs the server in the network namespace of a lab's switch during the block."""
     try:
         with entered(f"/run/netns/{lab.netns('sw')}"):
             server.start()

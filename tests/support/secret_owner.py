@@ -20,7 +20,7 @@ class Owner(User):
         self.secret_id = ""
 
     def spec(self, name: str, replicas: int = 2, source: str = "tok", **more: object) -> ServiceSpec:
-        """The spec of a service that has the secret, as a client sends it."""
+        """Returns the spec of a service that uses the secret ``source``, as a client sends it."""
         spec = service_spec(name, replicas, **{"update_config": AT_ONCE, **more})
         found = find_file(self.swarm.store.view, "secret", source)
         use = SecretReference(file=FileTarget(name="tok"), secret_id=found.id, secret_name=source)
@@ -43,7 +43,7 @@ class Owner(User):
         return f"{found.id}.{found.number}"
 
     def versions(self, name: str) -> list[int]:
-        """Which version each task that is wanted has."""
+        """Returns the secret's version number in each wanted task of the service."""
         ids = [task.spec.container_spec.secrets[0].secret_id for task in self.wanted(name)]
         return [int(found.partition(".")[2] or 1) for found in ids]
 
@@ -52,7 +52,7 @@ class Owner(User):
 
 
 async def secret_owner(swarm: Swarm, **labels: str) -> Owner:
-    """Creates the secret ``tok`` with the content ``one``."""
+    """Creates the secret ``tok`` with the content ``one``, and returns the user who owns it."""
     owner = Owner(swarm)
     owner.secret_id = (await owner.files.create(SecretSpec(name="tok", data=b"one", labels=labels))).id
     return owner

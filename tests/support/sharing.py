@@ -56,5 +56,7 @@ class Sharing(LoadGroupScheduling):
 
 
 def thing_of(scope: str) -> str:
-    """Returns what the files of a group share; empty for a single file."""
+    """Returns the expensive resource that an xdist group's name begins with, such as ``cluster``. Empty for a file
+    without a group.
+    """
     return scope.partition(":")[0] if ":" in scope else ""

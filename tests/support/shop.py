@@ -34,7 +34,7 @@ services:
   worker: *on_managers
   web: *on_managers
 """
-#: Only ends what hangs, so it is long enough for a busy machine.
+#: The timeout of a command. It is only meant to end a hang, so it is long enough for a busy machine.
 _COMMAND_TIMEOUT_S = 600.0
 _REQUEST_TIMEOUT_S = 30.0
 _ORDER_INTERVAL_S = 0.1
@@ -42,7 +42,7 @@ _ORDER_INTERVAL_S = 0.1
 
 @dataclass
 class Orders:
-    """What customers were told."""
+    """The results of the orders placed with the shop: which were acknowledged, and which requests failed."""
 
     #: The id of each acknowledged order, by its item, which is unique.
     acknowledged: dict[str, int] = field(default_factory=dict)
@@ -148,10 +148,11 @@ class Customers:
 
 
 class Shop(Customers):
-    """A copy of the example in ``directory``, without passwords. Commands run on the host ``cluster.ask``.
+    """Builds, deploys and uses a copy of the example shop in ``directory``, which has no passwords at first.
+    Commands run on the host ``cluster.ask``.
 
-    Unless it ``is_protected``, its volume is a plain one, which leaves no copies on a shared cluster.
-    As a context manager it removes the stack, its volumes and its images on leaving.
+    Unless it ``is_protected``, its volume is a plain volume, which leaves no copies on a shared cluster. As a
+    context manager it removes the stack, its volumes and its images on leaving.
     """
 
     def __init__(self, cluster: Cluster, directory: Path, *, is_protected: bool = False) -> None:

@@ -15,7 +15,9 @@ from support.env import require_binary, require_root
 
 @asynccontextmanager
 async def volume_store(directory: Path) -> AsyncIterator[VolumeStore]:
-    """A store without a floor. Its mounts and loop devices are removed at the end."""
+    """Yields a real volume store that reserves no free space. Its mounts and loop devices are removed at the
+    end.
+    """
     require_root()
     for program in ("mkfs.btrfs", "mkfs.xfs"):
         require_binary(program)
@@ -29,12 +31,12 @@ async def volume_store(directory: Path) -> AsyncIterator[VolumeStore]:
 
 
 def plain_volumes(engine: Engine) -> HostVolumes:
-    """The volumes of an engine, on a host that has none with a size."""
+    """Returns the agent's `HostVolumes` for an engine, on a host that has no volumes with a size."""
     return HostVolumes(engine, VolumeStore(Path("/proc/no-volumes"), SystemClock()))
 
 
 def sized_spec(name: str, replicas: int = 1, source: str = "data", **options: str) -> ServiceSpec:
-    """A service that mounts a volume with these options at /data."""
+    """Returns the spec of a service that mounts a volume with these driver options at /data."""
     volume = VolumeOptions(driver_config=Driver(options=options))
     mount = Mount(type="volume", source=source, target="/data", volume_options=volume)
     return ServiceSpec(

@@ -12,7 +12,9 @@ _PIECE_BYTES = 16 * 1024
 
 
 class SlowLine:
-    """Only slows what the server sends, not the requests."""
+    """A TCP proxy that limits the rate of what the server sends, and stalls after ``last_byte`` bytes. Requests
+    are not slowed.
+    """
 
     def __init__(self, target_port: int, bytes_per_s: float, last_byte: int) -> None:
         self._target_port = target_port
@@ -21,7 +23,7 @@ class SlowLine:
         self._turn = asyncio.Lock()
 
     async def serve(self, listen_port: int) -> None:
-        """Runs until it is cancelled."""
+        """Accepts and forwards connections on ``listen_port``, until it is cancelled."""
         server = await asyncio.start_server(self._connection, LOOPBACK, listen_port, limit=_PIECE_BYTES)
         async with server:
             await server.serve_forever()

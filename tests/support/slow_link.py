@@ -11,8 +11,9 @@ _PIECE_BYTES = 16 * 1024
 
 
 class SlowLink:
-    """All connections share ``bytes_per_s``. Each number in ``resets_after_bytes`` resets the first connection
-    that has carried that much, in both directions together."""
+    """A TCP proxy whose connections share a limit of ``bytes_per_s``. Each number in ``resets_after_bytes`` resets
+    the first connection that has carried that much, in both directions together.
+    """
 
     def __init__(self, listener: socket.socket, target: str, bytes_per_s: float) -> None:
         self.endpoint = "{}:{}".format(*listener.getsockname())

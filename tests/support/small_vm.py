@@ -26,7 +26,9 @@ _TIMEOUT_S = 600.0
 
 
 def run_in_vm(script: Path, modules: tuple[str, ...], scratch: Path) -> str:
-    """Returns the console's output. ``modules`` are the kernel's that the script needs."""
+    """Boots a QEMU machine that runs the script, and returns the console's output. ``modules`` are the kernel
+    modules that the script needs.
+    """
     for program in ("qemu-system-x86_64", "busybox"):
         require_binary(program)
     kernel, root = _debians_kernel(), scratch / "root"
@@ -71,7 +73,7 @@ def _with_dependencies(kernel: Path, modules: Iterable[str]) -> Iterator[str]:
 
 
 def _debians_kernel() -> Path:
-    """Returns the unpacked package, which is downloaded once for all checkouts."""
+    """Returns the directory of Debian's unpacked kernel package, which is downloaded once for all checkouts."""
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "pyswarm" / "kernel"
     cache.mkdir(parents=True, exist_ok=True)
     with (cache / "lock").open("w") as lock:

@@ -34,14 +34,20 @@ _COMPLETING = {kind: KINDS[kind] for kind in (*records.KINDS, CONVERSION)}
 
 
 class VolumeHosts:
-    """``handmade`` has the stack of each volume that an admin has created on h1, unknown to the managers."""
+    """Stands in for the agents of the workers h1 and h2: answers queries about volumes, and carries out
+    operations.
+
+    ``handmade`` has the stack of each volume that an admin has created on h1, unknown to the managers.
+    """
 
     def __init__(self, world: StackWorld, h1: str, h2: str) -> None:
         self._store, self._h1, self._h2 = world.store, h1, h2
         self.handmade: dict[str, str] = {}
 
     async def send(self, node_id: str, kind: str, *_details: object) -> bytes:
-        """Stands in for ``QueryBroker._send``."""
+        """Answers the leader's queries to list or grow volumes on h1 and h2, in place of ``QueryBroker._send``.
+        Raises NodeUnreachable for any other query.
+        """
         if node_id not in (self._h1, self._h2) or kind not in ("volume.list", "volume.grow"):
             raise NodeUnreachable("the node is down")
         stored = (v for v in self._store.view.volumes.values() if v.node_id == node_id and v.has_data)
@@ -51,17 +57,17 @@ class VolumeHosts:
         return msgspec.msgpack.encode(list(found.values()))
 
     def taken_over(self) -> list[str]:
-        """The names of handmade volumes for which the managers have recorded another stack."""
+        """Returns the names of the handmade volumes for which the managers have recorded another stack."""
         specs = (volume.spec for volume in self._store.view.volumes.values())
         return [s.name for s in specs if self.handmade.get(s.name) not in (None, s.labels.get(STACK_LABEL))]
 
     def backups(self, stack: str) -> Sequence[Backup]:
-        """A stack's backups, the newest first."""
+        """Returns a stack's backups, the newest first."""
         found = (b for b in self._store.view.backups.values() if b.spec.labels.get(STACK_LABEL) == stack)
         return sorted(found, key=lambda backup: backup.started_at, reverse=True)
 
     def operations(self, stack: str) -> Sequence[Operation]:
-        """A stack's operations, the newest first."""
+        """Returns a stack's operations, the newest first."""
         found = (op for op in self._store.view.operations.values() if op.spec.labels.get(STACK_LABEL) == stack)
         return sorted(found, key=lambda op: op.created_at, reverse=True)
 

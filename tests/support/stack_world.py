@@ -71,7 +71,7 @@ def file_spec(name: str, stack: str, content: str) -> dict[str, Any]:
 
 
 def container_id(service: str, slot: int) -> str:
-    """The same in every swarm."""
+    """Returns a container ID that depends only on the service and the slot, and so is the same in every swarm."""
     return hashlib.sha256(f"{service}.{slot}".encode()).hexdigest()
 
 
@@ -80,7 +80,9 @@ def stack_of(service: Service) -> str:
 
 
 class StackWorld:
-    """``operator`` and ``admin`` send requests."""
+    """A swarm for tests of the isolation of stacks. The method ``operator`` sends API requests as a user who is
+    limited to one stack, and ``admin`` sends them as root.
+    """
 
     def __init__(self, api: UserApi, operator: aiohttp.ClientSession, admin: aiohttp.ClientSession) -> None:
         self.api, self.store = api, api.cluster.store
@@ -199,8 +201,10 @@ class StackWorld:
         ]
 
     def readable(self) -> dict[str, Any]:
-        """What the operator's tasks can read: their files once they have followed new versions, what the stacks
-        wrote to their volumes, and the names by which they get requests of other stacks."""
+        """Returns, for each of the operator's services, what its tasks can read: their secrets and configs at the
+        newest versions, the stacks that wrote to their volumes, their networks' labels, and the names by which
+        they get requests of other stacks.
+        """
         view, found, captured = self.store.view, {}, self._captured()
         for service in view.services.values():
             if stack_of(service) != MINE:
@@ -217,7 +221,9 @@ class StackWorld:
         return found
 
     def _captured(self) -> dict[str, set[str]]:
-        """For each service, the names of another stack's services that resolve to it in that stack's tasks."""
+        """Returns, for each service, the names of other stacks' services that resolve to it in those services' own
+        tasks. Only the tasks outside the operator's stack are asked.
+        """
         view, isolated = self.store.view, isolated_stacks(self.store.view)
         node = replace(view.nodes.find(self._node_id), status=NodeStatus(state=NodeState.READY))
         networks = {network.id: network_entry(network) for network in view.networks.values()}
@@ -241,7 +247,9 @@ class StackWorld:
         return found
 
     def normalised(self, response: Response) -> Response:
-        """The response without what stacks share, and with ids numbered in the order of their appearance."""
+        """Returns the response with the values that stacks share masked, such as versions and times, and with IDs
+        numbered in the order of their appearance.
+        """
         text = _ID.sub(lambda m: f"id{self._numbers.setdefault(m[0][:12], len(self._numbers))}", response.text)
         text = text.replace(self._node_id[:12], "node")
         return Response(response.status, _SHARED.sub("#", text))
@@ -249,7 +257,9 @@ class StackWorld:
 
 @asynccontextmanager
 async def stack_world(folder: Path) -> AsyncIterator[StackWorld]:
-    """A swarm with the operator ``ann`` and the network ``shared``."""
+    """Yields a swarm with the network ``shared`` and the operator ``ann``, who is limited to the stack
+    ``shop``.
+    """
     folder.mkdir(exist_ok=True)
     async with serving_users(folder) as api:
         # No agent runs, so the manager shall not wait for its answers.

@@ -57,7 +57,9 @@ def node(name: str, *, is_down: bool = False, is_manager: bool = False, **descri
 
 
 def service(name: str, *, needs: str = "", on: str = "", stack: str = "shop", **fields: Any) -> Service:
-    """A service with one replica, which depends on the service ``needs`` and is constrained to the node ``on``."""
+    """Returns a service with one replica, which depends on the service ``needs`` and is constrained to the node
+    ``on``.
+    """
     template = TaskSpec(
         container_spec=ContainerSpec(image="app"),
         placement=Placement(constraints=(f"node.hostname=={on}",) if on else ()),
@@ -91,7 +93,7 @@ def unplaced(of: Service, *, age_s: float = 60) -> Task:
 
 
 def failed(of: Service, *, age_s: float, err: str = "task: non-zero exit (3)", on: str = "h1") -> Task:
-    """A task that ran for a second."""
+    """Returns a task of the service that failed after running for a second."""
     status = TaskStatus(
         state=TaskState.FAILED,
         err=err,
@@ -103,13 +105,13 @@ def failed(of: Service, *, age_s: float, err: str = "task: non-zero exit (3)", o
 
 
 def crashing(of: Service, **failure: Any) -> list[Stored]:
-    """The service with two failed tasks, and a third that waits for the restart delay."""
+    """Returns the service, two failed tasks of it, and a third task that waits for the restart delay."""
     waiting = task(of, TaskStatus(state=TaskState.READY), age_s=2, restarts=2)
     return [of, failed(of, age_s=20, **failure), failed(of, age_s=10, **failure), waiting]
 
 
 def volume(on: str, **fields: Any) -> Volume:
-    """The volume ``data`` of the service ``db``."""
+    """Returns the volume ``data`` of the service ``db``, on the node ``on``."""
     return Volume(
         id=volume_id(on, "data"),
         created_at=ago(30 * DAY_S),
@@ -124,7 +126,9 @@ def volume(on: str, **fields: Any) -> Volume:
 
 
 def view_of(*objects: Stored) -> View:
-    """Has the objects, and the nodes h1 to h3 unless they are among them."""
+    """Returns a view of a store with these objects, and with a default cluster and nodes h1 to h3 unless the
+    objects replace them.
+    """
     view = LiveView()
     for each in {(type(o), o.id): o for o in (Cluster(id="c"), *map(node, ("h1", "h2", "h3")), *objects)}.values():
         view.tables[type(each).__name__.lower()].put(each)
@@ -144,5 +148,5 @@ def status_of(*objects: Stored, **facts: Any) -> SwarmStatus:
 
 
 def titles(status: SwarmStatus) -> dict[str, tuple[str, ...]]:
-    """The title of each problem, with the services that it affects."""
+    """Returns the services that each problem affects, by the problem's title."""
     return {each.title: each.affected for each in status.problems}

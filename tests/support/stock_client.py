@@ -1,4 +1,6 @@
-"""Has tests run a stock client that knows the options they use."""
+"""Provides releases of Docker's own client for tests, above all one that is new enough for the options they
+use.
+"""
 
 import os
 import re
@@ -18,7 +20,7 @@ OLDEST = 28
 
 
 def major_version(program: str | Path = "docker") -> int:
-    """The release of a client, by default the one on PATH; 0 if it does not say."""
+    """Returns the major version of a Docker client, by default the client on PATH, or 0 if it prints none."""
     shown = subprocess.run([program, "--version"], capture_output=True, text=True, check=False).stdout
     found = re.search(r"version (\d+)\.", shown)
     return int(found[1]) if found else 0

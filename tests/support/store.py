@@ -7,9 +7,10 @@ from pyswarm.manager.consensus.state import Store
 
 
 class LocalProposer:
-    """Applies each proposal with the next index.
+    """A stand-in for Raft that applies each proposal to the stores with the next index.
 
-    While ``fail`` is set, it is raised instead. While ``gate`` is set, proposals wait until the test releases it.
+    If ``fail`` holds an exception, that is raised instead. If ``gate`` holds an event, proposals wait until the
+    test sets it.
     """
 
     def __init__(self, *stores: Store) -> None:
@@ -20,7 +21,9 @@ class LocalProposer:
         self.gate: asyncio.Event | None = None
 
     async def propose(self, command: bytes) -> bytes:
-        """Does the same as ``RaftNode.propose``."""
+        """Applies a command to all stores, and returns the first store's result, in place of
+        ``RaftNode.propose``.
+        """
         if self.gate is not None:
             await self.gate.wait()
         await asyncio.sleep(0)

@@ -81,7 +81,7 @@ class Swarm:
             self._leader.spawn(loop.run(), loop.name)
 
     def others(self) -> list[FakeAgents | Auditor]:
-        """Runs what does not depend on who leads."""
+        """Returns the loops that run whoever leads: the fake agents and the auditor."""
         return [self.agents, self.auditor]
 
     def loops(self) -> list[StoreLoop]:
@@ -107,7 +107,9 @@ class Swarm:
         return service
 
     async def update(self, service: Service, **changes: object) -> None:
-        """Does the same as ``service update``."""
+        """Replaces a service's spec in the store with one built from ``changes``, as ``service update`` does. A
+        job starts its next run.
+        """
         spec = service_spec(service.spec.name, **changes)  # type: ignore[arg-type]
 
         def build(tx: Transaction) -> None:

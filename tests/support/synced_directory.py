@@ -17,7 +17,9 @@ from support.mounted_project import files
 
 
 class SyncedDirectory:
-    """``local`` and ``volume`` begin with the same files. Needs root."""
+    """A local directory and a volume, between which edits are sent as ``compose up`` does. ``local`` and
+    ``volume`` begin with the same files. Needs root.
+    """
 
     def __init__(self, top: Path, contents: dict[str, str]) -> None:
         self.local, self.volume, self._received = top / "local", top / "volume", top / "received"
@@ -37,7 +39,7 @@ class SyncedDirectory:
         return self.baseline
 
     def plan(self, *, resend: bool = False) -> rules.EditDecision:
-        """Decides, and stores the baseline."""
+        """Returns the decision on which local edits to send to the volume, and stores the decision's baseline."""
         local = scan(self._directory).entries
         if self.baseline.data or (not resend and rules.is_unchanged(self.baseline, local, self.epoch)):
             return rules.EditDecision(self.baseline)
@@ -47,7 +49,9 @@ class SyncedDirectory:
         return decision
 
     def send(self, decision: rules.EditDecision) -> bool:
-        """Whether the files were written. The baseline does not learn of it."""
+        """Sends the decision's files to the volume, and returns whether they were written. The baseline is not
+        updated.
+        """
         found = scan(self._directory).found
         expected = packed(Expected(decision.expected, decision.sent))
         return self.receive(
@@ -55,7 +59,9 @@ class SyncedDirectory:
         )
 
     def receive(self, archive: bytes) -> bool:
-        """What the node does with an archive."""
+        """Unpacks an archive of changes and writes it into the volume, as the node does. Returns whether the files
+        were written.
+        """
 
         async def pieces() -> AsyncIterator[bytes]:
             yield archive
@@ -66,7 +72,7 @@ class SyncedDirectory:
         return asyncio.run(write(Files(self.volume), self._received))
 
     def up(self, contents: dict[str, str], *, resend: bool = False) -> rules.EditDecision:
-        """Writes these files on the client, and does all steps."""
+        """Writes these files into the local directory, sends the edits to the volume, and returns the decision."""
         files(self.local, contents)
         decision = self.plan(resend=resend)
         if decision.sent:
@@ -75,7 +81,7 @@ class SyncedDirectory:
         return decision
 
     def held(self) -> dict[str, str]:
-        """The volume's regular files."""
+        """Returns the text of each regular file in the volume, by its relative path."""
         found = (path for path in self.volume.rglob("*") if path.is_file() and not path.is_symlink())
         return {str(path.relative_to(self.volume)): path.read_text() for path in found}
 

@@ -19,7 +19,9 @@ NAME = "app_data"
 
 
 class User:
-    """``starts`` has the host and the data of each task that has started."""
+    """Runs commands on a simulated swarm for a project whose volumes have a synchronous standby. ``starts``
+    records the host and the data of each task that has started.
+    """
 
     world: World
 
@@ -48,7 +50,9 @@ class User:
         self.world.write_project({"db": db | (service or {})}, labelled)
 
     def up(self, service: dict[str, Any] | None = None, **volumes: dict[str, str]) -> None:
-        """Afterwards the volume ``data`` has the write 1, and standbys are current."""
+        """Deploys the project, waits for its standbys to become current, and makes the write 1 to the volume
+        ``data``.
+        """
         self.write_project(service, **(volumes or {"data": SYNC}))
         self.run("compose up -d")
         self.world.wait(20)
@@ -78,7 +82,7 @@ class User:
         return self.world.host(state.roles.standby_id)
 
     def copies(self) -> set[str]:
-        """The names of the hosts that have DRBD's metadata."""
+        """Returns the names of the hosts that have DRBD's metadata."""
         return {each.host.name for each in self.world.drbd.resources.values() if each.copy.metadata_generation}
 
     def cut_off(self, host: Host, seconds: float) -> None:
@@ -97,7 +101,7 @@ class User:
         self.world.run(self.world.store.update(lambda tx: tx.update(changed)))
 
     def problem(self) -> dict[str, Any]:
-        """What ``status`` says about the standby of ``data``; empty if nothing."""
+        """Returns the problem that ``status`` reports for the standby of ``data``, or an empty dictionary."""
         self.world.wait(3)
         status = json.JSONDecoder().raw_decode(self.world.pyswarm("status", "--format", "json").output)[0]
         return next((p for p in status["Problems"] if p["ID"] == f"volume/{self.volume().id}/standby"), {})

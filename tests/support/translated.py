@@ -12,13 +12,17 @@ from pyswarm.manager.control.validate.specs import check_network, check_service
 
 
 def project_of(text: str, *services: str, **environment: str) -> Project:
-    """The project ``app``, from a ``compose.yaml`` that is written into the current directory."""
+    """Writes the text to ``compose.yaml`` in the current directory, and returns it loaded as the project
+    ``app``.
+    """
     Path("compose.yaml").write_text(text)
     return load_project(ProjectOptions(files=("compose.yaml",), name="app", services=services), environment)
 
 
 def translated(text: str, **environment: str) -> Translation:
-    """The project's translation. Raises InvalidArgument if a manager would refuse a part of it."""
+    """Returns a Compose file's translation for a swarm. Raises InvalidArgument if a manager would refuse a part of
+    it.
+    """
     translation = translate(project_of(text, **environment))
     for network in translation.stack.networks:
         check_network(network_spec(network))
@@ -28,7 +32,7 @@ def translated(text: str, **environment: str) -> Translation:
 
 
 def specs_of(translation: Translation) -> dict[str, ServiceSpec]:
-    """The services by their names in the swarm."""
+    """Returns the specs of the translated services, by their names in the swarm."""
     return {spec["Name"]: service_spec(_with_ids(spec)) for spec in translation.stack.services}
 
 

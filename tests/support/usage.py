@@ -48,7 +48,9 @@ def write(path: Path, text: str) -> None:
 
 
 def values(text: str, **labels: str) -> dict[str, float]:
-    """The samples that have these labels, by their names without ``pyswarm_``."""
+    """Parses Prometheus metrics, and returns the values of the samples that have these labels, by their names
+    without ``pyswarm_``.
+    """
     return {
         sample.name.removeprefix("pyswarm_"): sample.value
         for family in text_string_to_metric_families(text)

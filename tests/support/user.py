@@ -8,7 +8,9 @@ from support.swarm import Swarm, service_spec
 
 
 class User:
-    """Does what a user does, through the leader's actions."""
+    """Creates, updates, rolls back and inspects services on a swarm in memory, through the leader's
+    `ServiceChanges`.
+    """
 
     def __init__(self, swarm: Swarm) -> None:
         self.swarm = swarm

@@ -17,7 +17,9 @@ from support.managers import TestCluster, running_cluster
 
 
 class UserApi:
-    """``rig`` has the gateway, whose manager is the first of ``cluster``."""
+    """Creates users and their API clients for a gateway that serves users over TLS on ``port``. ``rig`` has the
+    gateway, whose manager is the first of ``cluster``.
+    """
 
     def __init__(self, rig: Rig, cluster: TestCluster, port: int, folder: Path) -> None:
         self.rig, self.cluster, self.port = rig, cluster, port
@@ -35,7 +37,7 @@ class UserApi:
         return folder
 
     def client(self, folder: Path) -> APIClient:
-        """docker-py with the certificate of a user. Its calls block."""
+        """Returns a docker-py client with the user's certificate in ``folder``. Its calls block."""
         client = APIClient(f"https://127.0.0.1:{self.port}", version="1.41", tls=tls_of(folder))
         # Where REQUESTS_CA_BUNDLE is set, it would take precedence over the user's files.
         client.trust_env = False
@@ -43,14 +45,16 @@ class UserApi:
 
 
 def tls_of(folder: Path) -> Any:
-    """The certificate in a folder, as docker-py wants it."""
+    """Returns docker-py's TLS configuration for the certificate in a folder."""
     files = (str(folder / "cert.pem"), str(folder / "key.pem"))
     return TLSConfig(client_cert=files, ca_cert=str(folder / "ca.pem"), verify=True)
 
 
 @asynccontextmanager
 async def serving_users(folder: Path) -> AsyncIterator[UserApi]:
-    """Everything runs in this process, but for the engine, which is a fake."""
+    """Yields a real manager and gateway in this process, which serve users over TLS on loopback. The engine and
+    the daemon are fakes.
+    """
     async with running_cluster() as cluster, running_gateway(folder) as rig:
         rig.node.become("manager")
         rig.node.control = cluster.client()

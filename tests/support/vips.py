@@ -42,7 +42,9 @@ class Container:
 
     @contextlib.contextmanager
     def server(self, addr: str, kind: socket.SocketKind = socket.SOCK_STREAM, port: int = 80) -> Iterator[None]:
-        """Answers with its own address."""
+        """Runs a TCP or UDP server at ``addr`` in the container during the block. It answers each client with that
+        address.
+        """
         with entered(self.netns):
             sock = socket.socket(socket.AF_INET, kind)
         sock.settimeout(0.1)
@@ -72,7 +74,7 @@ class Container:
             sock.close()
 
     def start(self, *argv: str) -> subprocess.Popen[bytes]:
-        """A command inside."""
+        """Starts a command in the container's network namespace, and returns its process."""
         return subprocess.Popen(["nsenter", f"--net={self.netns}", *argv], stdout=subprocess.DEVNULL)
 
     def connect(self, addr: str, port: int = 80) -> str:
@@ -86,13 +88,17 @@ class Container:
 
 
 def bring(namespace: Namespace, want: VipTable, have: VipTable | None) -> None:
-    """Loads a table, and closes its sockets."""
+    """Loads the table of virtual IPs ``want`` into a namespace that has the table ``have``, and closes the sockets
+    used for that.
+    """
     with ExitStack() as closing:
         namespace.bring(want, have, VipMessages(), closing)
 
 
 async def started(container: Container, *addrs: str, collectors: CollectorRegistry | None = None) -> VipService:
-    """Returns a service that has loaded the container's table."""
+    """Starts and returns a `VipService` that has loaded the container's table, with ``addrs`` behind the virtual
+    IP.
+    """
     service = VipService(collectors, lambda _client: None)
     service.start()
     service.set_client("t1", ADDRS, ["app"], container.pid)
@@ -101,7 +107,9 @@ async def started(container: Container, *addrs: str, collectors: CollectorRegist
 
 
 def state(*addrs: str, ending: tuple[str, ...] = ADDRS) -> OverlayState:
-    """``addrs`` are ready tasks; those in ``ending`` that are not still run."""
+    """Returns an overlay state with one service behind ``VIP``. ``addrs`` are its ready tasks, and the other
+    addresses in ``ending`` are tasks that still run but are not ready.
+    """
     endpoints = {
         ("app", addr): EndpointEntry(addr, "app", addr, "", "node", "s", "web", 1, addr in addrs)
         for addr in {*addrs, *ending}

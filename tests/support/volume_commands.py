@@ -15,12 +15,12 @@ _COMMAND_TIMEOUT_S = 600.0
 
 
 def pyswarm(cluster: Cluster, *argv: str) -> str:
-    """Returns the output of a command that succeeds."""
+    """Runs a ``pyswarm`` command that must succeed, and returns its output."""
     return cluster.lab.sh(cluster.ask, "pyswarm", *argv, timeout_s=_COMMAND_TIMEOUT_S).stdout.strip()
 
 
 def refused(cluster: Cluster, *argv: str) -> str:
-    """Returns the error of a command that fails."""
+    """Runs a ``pyswarm`` command that must exit with 1, and returns its error output."""
     done = cluster.lab.sh(cluster.ask, "pyswarm", *argv, check=False)
     assert done.returncode == 1, done
     return done.stderr

@@ -20,7 +20,9 @@ def set_default_acl(directory: Path) -> None:
 
 
 def fill(directory: Path) -> Path:
-    """Creates the files, as root."""
+    """Fills a directory with what a copy must preserve, such as owners, links, ACLs, extended attributes and a
+    sparse file, and returns the directory. Needs root.
+    """
     (directory / "base" / "empty").mkdir(parents=True)
     table = directory / "base" / "table"
     table.write_bytes(os.urandom(300_000))
@@ -47,7 +49,9 @@ def fill(directory: Path) -> Path:
 
 
 def described(directory: Path) -> dict[str, tuple[object, ...]]:
-    """The content and the attributes of a directory and of all below it."""
+    """Returns the content, as a digest, and the attributes of a directory and of everything below it, by relative
+    path.
+    """
     found = {}
     for path in (directory, *directory.rglob("*")):
         status = path.lstat()
@@ -62,5 +66,5 @@ def described(directory: Path) -> dict[str, tuple[object, ...]]:
 
 
 def has_holes(directory: Path) -> bool:
-    """Whether the sparse file still takes little room."""
+    """Returns whether the sparse file that ``fill`` creates still takes little disk space."""
     return (directory / "sparse").stat().st_blocks * 512 < HOLE_BYTES / 4

@@ -31,7 +31,7 @@ class WholeManager:
         self._hosts = 1
 
     async def join(self, role: str) -> TLSIdentity:
-        """The certificate of a host that joins."""
+        """Joins a new node with this role to the swarm, and returns its TLS identity."""
         self._hosts += 1
         joined = await join_client.join_cluster(
             [self.addr],
@@ -46,8 +46,9 @@ class WholeManager:
 
 @asynccontextmanager
 async def whole_manager(folder: Path, **options: Any) -> AsyncIterator[WholeManager]:
-    """The manager leads once this returns. The address of its etcd is one at which nobody listens. ``options`` are
-    those of ``running_manager``."""
+    """Founds a swarm with one whole manager in this process, and yields the manager once it leads. Nothing listens
+    at the address of its etcd. ``options`` are those of ``running_manager``.
+    """
     addr = f"127.0.0.1:{free_port('127.0.0.1')}"
     _, identity, bootstrap = new_cluster(
         "127.0.0.1",

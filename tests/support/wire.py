@@ -19,7 +19,9 @@ def socket_in(namespace: str, kind: int = socket.SOCK_DGRAM, family: int = socke
 
 @contextmanager
 def sent_frames(namespaces: Iterable[str]) -> Iterator[list[bytes]]:
-    """Afterwards, the result has the frames that have left ``eth0`` of these hosts."""
+    """Captures the frames that leave ``eth0`` in these namespaces during the block. The yielded list is filled
+    when the block ends.
+    """
     frames: list[bytes] = []
     with ExitStack() as stack:
         taps = [stack.enter_context(socket_in(name, socket.SOCK_RAW, socket.AF_PACKET)) for name in namespaces]

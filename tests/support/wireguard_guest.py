@@ -34,7 +34,9 @@ class Host:
         return NodeEntry(name, name, f"192.168.7.{self.number}", self.number, wireguard_key=self.keys.newest)
 
     def follow(self, *hosts: "Host") -> bool:
-        """Runs a pass for a swarm of these hosts. Returns whether the device had to be made."""
+        """Reconciles this host's WireGuard device for a swarm of these hosts. Returns whether the device had to be
+        created.
+        """
         own, nodes = self.entry(), {host.entry().node_id: host.entry() for host in hosts}
         with entered(self.netns):
             self.reconciler.ensure_namespace()
@@ -42,7 +44,7 @@ class Host:
             return self.reconciler.run(want, self.keys, 1420, time.time()).device_made
 
     def make_vxlan(self, other: "Host") -> None:
-        """Makes the device, with the entries for ``other``."""
+        """Creates the encrypted VXLAN device, with forwarding and neighbour entries for ``other``."""
         params = Encrypted().params(4097, Underlay("", 0, 1500))
         with entered(self.netns), netlink(Kernel) as kernel:
             kernel.apply([CreateVxlan("pswv4097", params, 1370, "", self.mac), SetLink("pswv4097", up=True)])
@@ -59,7 +61,9 @@ class Host:
 
 
 def main() -> None:
-    """Prints a line for each step that has passed."""
+    """Tests the kernel's WireGuard between two hosts: traffic, a restart, key rotation, many peers and removal.
+    Prints a line for each step that has passed.
+    """
     assert why_unavailable() == ""
     other = subprocess.Popen(["unshare", "-n", "sh", "-c", "echo; exec sleep 999"], stdout=subprocess.PIPE)
     assert other.stdout is not None

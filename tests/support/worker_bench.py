@@ -40,7 +40,9 @@ SWARM_SOCKET = "/run/swarm.sock"
 
 
 class WorkerBench:
-    """A worker whose engine is watched, but without a session. Time passes only when a test says so."""
+    """An agent's task worker and engine monitor on a fake engine, without a session with a leader. Time passes
+    only when a test says so.
+    """
 
     def __init__(
         self, folder: Path, engine: FakeEngine, overlay: RememberingOverlay, folders: FakeFolders

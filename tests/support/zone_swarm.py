@@ -31,13 +31,13 @@ from support.virtual_clock import VirtualClock
 
 
 def zone_objects(server: str) -> tuple[Secret, Zone]:
-    """The tests' zone at an RFC 2136 server."""
+    """Returns the TSIG key's secret and the tests' zone, which is at this RFC 2136 server."""
     secret = Secret(id="key1", spec=SecretSpec(name="key", data=KEY.encode()))
     return secret, Zone(id=ZONE, name=ZONE, spec=ZoneSpec("rfc2136", secret.id, server))
 
 
 def host(number: int) -> Node:
-    """A ready host with the address 192.0.2.NUMBER."""
+    """Returns a ready node with the public address 192.0.2.NUMBER."""
     return Node(
         id=f"h{number}",
         spec=NodeSpec(labels={"pyswarm.public-addr": f"192.0.2.{number}"}),
@@ -47,7 +47,9 @@ def host(number: int) -> Node:
 
 
 class ZoneSwarm:
-    """Has the hosts h1 to h3. With ``loses_answers``, changes are made and then reported as failed."""
+    """A store with the leader's loop for DNS zones, in virtual time, and a DNS provider in memory. With
+    ``loses_answers``, the provider makes changes and then reports a failure.
+    """
 
     def __init__(self) -> None:
         self.clock = VirtualClock()
@@ -79,7 +81,7 @@ class ZoneSwarm:
             del self.records[name, kind]
 
     def hosts(self, name: str) -> list[int]:
-        """The last number of each of the name's addresses."""
+        """Returns the numbers of the hosts in the name's A records, sorted: the last part of each address."""
         found = self.records.get((name, "A"))
         return sorted(int(addr.rpartition(".")[2]) for addr in found.values) if found else []
 

@@ -12,7 +12,9 @@ from support.outside import Outside
 
 @contextmanager
 def zone_at_bind(cluster: Cluster, directory: Path) -> Iterator[Bind]:
-    """BIND runs on the lab's switch, where it outlives every host."""
+    """Runs BIND and lets the swarm manage its zone during the block, and yields the server. BIND runs on the lab's
+    switch, where it outlives every host.
+    """
     lab = cluster.lab
     with bind(directory / "bind", Outside(lab).addr, lab.netns("sw")) as server:
         (directory / "key").write_text(KEY)

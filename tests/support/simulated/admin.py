@@ -25,30 +25,34 @@ from support.simulated.world import World
 DIFFERENT_MOMENTS = "different moments"
 #: Begins the remedy for an unused volume that is in the way.
 _SAVE = "save"
-#: Likewise for a directory that the swarm does not know, as after its own restore.
+#: Begins the remedy for a directory that the swarm does not know, as after the swarm's own restore.
 _RENAME = "rename it there"
 
 
 def suggested_in(text: str) -> list[list[str]]:
-    """The arguments of the commands in a message."""
+    """Returns the arguments of each quoted ``pyswarm`` command in a message."""
     return [command.split() for command in re.findall(r"'pyswarm ([^']*)'", text)]
 
 
 def problems_in(plan: str) -> list[tuple[str, str]]:
-    """The cause and the remedy of each problem in the output of ``node failover``."""
+    """Returns the cause and the remedy of each problem in the output of ``node failover``."""
     pattern = r"(?:cannot continue|with fewer tasks|cannot be moved): ((?:\([^)]*\)|[^;\n])*); ([^;\n]*)"
     return [(cause, remedy.removesuffix(".")) for cause, remedy in re.findall(pattern, plan)]
 
 
 class Admin:
-    """Methods return whether their command has succeeded. ``log`` gets each command with its output."""
+    """Runs an admin's commands on the simulated swarm, and tells the model which data each command allows tasks to
+    find.
+
+    The methods that run one command return whether it has succeeded. ``log`` gets each command with its output.
+    """
 
     def __init__(self, world: World, model: Model, log: list[str]) -> None:
         self._world, self._model, self._log = world, model, log
         #: The origins of the snapshots of data that a restore has replaced since.
         self._superseded: set[str] = set()
         self._swarm_backup = b""
-        #: Of the last command.
+        #: The output of the last command.
         self.output = ""
         #: What tasks could find when the swarm was backed up.
         self._expected_then: dict[str, set[Data]] = {}
@@ -59,7 +63,9 @@ class Admin:
         return is_ok
 
     def volumes(self) -> list[Volume]:
-        """Those that a task has mounted, without the copies that were set aside."""
+        """Returns the stored volumes whose names a task has mounted, which leaves out the copies that were set
+        aside.
+        """
         found = (v for v in self._world.store.view.volumes.values() if v.spec.name in self._model.keys)
         return sorted(found, key=lambda volume: (volume.spec.name, volume.created_at))
 
@@ -86,7 +92,9 @@ class Admin:
         return self.run("volume", "restore", backup.original_id, on_host(host, name) if is_path(name) else name)
 
     def replace(self, backup: Backup, volume: Volume) -> bool:
-        """Once this has succeeded, the replaced data is wrong."""
+        """Runs ``volume restore --replace``, and returns whether it succeeded. After a success, the model no
+        longer accepts the replaced data.
+        """
         name, data = volume.spec.name, self._ask_for(backup)
         expected = self._model.expected_in(name)
         before, is_alone = expected.current, sum(each.spec.name == name for each in self.volumes()) == 1
@@ -99,7 +107,9 @@ class Admin:
         return is_ok
 
     def roll_back(self, target: Deployment, *, with_data: bool) -> bool:
-        """Only ``--data`` asks for older data. Once that has succeeded, the replaced data is wrong."""
+        """Runs ``compose rollback`` to a deployment, and returns whether it succeeded. Only ``with_data`` lets
+        tasks find older data, and after its success the model no longer accepts the replaced data.
+        """
         argv = ("compose", "-p", target.spec.name, "rollback", str(target.number))
         if not with_data:
             return self.run(*argv)
@@ -116,7 +126,9 @@ class Admin:
         return is_ok
 
     def restore_unsent(self, refs: list[str]) -> bool:
-        """Once this has succeeded, the replaced data is wrong."""
+        """Runs ``volume restore-unsent`` for these volumes, and returns whether it succeeded. Once the data is
+        replaced, the model no longer accepts the former data.
+        """
         asked = {}
         for ref in refs:
             where, name = split_ref(ref)
@@ -137,7 +149,9 @@ class Admin:
             return self.run("volume", "failover", "--force", self.ref(volume))
 
     def adopt(self, ref: str, *slot: str) -> bool:
-        """Once a slot has adopted a volume, the backups of its former one are wrong."""
+        """Runs ``volume adopt``, and returns whether it succeeded. Once a slot has adopted a volume, the backups
+        of its former volume count as outdated.
+        """
         where, name = split_ref(ref)
         if (directory := self._world.host(where).volumes.get(name)) is not None:
             self._model.expected_in(name).asked.add(directory.data)
@@ -164,7 +178,9 @@ class Admin:
 
     @contextmanager
     def _recovering(self) -> Iterator[None]:
-        """The volumes that a command replaces are of one moment, unless it says otherwise."""
+        """Wraps a recovery command, and checks afterwards that the volumes it replaced have data of one moment,
+        unless its output says otherwise.
+        """
         self._model.accept_disks()
         before = self.volumes()
         yield
@@ -172,7 +188,9 @@ class Admin:
             self._model.check_moments({v.spec.name for v in before if v.id not in self._world.store.view.volumes})
 
     def retire(self, host: Host) -> None:
-        """As the guide says. Unless a command refuses, the host's disk has nothing that the swarm lists."""
+        """Drains a host with its data, switches it off and removes its node, as the guide says. Records a
+        violation if no command refuses and a listed backup is lost with the host's disk.
+        """
         if not self.run("node", "update", "--availability", "drain", "--move-data", "-q", host.node_id):
             return
         self._world.run(self._world.lose(host))
@@ -185,7 +203,9 @@ class Admin:
                 self._model.violations.append(f"the backups {lost} have gone with {host.name}")
 
     def _ask_for_newest_backups(self) -> None:
-        """Of each volume, among those within reach, or else its part of the newest set."""
+        """Tells the model that tasks may find each volume's newest backup on the hosts that are up, or its part of
+        the newest backup set.
+        """
         self._ask_for_newest_sets()
         for key, expected in self._model.expected.items():
             own = self._usable_backups(key)
@@ -205,7 +225,9 @@ class Admin:
             self._ask_for(backup)
 
     def _usable_backups(self, key: str) -> list[Data]:
-        """A snapshot that no manager has heard of is no backup, as any worker could have made it."""
+        """Returns the data of the volume's backups that are not outdated and are on hosts that are up. A snapshot
+        that no manager has heard of is no backup, as any worker could have made it.
+        """
         unreported = (ids for host in self._world.hosts for ids in host.unreported.values())
         unusable = self._superseded.union(origin_of(each) for ids in unreported for each in ids)
         found = (data for each, data in self._snapshots(only_up=True).items() if origin_of(each) not in unusable)
@@ -217,14 +239,18 @@ class Admin:
             return self.run("volume", "rm", *options, self.ref(volume))
 
     def remove_project(self) -> bool:
-        """``down -v`` names all volumes of the project, also the copies that were set aside."""
+        """Runs ``compose down -v``, and returns whether it succeeded. The model lets it delete all the project's
+        volumes, also the copies that were set aside.
+        """
         named = [directory.data for host in self._world.hosts for directory in host.volumes.values()]
         with self._removing(named, {name for name in self._model.keys if not is_path(name)}):
             return self.run("compose", "down", "-v")
 
     @contextmanager
     def _removing(self, named: list[Data], names: set[str]) -> Iterator[None]:
-        """A volume is given up unless it is listed as before."""
+        """Wraps a command that removes volumes, and lets it delete the ``named`` data. The model treats the
+        volumes in ``names`` as given up, unless they are still listed as before afterwards.
+        """
         model = self._model
         was_given_up = {name: model.expected_in(name).is_given_up for name in names}
         before = {name: self._listed(name) for name in names}
@@ -245,7 +271,9 @@ class Admin:
         self._expected_then = {key: {each.current, *each.asked} for key, each in known.items()}
 
     def restore_swarm(self) -> None:
-        """Asks for the volumes that the swarm had then, with whatever has been written to them since."""
+        """Restores the swarm from its last backup. Tasks may then find the volumes that the swarm had at that
+        time, with whatever has been written to them since.
+        """
         copies = [directory.data for host in self._world.hosts for directory in host.volumes.values()]
         for key, expected in self._model.expected.items():
             expected.is_given_up |= key not in self._expected_then
@@ -265,7 +293,7 @@ class Admin:
                     self._rename(cause.split()[0])
 
     def _rename(self, ref: str) -> None:
-        """As ``mv`` on that host."""
+        """Renames the path ``HOST:PATH`` to ``PATH.old``, as ``mv`` on that host would."""
         hostname, path = split_ref(ref)
         volumes = self._world.host(hostname).volumes
         self._log.append(f"$ ssh {hostname} mv {path} {path}.old")
@@ -291,7 +319,9 @@ class Admin:
         return self.run(*argv)
 
     def _free_name(self, hostname: str, volume: Volume) -> bool:
-        """An agent names the volume that keeps it from taking another one of that name."""
+        """Backs up and removes the volume of the same name on ``hostname``, if the last command failed because
+        that volume exists. Returns whether it did so.
+        """
         ref = on_host(hostname, volume.spec.name)
         is_taken = "exists already" in self.output
         return is_taken and self.run("volume", "backup", ref) and self.run("volume", "rm", ref)
@@ -304,7 +334,9 @@ class Admin:
         return self.follow(suggested_in(remedy)[-1])
 
     def _named(self, ref: str) -> Volume:
-        """``HOST`` stands for any."""
+        """Returns the stored volume that a suggested command refers to. If no node matches, as with the
+        placeholder ``HOST``, returns any volume of that name.
+        """
         where, name = split_ref(ref)
         node_ids = {where, *(host.node_id for host in self._world.hosts if host.name == where)}
         found = [v for v in self._world.store.view.volumes.values() if v.spec.name == name]

@@ -37,7 +37,9 @@ DOWN_AFTER_S = 5.0
 
 
 class Application(Protocol):
-    """What runs in the containers."""
+    """The interface of the simulated application in the containers, which is told when a container starts and
+    stops.
+    """
 
     def started(self, host: Host, container: Container) -> None: ...
     def stopping(self, host: Host, container: Container) -> None: ...
@@ -118,7 +120,9 @@ class Network(QueryBroker):
         return status
 
     async def use_store(self, repository: Repository, request: StoreRequest, body: bytes) -> bytes:
-        """Stands for ``RepositoryRelay.send``."""
+        """Answers a request to a backup store from a simulated host's disk, in place of
+        ``RepositoryRelay.send``.
+        """
         await self._clock.sleep(self._rng.uniform(0, 0.01))
         host = self.reach(repository.node_id)
         snapshots = host.repositories.get(repository.directory)
@@ -140,7 +144,11 @@ class Network(QueryBroker):
 
 
 class Agents(StoreLoop):
-    """Also stands for the dispatcher's heartbeats. ``wake_in(0)`` tells it that a host has changed."""
+    """Runs the store's tasks on the simulated hosts, and reports their states. Also marks nodes as ready or down,
+    as the dispatcher does from heartbeats.
+
+    ``wake_in(0)`` tells it that a host has changed.
+    """
 
     name = "agents"
 
@@ -156,10 +164,10 @@ class Agents(StoreLoop):
             await super().run()
 
     async def begin(self, view: View) -> None:
-        """The hosts have all state."""
+        """Does nothing, as the hosts hold all state."""
 
     def handle(self, event: Event) -> None:
-        """Each tick looks at everything."""
+        """Ignores the event, as each tick checks everything."""
 
     async def tick(self) -> None:
         up = {host.node_id: host for host in self._hosts if host.is_up and host.node_id in self.store.view.nodes}
@@ -228,7 +236,7 @@ class Agents(StoreLoop):
 
 
 def _remove(host: Host, task_id: str) -> None:
-    """A volume of its image that was never written to goes with a container."""
+    """Removes a task's container, together with the volumes of its image that were never written to."""
     if (container := host.containers.pop(task_id, None)) is not None:
         for path in added_volumes(container.task.spec).keys() - container.written.keys():
             host.volumes.pop(new_name(container.task, path), None)

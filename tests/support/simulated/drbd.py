@@ -38,7 +38,9 @@ STEP_S, IDLE_S, RESYNC_STEPS = 0.1, 1.0, 30
 
 @dataclass
 class Resource:
-    """A host's part of a volume. ``error`` makes each step fail."""
+    """The simulated DRBD resource of one volume on one host. While ``error`` is set, the host reports that error
+    and takes no steps.
+    """
 
     host: Host
     name: str
@@ -56,8 +58,11 @@ class Resource:
 
 
 class DrbdNetwork(Network):
-    """Also runs the hosts' loops for their resources. ``without_daemon`` has the names of hosts that are not
-    ``is_up``, but whose kernel goes on replicating."""
+    """Carries the leader's queries to the hosts, and also simulates their DRBD resources and their agents' steps
+    for them.
+
+    ``without_daemon`` has the names of hosts that are not ``is_up``, but whose kernel goes on replicating.
+    """
 
     leader: SynchronousLoop
 
@@ -93,7 +98,7 @@ class DrbdNetwork(Network):
         return found[-1] if found else None
 
     def reboot(self, host: Host) -> None:
-        """The host's kernel and daemon forget everything."""
+        """Simulates a reboot: the host loses its containers and orders, and its DRBD resources go down."""
         for each in (each for each in self.resources.values() if each.host is host):
             each.order = None
             _down(each)
@@ -255,7 +260,7 @@ def _take_locally(step: DrbdStep, each: Resource, order: SyncOrder) -> None:
 
 
 class DrbdAgents(Agents):
-    """Their tasks wait until they may use their synchronous volumes."""
+    """Simulated agents whose tasks wait until they may use their synchronous volumes."""
 
     def __init__(
         self, store: Store, clock: Clock, hosts: list[Host], application: Application, drbd: DrbdNetwork

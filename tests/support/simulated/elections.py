@@ -23,7 +23,9 @@ class Fate(enum.Enum):
 
 
 class Election:
-    """Hits the call at the position ``number`` of ``calls``, and leaves the swarm without a leader for a time."""
+    """Interrupts the client's call at position ``number`` of ``calls`` with an election, and leaves the swarm
+    without a leader for ``duration_s``.
+    """
 
     def __init__(self, world: World, number: int, fate: Fate, duration_s: float) -> None:
         self._world, self._number, self._fate, self._duration_s = world, number, fate, duration_s

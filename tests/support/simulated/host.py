@@ -23,7 +23,7 @@ _inodes = itertools.count(1)
 
 
 def origin_of(snapshot_id: str) -> str:
-    """What a simulated snapshot has in common with its copies."""
+    """Returns the part of a simulated snapshot's ID that the snapshot shares with its copies."""
     return snapshot_id[:32]
 
 
@@ -54,7 +54,7 @@ class Directory:
 
 @dataclass
 class Standby:
-    """A copy that was received. Its ``data`` is None before the first round."""
+    """A simulated host's standby copy of a volume. Its ``data`` is None before the first round of replication."""
 
     name: str
     labels: dict[str, str]
@@ -68,7 +68,9 @@ class Standby:
 
 @dataclass
 class Container:
-    """``task`` has the mounts of its image's volumes, too. ``written`` are those of them with data, by path."""
+    """A task's container on a simulated host. ``task`` also has the mounts of its image's volumes, and ``written``
+    names, by path, the image's volumes that have data.
+    """
 
     task: Task
     is_running: bool = False
@@ -76,8 +78,9 @@ class Container:
 
     @property
     def volumes(self) -> dict[str, str]:
-        """The names of its volumes by what the application keeps in them: the name, or for a volume of the image
-        the slot and the path."""
+        """The names of the mounted volumes, by the key under which the model tracks their data. The key is the
+        name, or ``SERVICE.SLOT:PATH`` for a volume of the image.
+        """
         task, of_image = self.task, added_volumes(self.task.spec)
         return {
             f"{task.service_name}.{task.slot}:{m.target}" if m.target in of_image else m.source: m.source
@@ -87,7 +90,10 @@ class Container:
 
 @dataclass
 class Host:
-    """``on_deleted`` is told of all data that the host deletes on an order, and whether it was a backup."""
+    """A simulated host: its volumes, standbys, backups and containers, and its answers to the leader's queries.
+
+    ``on_deleted`` is told of all data that the host deletes on an order, and whether it was a backup.
+    """
 
     name: str
     node_id: str
@@ -110,7 +116,7 @@ class Host:
     captured: dict[str, dict[str, Data]] = field(default_factory=dict)
     #: By the task's ID.
     containers: dict[str, Container] = field(default_factory=dict)
-    #: Of the nodes that it was before.
+    #: The proofs of the node identities that the host had before.
     proofs: list[Any] = field(default_factory=list)
     #: Where all its paths are.
     mount_point: str = "/srv"
@@ -123,17 +129,19 @@ class Host:
     inspection_s: float = 0.0
 
     def copies(self) -> Iterator[Data]:
-        """All data on its disk that a user can get to."""
+        """Yields all data on the host's disk that a user can get to: of volumes, standbys and backups."""
         yield from (directory.data for directory in self.volumes.values())
         yield from (standby.data for standby in self.standbys.values() if standby.data is not None)
         yield from self.backups().values()
 
     def backups(self) -> dict[str, Data]:
-        """By the IDs of their snapshots."""
+        """Returns the data of the backups in all the host's repositories, by snapshot ID."""
         return {snapshot_id: data for each in self.repositories.values() for snapshot_id, data in each.items()}
 
     def has(self, name: str) -> bool:
-        """An empty disk has a directory, too."""
+        """Returns whether the host has a volume or path of this name. The mount point of an empty disk counts
+        too.
+        """
         return name in self.volumes or self.is_mount_point(name)
 
     def directory(self, name: str) -> Directory:
@@ -145,7 +153,7 @@ class Host:
         return [container for container in self.containers.values() if name in container.volumes.values()]
 
     def remove_containers(self, name: str) -> None:
-        """Those that mount a volume."""
+        """Removes the containers that mount the volume ``name``."""
         for container in self.users(name):
             del self.containers[container.task.id]
 

@@ -45,7 +45,9 @@ from support.simulated.host import Data, Directory, Host, Standby, origin_of
 
 
 class Job:
-    """Has a method for each action. ``reach`` returns the host of a node, or raises Unavailable."""
+    """Carries out one job order on a simulated host, with a method for each action. ``reach`` returns the host of
+    a node, or raises Unavailable.
+    """
 
     def __init__(self, host: Host, order: JobOrder, reach: Callable[[str], Host]) -> None:
         self._host, self._order, self._reach = host, order, reach
@@ -140,7 +142,7 @@ class Job:
         self._host.directory(order.name).size_bytes = order.size_bytes
 
     def conversion_abort(self) -> None:
-        """The plain volume is as it was."""
+        """Does nothing, as a simulated conversion leaves the plain volume unchanged until the switch."""
 
     # --- standbys ---
 

@@ -27,13 +27,15 @@ _SETTLE_S = 65.0
 
 
 class Layouts:
-    """A disagreement becomes a violation of the model."""
+    """Gives simulated hosts symbolic links, disks and delays, and checks that commands do what their dry runs and
+    ``status`` predict. A disagreement is recorded as a violation in the model.
+    """
 
     def __init__(self, world: World, model: Model, admin: Admin, log: list[str]) -> None:
         self._world, self._model, self._admin, self._log = world, model, admin, log
 
     def draw(self, rng: random.Random, paths: Sequence[str]) -> None:
-        """Each worker may have a link at each path, or a disk, or both."""
+        """Randomly gives each worker a symbolic link at each path, or a disk, or both, or neither."""
         for host in self._world.hosts[1:]:
             for path in paths:
                 if rng.random() < 0.35:
@@ -43,7 +45,9 @@ class Layouts:
             self._log.append(f"{host.name} has the links {host.links} and the disks {sorted(host.disks)}")
 
     def change_link(self, host: Host, path: str, number: int) -> None:
-        """The data is behind the new link, on the same file system as before."""
+        """Makes the path a symbolic link to a new place, unless it is a mount point. The data is behind the new
+        link, on the same file system as before.
+        """
         if not host.is_mount_point(path):
             host.links[path] = f"/srv/moved{number}"
             self._log.append(f"{host.name}:{path} leads to {host.links[path]} now")
@@ -63,7 +67,9 @@ class Layouts:
             host.inspection_s = 0
 
     def remove_unused_links(self) -> None:
-        """A user does so once a move or a failover has refused a host for its link."""
+        """Removes the links at paths for which the swarm has no volume on that host, as a user does once a move or
+        a failover has refused a host for its link.
+        """
         view = self._world.store.view
         for host in self._world.hosts:
             host.links = {
@@ -126,7 +132,9 @@ class Layouts:
                 begun.append(op)
 
     def _check_restores(self, begun: Sequence[Operation]) -> None:
-        """The leader has begun only what the nodes then carry out, and nothing on a node that is silent."""
+        """Records a violation for each restore that has failed, or was begun on a host that does not answer in
+        time.
+        """
         silent = [host.name for host in self._world.hosts if host.inspection_s > QUERY_TIMEOUT_S]
         for op in begun:
             self._check(op.state is not OperationState.FAILED, f"a planned restore has failed: {op.error}")

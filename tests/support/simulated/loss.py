@@ -30,7 +30,9 @@ _CONSISTENT = "--consistent"
 
 
 class Promise(NamedTuple):
-    """A row of the dry run. ``losses_s`` is by the volume's name."""
+    """What the dry run of ``node failover`` predicts for one service: its outcome, the seconds of writes that each
+    volume loses, and the caches that start empty.
+    """
 
     outcome: str
     losses_s: dict[str, int]
@@ -38,7 +40,7 @@ class Promise(NamedTuple):
 
 
 def promises_in(output: str) -> dict[str, Promise]:
-    """By the service's name."""
+    """Parses the output of ``node failover``, and returns the prediction for each service by its name."""
     found = {}
     for name, text in re.findall(rf"^({PROJECT}_\w+)  +(.*)$", output, re.MULTILINE):
         outcome = next((each for each in (BLOCKED, FEWER, BY_ITSELF) if each in text), FROM_COPY)
@@ -51,7 +53,7 @@ def promises_in(output: str) -> dict[str, Promise]:
 
 
 def draw_project(rng: random.Random) -> tuple[dict[str, Any], dict[str, Any]]:
-    """The services and volumes of a Compose file."""
+    """Returns the services and the volumes of a random Compose file."""
     volumes = {name: {"labels": rng.choice(_PROTECTIONS)} for name in ("data", "files", "logs")}
     services: dict[str, Any] = {}
     mount_counts = rng.choice([[0, 0, 1, 1, 2], [0, 0, 0, 1]])
@@ -78,7 +80,9 @@ def draw_project(rng: random.Random) -> tuple[dict[str, Any], dict[str, Any]]:
 
 
 class Loss:
-    """``deploy``, and then the phases of each loss. Each raises AssertionError with all commands so far."""
+    """A random scenario in which a swarm loses a host. Call ``deploy``, and then the phases of each loss. A failed
+    check raises AssertionError with all commands so far.
+    """
 
     def __init__(self, world: World, model: Model, seed: int) -> None:
         self._world, self._model, self._rng = world, model, random.Random(seed)
@@ -126,7 +130,9 @@ class Loss:
         self._history.append((self._world.loop.time(), data))
 
     def deploy(self) -> None:
-        """Services that do not fit are left out, as the plan speaks of a swarm that works."""
+        """Adds random hosts and deploys a random project. Services that do not fit are left out, as the plan
+        assumes a swarm that works.
+        """
         world, rng = self._world, self._rng
         for _ in range(rng.choice([2, 3, 3, 4])):
             host = world.add_host(rng.choice([2, 3, 4, 8]) * _GIB)
@@ -152,7 +158,7 @@ class Loss:
         self._services, self._volumes = services, volumes
 
     def leave_strays(self) -> None:
-        """Some hosts get unused volumes with the names of the project's."""
+        """Gives random hosts unused volumes with the same names as the project's volumes."""
         names, share = sorted(self._model.keys), self._rng.choice([0, 0.3, 0.9])
         for host, name in itertools.product(self._world.hosts, names):
             if name not in host.volumes and self._rng.random() < share:
@@ -161,7 +167,7 @@ class Loss:
                 self.log.append(f"{host.name} has an unused {name}")
 
     def work(self) -> None:
-        """The applications write, and copies are made."""
+        """Lets the applications write several times, while time passes for backups and standbys."""
         for _ in range(self._rng.randint(4, 8)):
             self._write()
             self._world.wait(self._rng.uniform(5, 30))
@@ -169,7 +175,9 @@ class Loss:
         self._world.wait(1)
 
     def lose_host(self) -> None:
-        """Without any command, those services continue that the dry run names."""
+        """Reads the dry run's plan for a random host, and cuts that host off. In most runs, it then checks that
+        the services which the plan says continue by themselves do so.
+        """
         world, self._before = self._world, self._running()
         self.log.append(self._layout())
         lost = self._choose_host()
@@ -202,7 +210,9 @@ class Loss:
                 self._model.expected_in(name).asked.update(data[:count] for count in range(least, len(data)))
 
     def _check_services(self, *restored: str) -> None:
-        """Those with the ``restored`` outcomes have all their tasks, as have those that the plan does not name."""
+        """Checks that a service has all its tasks exactly if the plan does not name it, or gives it one of the
+        ``restored`` outcomes. Also checks that no sidecar runs without its owner.
+        """
         running = self._running()
         for name, count in self._before.items():
             outcome = self.promises[name].outcome if name in self.promises else ""
@@ -216,7 +226,9 @@ class Loss:
             self._check(not owner_id or owner_id in host.containers, "a sidecar runs without its owner")
 
     def fail_over(self) -> None:
-        """Brings back what was promised, with data that is no older. A repetition changes nothing."""
+        """Runs ``node failover``, sometimes with elections. Checks that it brings back the promised services with
+        data no older than promised, and that running it again changes nothing.
+        """
         world, rng = self._world, self._rng
         command, plans = ("node", "failover", "--force", self._lost.name), ""
         if rng.random() < 0.3:
@@ -247,7 +259,9 @@ class Loss:
         self._model.accept_disks()
 
     def recover_by_remedies(self) -> None:
-        """Whatever is in the way, before the loss or after it, the plan's remedies get all services running."""
+        """Loses a host, follows the remedies in its plan before or after the loss, and fails over. Checks that all
+        services run again, and that no unused volume's data is lost.
+        """
         world, rng, self._before = self._world, self._rng, self._running()
         self.log.append(self._layout())
         lost = self._choose_host()
@@ -276,7 +290,7 @@ class Loss:
         self._check(all(data in kept for data in self._strays), "the data of an unused volume is gone")
 
     def _follow_remedies(self, *flags: str) -> str:
-        """Returns the plan, once it has no problem."""
+        """Follows the dry run's remedies until it reports no problem, and returns that last plan."""
         for _ in range(_MAX_REMEDIES):
             is_ok, plan = self._run("node", "failover", "--dry-run", *flags, self._lost.name)
             if is_ok:
@@ -304,7 +318,9 @@ class Loss:
         return self._run("compose", "up", "-d").is_ok
 
     def bring_back(self) -> None:
-        """All services run again, and the host keeps what it had of the volumes that have moved."""
+        """Brings the lost host back. Checks that all services run again, and that the host has set aside its data
+        of the volumes that failed over.
+        """
         world, lost = self._world, self._lost
         self.log.append(f"{lost.name} returns")
         world.bring_back(lost)
@@ -319,7 +335,7 @@ class Loss:
 
 @contextmanager
 def losing(folder: Path, seed: int) -> Iterator[Loss]:
-    """A swarm without workers yet."""
+    """Yields a `Loss` scenario on a simulated swarm that has no workers yet."""
     model = Model()
     with simulated_swarm(folder, seed, model, workers=0) as world:
         model.hosts = world.hosts

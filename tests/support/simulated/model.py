@@ -10,7 +10,7 @@ from support.simulated.host import Container, Data, Host
 
 
 def includes(data: Data, older: Data) -> bool:
-    """Whether ``data`` has all writes of ``older``."""
+    """Returns whether ``data`` has all writes of ``older``."""
     return data[: len(older)] == older
 
 
@@ -27,12 +27,16 @@ class Expected:
         return data == self.current or data in self.asked or self.is_given_up
 
     def needs(self, data: Data) -> bool:
-        """A command may have replaced the data by older data, on which no task has started yet."""
+        """Returns whether the current data, and all data that commands have asked for, include ``data``. A command
+        may have replaced the data by older data, on which no task has started yet.
+        """
         return all(includes(each, data) for each in (self.current, *self.asked))
 
 
 class Model:
-    """Is the application in all containers. ``violations`` has what must never happen."""
+    """Plays the application in all containers, and checks that each task finds the right data and that no last
+    copy is deleted. ``violations`` collects the failures.
+    """
 
     def __init__(self) -> None:
         self.hosts: list[Host] = []
@@ -54,34 +58,42 @@ class Model:
         self._companions: dict[int, set[int]] = {}
 
     def key_of(self, data: Data) -> str:
-        """Empty for empty data."""
+        """Returns the key of the volume to which this data was written, or an empty string for empty data."""
         return self._written[max(data, default=0)]
 
     def other_data(self, name: str) -> Data:
-        """What somebody else has written to another volume of that name."""
+        """Returns new data that stands for somebody else's write to another volume of this name."""
         self._written.append(self.keys.get(name, name))
         return (len(self._written) - 1,)
 
     def is_torn(self, first: Data, second: Data) -> bool:
-        """Whether one volume has a write without its companion in the other, which no task has ever seen."""
+        """Returns whether two volumes' data are of different moments: one has a write whose simultaneous write to
+        the other is missing.
+        """
         return any(self._unmatched(first, second)) or any(self._unmatched(second, first))
 
     def _unmatched(self, data: Data, other: Data) -> Iterator[tuple[int, int]]:
-        """Nothing says whose volume an empty one is, so that is left to ``Expected``."""
+        """Yields (write, companion) for each write in ``data`` whose simultaneous write is missing in ``other``.
+        Empty data cannot be traced to a volume, so that case is left to ``Expected``.
+        """
         key = self.key_of(other)
         for write in data:
             lacking = self._companions.get(write, set()).difference(other)
             yield from ((write, each) for each in lacking if self._written[each] == key)
 
     def accept_disks(self) -> None:
-        """What the hosts have now is a state that has existed, as after the restore of a single volume."""
+        """Accepts the combinations of data that the hosts have now as consistent, as after the restore of a single
+        volume.
+        """
         for host in self.hosts:
             for first, second in itertools.permutations(host.volumes.values(), 2):
                 for write, companion in list(self._unmatched(first.data, second.data)):
                     self._companions[write].discard(companion)
 
     def check_moments(self, names: Collection[str]) -> None:
-        """After a recovery of these volumes whose plan has not spoken of different moments."""
+        """Records a violation for each container whose volumes among ``names`` have data of different moments.
+        Call it after a recovery whose plan did not warn of that.
+        """
         for host in (host for host in self.hosts if host.is_up):
             for container in host.containers.values():
                 own = {n: host.volumes[n].data for n in container.volumes.values() if n in names}
@@ -93,7 +105,9 @@ class Model:
 
     @contextmanager
     def removing(self, named: list[Data]) -> Iterator[None]:
-        """For a command that removes this data by name."""
+        """Allows the ``named`` data to be deleted from now on. Wrap it around the command that removes this data
+        by name.
+        """
         self._removed.update(named)
         self._is_removing = True
         yield
@@ -101,7 +115,7 @@ class Model:
 
     @contextmanager
     def promoting(self) -> Iterator[None]:
-        """For a failover, which asks for the data of standbys as they are during it."""
+        """Wraps a failover, and allows tasks to find any data that standbys have during it."""
         self._is_promoting = True
         self._ask_for_standbys()
         yield
@@ -124,14 +138,18 @@ class Model:
                 self.starts_with_data += bool(host.volumes[name].data)
 
     def stopping(self, host: Host, container: Container) -> None:
-        """An application flushes what it has. One that was cut off may be outdated by then."""
+        """Makes a stopping container's last write, as an application flushes its data. Skips volumes that are
+        empty or outdated, as on a host that was cut off.
+        """
         data = {key: host.volumes[name].data for key, name in container.volumes.items()}
         self._write(
             host, container, [key for key in data if data[key] and data[key] == self.expected[key].current]
         )
 
     def write(self, host: Host, container: Container) -> None:
-        """A running container writes to all its volumes."""
+        """Makes a running container write to each of its volumes that has allowed data, and records a violation
+        for the other volumes.
+        """
         self._write(host, container, [key for key in container.volumes if self._is_right(host, container, key)])
 
     def _write(self, host: Host, container: Container, keys: list[str]) -> None:
@@ -154,7 +172,9 @@ class Model:
         return expected.allows(data)
 
     def deleted(self, host: Host, data: Data, is_backup: bool) -> None:
-        """Retention may delete a backup if there is a newer one, or if its data has been replaced."""
+        """Records a violation if a host has deleted the last copy of data that no command has removed. Retention
+        may delete a backup if there is a newer backup, or if its data has been replaced.
+        """
         if self._is_removing and any(includes(data, named) for named in self._removed if named):
             self._removed.add(data)  # the application has flushed it when it was stopped
         copies = (

@@ -10,7 +10,9 @@ DATA = "/srv/app/data"
 
 
 class User:
-    """Notes the data on which tasks start in ``DATA``."""
+    """Runs commands on a simulated swarm for a project that mounts the path ``DATA``. ``started_on`` records the
+    data that each starting task finds there.
+    """
 
     world: World
 

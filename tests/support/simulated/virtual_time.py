@@ -28,7 +28,9 @@ class _JumpingSelector(selectors.DefaultSelector):
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    """Also the ``Clock`` of all components."""
+    """An event loop in virtual time, which jumps to the next timer when nothing is ready. It is also the ``Clock``
+    of all components.
+    """
 
     def __init__(self) -> None:
         self._jumping = _JumpingSelector()

@@ -1,4 +1,6 @@
-"""Draws what users do and what goes wrong."""
+"""Random sequences ("walks") of users' commands and faults on the simulated swarm, checked against the model of
+its data.
+"""
 
 import random
 import re
@@ -154,11 +156,13 @@ UNSENT_CHAINS = (
 
 
 class _Impossible(Exception):
-    """The step has nothing to act on."""
+    """Raised when a step has nothing to act on, so that the step is skipped."""
 
 
 class Walk:
-    """Has a method for each step. ``log`` is what has happened."""
+    """Carries out the steps of a random walk, commands and faults, on a simulated swarm. It has a method for each
+    step, and ``log`` records what has happened.
+    """
 
     def __init__(
         self,
@@ -265,7 +269,9 @@ class Walk:
         self.admin.run("compose", "up", "-d", "--remove-orphans")
 
     def _path_labels(self, mounts: list[str]) -> dict[str, str]:
-        """A path takes the settings for backups that a volume would have."""
+        """Returns the service labels that give each mounted host path the backup settings that a volume in its
+        place would have.
+        """
         labels = {}
         for target in (mount.partition(":/")[2] for mount in mounts if is_path(mount)):
             given = (f"{key.removeprefix('pyswarm.')}={text}" for key, text in self._labels[target].items())
@@ -348,7 +354,7 @@ class Walk:
         self.admin.run("volume", "backup", self.admin.ref(self._volume()))
 
     def pass_time(self) -> None:
-        """Long enough for default backups, their retention, and rounds of standbys."""
+        """Lets enough time pass for default backups, their retention, and rounds of standbys."""
         for _ in range(self._rng.randint(1, 3)):
             self._pass(BACKUP_EVERY_S + 5)
 
@@ -367,11 +373,13 @@ class Walk:
         self.world.wait(redating.TAKEOVER_S + redating.CHECK_INTERVAL_S)
 
     def pass_round(self) -> None:
-        """Long enough for a round of each standby."""
+        """Lets enough time pass for a round of each standby."""
         self._pass(rounds.INTERVAL_S + 2)
 
     def restore(self) -> None:
-        """Into a volume of the backup's name, which is refused while that is on a host that is up."""
+        """Restores a random backup into a volume of the backup's name, which is refused while such a volume is on
+        a host that is up.
+        """
         backup = self._choose(self.admin.backups())
         self.admin.restore(
             backup, self._choose(self._workers(is_up=True)).node_id if is_path(backup.spec.name) else ""
@@ -416,7 +424,9 @@ class Walk:
         self.admin.fail_over_node(node_id)
 
     def leave_stray(self) -> None:
-        """Somebody makes a volume with the name of one that is in use on another host."""
+        """Creates a volume outside the swarm's control, with the name of a volume that is in use on another
+        host.
+        """
         name = self._choose([each.spec.name for each in self.admin.volumes() if each.has_data])
         stored = {each.node_id for each in self.admin.volumes() if each.spec.name == name}
         free = [h for h in self._workers(is_up=True) if name not in h.volumes and h.node_id not in stored]
@@ -519,7 +529,7 @@ class Walk:
         self._delete(host, name)
 
     def delete_original(self) -> None:
-        """Of a volume that has a standby."""
+        """Deletes a volume that has a standby from its host's disk, without telling the swarm."""
         names = {(v.node_id, v.spec.name) for v in self.admin.volumes() if v.replication.standby_node_id}
         found = [(h, name) for h in self._workers(is_up=True) for name in h.volumes if (h.node_id, name) in names]
         self._delete(*self._prefer([each for each in found if each[1] == self._favorite], found))
@@ -565,7 +575,7 @@ class Walk:
         self.world.run(self._elect())
 
     def elect_soon(self) -> None:
-        """Mostly during the next step."""
+        """Schedules an election, which usually happens during the next step."""
         self.world.later(self._rng.uniform(2 * DOWN_AFTER_S, 4 * DOWN_AFTER_S), self._elect)
 
     async def _elect(self) -> None:
@@ -573,7 +583,9 @@ class Walk:
         await self.world.elect()
 
     def fail_during_next(self) -> None:
-        """The leader changes or a host is lost in the middle of an operation."""
+        """Runs a random command, and schedules an election or the loss of a host for the seconds in which it
+        runs.
+        """
         host, for_good = self._choose(self._workers(is_up=True)), self._rng.random() < 0.3
         fault = self._choose([self._elect, lambda: self._lose(host, for_good=for_good)])
         steps = [self.move, self.move, self.replace, self.fail_over, self.fail_over_node, self.drain, self.protect]
@@ -594,7 +606,9 @@ class Walk:
     # --- the end ---
 
     def repair(self) -> None:
-        """With the hosts that are left, the commands that messages suggest get all tasks running."""
+        """Brings back or removes all lost hosts, and follows the commands that waiting tasks suggest. Records a
+        violation if that does not get all tasks running.
+        """
         self.layouts.end_delays()
         self.world.wait(DOWN_AFTER_S + 1)
         for host in self._workers(is_up=False):
@@ -621,7 +635,9 @@ class Walk:
 def draw(
     seed: int, count: int, weights: Mapping[str, float] = WEIGHTS, chains: Sequence[Sequence[str]] = CHAINS
 ) -> list[tuple[str, int]]:
-    """Steps with seeds of their own, so that leaving one out changes the others little."""
+    """Returns a random walk of at least ``count`` steps, as (step, seed) pairs. Each step has its own seed, so
+    that leaving one out changes the others little.
+    """
     rng = random.Random(seed)
     steps = list(chains[seed % len(chains)])
     while len(steps) < count:
@@ -633,7 +649,7 @@ def draw(
 def walking(
     folder: Path, seed: int, db_volumes: int = 1, *, draws_paths: bool = False, draws_layouts: bool = False
 ) -> Iterator[Walk]:
-    """A swarm on which a project is up."""
+    """Yields a `Walk` on a new simulated swarm on which a project is deployed."""
     model = Model()
     with simulated_swarm(folder, seed, model) as world:
         model.hosts = world.hosts

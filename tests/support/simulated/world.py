@@ -87,7 +87,9 @@ _MANAGER_ADDR = "192.0.2.1"
 
 
 class Observer(Application, Protocol):
-    """Is also told of the data that a host deletes on the leader's order."""
+    """The interface of a simulated application that is also told of the data that a host deletes on the leader's
+    order.
+    """
 
     def deleted(self, host: Host, data: Data, is_backup: bool) -> None: ...
 
@@ -98,7 +100,7 @@ class Outcome(NamedTuple):
 
 
 class _Killed(Exception):
-    """Ends a client."""
+    """Raised inside a client command that has waited too long, to end it."""
 
 
 class _DirectClient(ControlClient):
@@ -121,7 +123,10 @@ class _DirectClient(ControlClient):
 
 
 class World:
-    """The manager m1 takes no tasks and is never lost, so it stands for a quorum. It keeps backups."""
+    """A simulated swarm in virtual time: the real client, gateway and leader's loops, with simulated hosts.
+
+    The manager m1 takes no tasks and is never lost, so it stands for a quorum. It keeps backups.
+    """
 
     def __init__(self, folder: Path, loop: VirtualLoop, rng: random.Random, observer: Observer) -> None:
         self.loop, self._folder, self._observer = loop, folder, observer
@@ -163,7 +168,9 @@ class World:
         await self.store.close()
 
     async def elect(self) -> None:
-        """A new leader takes over, which knows only what is stored."""
+        """Replaces the leader's loops and Control service with new ones, which know only what is stored, as after
+        an election.
+        """
         await self._leader.stop()
         store, clock, queries, node_id = self.store, self.loop, self._network, self.manager.node_id
         raft = queries.raft
@@ -225,7 +232,7 @@ class World:
         self.run(asyncio.sleep(seconds))
 
     def later(self, delay_s: float, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Has something happen during what the test does next."""
+        """Schedules ``work`` to run after ``delay_s``, during whatever the test does next."""
 
         async def delayed() -> None:
             await asyncio.sleep(delay_s)
@@ -240,7 +247,7 @@ class World:
         (self._folder / "compose.yaml").write_text(yaml.safe_dump(content))
 
     def describe_image(self, image: str, config: dict[str, Any]) -> None:
-        """Has the manager's engine know an image."""
+        """Makes the manager's fake engine report this configuration for an image."""
         self._rig.engine.answers[f"/images/{image}/json"] = {"Config": config}
 
     def pyswarm(self, *argv: str) -> Outcome:
@@ -276,7 +283,9 @@ class World:
 
     @contextmanager
     def as_user(self, user: User) -> Iterator[None]:
-        """Runs commands with a user's stacks and permissions. The roles of routes and calls are not checked."""
+        """Makes the commands in the block run with a user's stacks and permissions. The roles of routes and calls
+        are not checked.
+        """
 
         def add(tx: Transaction) -> None:
             cluster = tx.view.clusters.find(self._pki.cluster_id)
@@ -319,7 +328,7 @@ class World:
         return host.node_id in self.store.view.nodes
 
     def add_host(self, memory_bytes: int = 0) -> Host:
-        """The workers are h1, h2 and so on."""
+        """Adds a worker to the swarm, and returns its host. Workers are named h1, h2 and so on."""
         host = Host(f"h{len(self.hosts)}", ids.new_id(), self._observer.deleted, memory_bytes)
         self.hosts.append(host)
         self._join(host)
@@ -342,7 +351,9 @@ class World:
         self._agents.wake_in(0)
 
     def bring_back(self, host: Host) -> None:
-        """A host that is no member any more joins again, with its disk."""
+        """Reconnects a lost host, with its disk. If its node was removed meanwhile, the host joins again with a
+        new ID.
+        """
         assert not host.is_destroyed
         host.is_up = True
         if not self.is_member(host):
@@ -355,7 +366,9 @@ class World:
 
 @contextmanager
 def simulated_swarm(folder: Path, seed: int, observer: Observer, workers: int = 3) -> Iterator[World]:
-    """``seed`` decides the IDs and the delays."""
+    """Yields a simulated swarm with one manager and ``workers`` workers. ``seed`` decides the IDs and the
+    delays.
+    """
     rng, stack = random.Random(seed), AsyncExitStack()
     with (
         closing(VirtualLoop()) as loop,
