@@ -1,4 +1,6 @@
-"""Measures log lines per second through the cluster, over those of the engines themselves in the same run."""
+"""Measures log lines per second through the cluster, compared with reading the engines' logs directly in the same
+run.
+"""
 
 import statistics
 import subprocess

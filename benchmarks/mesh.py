@@ -1,4 +1,6 @@
-"""Measures what a published port costs: connections from outside, over those to a server on a host itself."""
+"""Measures what a published port costs: the rate of connections from outside, compared with the rate to a server
+on a host itself.
+"""
 
 import statistics
 from typing import Any

@@ -1,4 +1,6 @@
-"""Measures throughput and latency between containers on two hosts, over those between the hosts themselves."""
+"""Measures throughput and latency between containers on two hosts, compared with those between the hosts
+themselves.
+"""
 
 import json
 import statistics

@@ -1,4 +1,6 @@
-"""Measures the IPv6 relay of published ports, over the IPv6 port that the same engine opens for a container."""
+"""Measures the IPv6 relay of published ports, compared with the IPv6 port that the same engine opens for a
+container.
+"""
 
 import re
 from collections import defaultdict, deque

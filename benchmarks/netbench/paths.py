@@ -1,4 +1,6 @@
-"""Measures throughput and latency of every way to a task, over those between the hosts themselves."""
+"""Measures throughput and latency of every network path to a task, compared with those between the hosts
+themselves.
+"""
 
 from collections import defaultdict, deque
 

@@ -1,4 +1,5 @@
-"""Brings one task more and one less behind a published port into the kernel of the host that it runs on.
+"""Measures what it costs a host to add and to remove one task behind a published port. It runs in that host's
+network namespace.
 
 ``portchild.py NODE ADDR COUNT ROUNDS`` prints one JSON list with the processor seconds that each part of a round
 took, also in the kernel and in programs that were started.

@@ -1,5 +1,6 @@
-"""Measures how fast a host puts thousands of other hosts' containers into its kernel, over iproute2's batches, and
-what a further task behind a published port costs it."""
+"""Measures how fast a host programs its kernel for thousands of containers on other hosts, compared with
+iproute2's batch mode, and what one more task behind a published port costs the host.
+"""
 
 import json
 from collections import defaultdict

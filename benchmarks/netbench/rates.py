@@ -1,4 +1,6 @@
-"""Measures connections a second through virtual IPs with few and with many tasks, over those to a task."""
+"""Measures connections per second through virtual IPs with few and with many tasks, compared with direct
+connections to a task.
+"""
 
 from collections import defaultdict, deque
 from contextlib import ExitStack

@@ -36,9 +36,10 @@ class Ratio:
 
 @dataclass(frozen=True)
 class Comparison:
-    """One thing that was measured in several ways, with the samples of each way in the order of the rounds.
+    """One quantity that was measured in several variants ("ways"), with the samples of each variant in the order
+    of the rounds, and the ratios to report.
 
-    ``limits`` are what the median of a way should be at most.
+    ``limits`` has the highest acceptable median by variant.
     """
 
     what: str

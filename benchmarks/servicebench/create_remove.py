@@ -1,6 +1,7 @@
-"""Measures ``service create`` and ``service rm`` over the engines' floor.
+"""Measures ``service create`` and ``service rm``, compared with making and removing containers directly through
+the engines.
 
-The first ends when all tasks run, the second when no container is left.
+A creation ends when all tasks run, and a removal when no container is left.
 """
 
 from collections import defaultdict

@@ -1,4 +1,6 @@
-"""Measures ``service create`` on hosts with different releases of Docker Engine, over each engine's own floor."""
+"""Measures ``service create`` on hosts with different releases of Docker Engine, compared with creating containers
+directly through each engine.
+"""
 
 from collections import defaultdict
 

@@ -86,7 +86,9 @@ def _cluster_of(release: Release, hosts: int) -> Iterator[Cluster]:
 
 @contextmanager
 def _firewall(cluster: Cluster) -> Iterator[None]:
-    """Has the worker drop connections to the managers' port, from before its session with the leader."""
+    """Makes the worker drop connections to the managers' port during the block. The worker is cut off once, so
+    that its session with the leader begins behind the firewall.
+    """
     host = cluster.hosts[-1]
     chain = "chain input { type filter hook input priority 0; tcp dport 2377 drop; }"
     cluster.lab.sh(host, "nft", f"table ip bench {{ {chain}; }}")

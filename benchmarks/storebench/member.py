@@ -1,8 +1,7 @@
 """Runs one manager's Raft and store in a process of its own, with a service by which a client reaches them.
 
 The service exists only in this benchmark. It calls ``Store.update`` and ``RaftNode.propose`` and nothing else, so
-that storing is compared with etcd, and not the checks of the control API, which is measured separately
-(``configs``).
+that only storing is compared with etcd. The module ``managers`` measures the control API with its checks.
 """
 
 import asyncio

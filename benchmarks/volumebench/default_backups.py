@@ -39,8 +39,9 @@ def bench_pause(rig: Rig) -> list[Figure]:
 
 
 def bench_sets(rig: Rig) -> list[Figure]:
-    """The longest time without a transaction while the default schedule backs up a database whose data and log
-    are in two plain volumes, beside that of the same database in one."""
+    """Measures the longest time without a transaction while the default schedule backs up a database whose data
+    and log are in two plain volumes, compared with the same database in one volume.
+    """
     paused = {}
     for name, flags in (("one", ()), ("two", ("--mount=source=two-wal,target=/wal",))):
         task = database.start(rig, PLAIN, *flags, name=name)

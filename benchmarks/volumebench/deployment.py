@@ -15,8 +15,9 @@ _PROJECT = "timed"
 
 
 def bench_deployment(rig: Rig) -> list[Figure]:
-    """The time of an ``up -d`` that changes the image of a service beside a busy database in a plain volume, with
-    and without ``--no-backup``."""
+    """Times an ``up -d`` that changes one service's image, with and without ``--no-backup``. The project also has
+    a busy database in a plain volume.
+    """
     lab = rig.cluster.lab
     file = lab.datadir / "timed.yaml"
     db = {

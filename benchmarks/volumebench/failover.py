@@ -1,4 +1,4 @@
-"""From ``node failover`` until PostgreSQL answers again: from a standby, and from a backup."""
+"""Measures the time from ``node failover`` until PostgreSQL answers again, from a standby and from a backup."""
 
 import time
 

@@ -89,7 +89,7 @@ class FakeAgents(StoreLoop):
     async def set_availability(
         self, node_id: str, availability: NodeAvailability, order: str = "stop-first"
     ) -> None:
-        """Does the same as ``node update --availability --drain-order``."""
+        """Sets a node's availability and drain order in the store, as ``node update`` does."""
         extras = NodeExtras(drain_order=order)
         await self._change(
             node_id,

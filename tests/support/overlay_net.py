@@ -100,7 +100,7 @@ class OverlayHost(Space):
         )
 
     def show_stacks(self) -> None:
-        """Has the overlay write where its threads are, to find out why it does not react."""
+        """Makes the overlay's process print the stack of each thread, to find out why it does not react."""
         assert self._process is not None
         self._process.send_signal(signal.SIGUSR1)
 

@@ -221,8 +221,8 @@ class StackWorld:
         return found
 
     def _captured(self) -> dict[str, set[str]]:
-        """Returns, for each service, the names of other stacks' services that resolve to it in those services' own
-        tasks. Only the tasks outside the operator's stack are asked.
+        """Returns, by service, the DNS names that lead to it. Each service outside the operator's stack resolves
+        its own names and aliases, so an operator's service that appears here would get another stack's requests.
         """
         view, isolated = self.store.view, isolated_stacks(self.store.view)
         node = replace(view.nodes.find(self._node_id), status=NodeStatus(state=NodeState.READY))

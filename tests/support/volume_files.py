@@ -15,7 +15,7 @@ _NET_RAW_CAPABILITY = struct.pack("<5I", 0x02000001, 1 << 13, 0, 0, 0)
 
 
 def set_default_acl(directory: Path) -> None:
-    """Has all that is created in the directory from now on inherit an ACL."""
+    """Sets a default ACL on the directory, which everything created in it from now on inherits."""
     os.setxattr(directory, "system.posix_acl_default", _ACL)
 
 

@@ -55,7 +55,7 @@ class Host:
             kernel.apply([PutNeighbour("pswv4097", f"10.0.0.{other.number}", other.mac)])
 
     def sh(self, command: str) -> bool:
-        """Whether a command succeeds on the host."""
+        """Runs a shell command on the host, and returns whether it succeeded."""
         with entered(self.netns):
             return subprocess.call(["sh", "-c", command], stdout=subprocess.DEVNULL) == 0
 
