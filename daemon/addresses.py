@@ -40,15 +40,17 @@ def endpoint_of(text: str) -> tuple[str, int]:
     return host.removeprefix("[").removesuffix("]"), int(port)
 
 
-def addrs_for_joining(remote_addrs: Sequence[str], listen_addr: str = "") -> tuple[HostAddress, ...]:
-    """Returns the addresses that this host could advertise when it joins the managers at ``remote_addrs``.
+def addrs_for_joining(
+    found: Sequence[HostAddress], remote_addrs: Sequence[str], listen_addr: str = ""
+) -> tuple[HostAddress, ...]:
+    """Returns which of this host's addresses, ``found``, it could advertise when it joins the managers at
+    ``remote_addrs``.
 
     Of several addresses, only the address that leads to the managers is returned, if ``leading_to_managers`` finds
     it. Blocks to resolve names.
     """
-    found = host_addresses()
     if len(found) < 2:
-        return found
+        return tuple(found)
     sources = {}
     for remote in remote_addrs:
         try:

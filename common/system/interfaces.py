@@ -35,13 +35,26 @@ def source_towards(addr: str) -> str:
         return str(probe.getsockname()[0])
 
 
+def route_device(addr: str) -> str:
+    """Returns the device through which this host sends packets to ``addr``, or an empty text if there is no route.
+    Blocking."""
+    return str(_route_to(addr).get("dev", ""))
+
+
 def policy_route_device(addr: str) -> str:
     """Returns the device to which a routing rule sends the packets for ``addr``, as the rules of VPNs do. Returns
     an empty text if the main table decides, or if there is no route. Blocking."""
+    route = _route_to(addr)
+    return str(route.get("dev", "")) if "table" in route and route.get("type") != "local" else ""
+
+
+def _route_to(addr: str) -> dict[str, Any]:
+    """Returns the kernel's route to ``addr``, as ``ip -j route get`` shows it. Returns an empty dict if there is
+    no route, or if ``ip`` fails."""
     command = ["ip", "-j", "route", "get", addr]
     try:
         output = subprocess.run(command, capture_output=True, check=True, timeout=_TIMEOUT_S, text=True).stdout
         (route,) = json.loads(output)
     except (subprocess.SubprocessError, OSError, ValueError):
-        return ""
-    return str(route.get("dev", "")) if "table" in route and route.get("type") != "local" else ""
+        return {}
+    return dict(route)

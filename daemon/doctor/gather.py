@@ -21,6 +21,7 @@ from pyswarm.common.drbd.kernel_module import find_drbd, module_version
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
 from pyswarm.common.network.host_addresses import is_local_interface
 from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.common.system.interfaces import route_device
 from pyswarm.common.system.programs import VOLUME_PACKAGES, find_program
 from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.daemon.addresses import (
@@ -40,7 +41,6 @@ from pyswarm.daemon.doctor.programs import (
     listeners_in,
     missing_features,
     output_of,
-    route_device,
     wireguard,
 )
 from pyswarm.daemon.membership import preflight
@@ -277,7 +277,9 @@ def _address(options: DaemonOptions, membership: Membership | None, managers: Se
     if membership is not None:
         return membership.effective_data_path_addr, ""
     try:
-        found = host_addresses() if options.advertise_addr else addrs_for_joining(managers, options.listen_addr)
+        found = host_addresses()
+        if not options.advertise_addr:
+            found = addrs_for_joining(found, managers, options.listen_addr)
         return choose_advertise_addr(options.advertise_addr, found, alone=True), ""
     except InvalidArgument as exc:
         return "", str(exc)

@@ -99,9 +99,3 @@ def firewalld_ports() -> tuple[str, ...] | None:
     if output_of("firewall-cmd", "--state").strip() != "running":
         return None
     return tuple(output_of("firewall-cmd", "--list-ports").split())
-
-
-def route_device(addr: str) -> str:
-    """Returns the device through which this host sends packets to an address; empty if there is no route."""
-    words = output_of("ip", "route", "get", addr).split()
-    return words[words.index("dev") + 1] if "dev" in words else ""

@@ -10,10 +10,11 @@
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from typing import TypeVar
 
-from pyswarm.common.errors import InvalidArgument, PermissionDenied, PyswarmError, Unavailable
+from pyswarm.common.errors import InvalidArgument, PermissionDenied, Unavailable
 from pyswarm.common.nodes.control import JoinOptions
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.join_token import digest_of, token_digest
@@ -29,6 +30,8 @@ from pyswarm.daemon.addresses import DEFAULT_PORT, addrs_for_joining, choose_man
 from pyswarm.daemon.certificates.join_port import JoinPort, cluster_in, join_endpoint, trusted_roots
 from pyswarm.manager.consensus.state.entry import SCHEMA
 from pyswarm.overlay.api import own_addrs
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -53,30 +56,13 @@ async def choose_joining_addrs(options: JoinOptions) -> tuple[str, str]:
     """
     found = host_addresses()
     if not options.advertise_addr:
-        leading = await asyncio.to_thread(addrs_for_joining, options.remote_addrs, options.listen_addr)
+        leading = await asyncio.to_thread(addrs_for_joining, found, options.remote_addrs, options.listen_addr)
         if len(leading) == 1:
             return choose_manager_addrs(leading[0].addr, options.listen_addr, found)
-        if leading:
+        if leading and options.remote_addrs:
             # A wrong address of the manager must not be reported as too many addresses of this host.
-            await _require_any_manager(options.remote_addrs)
+            await _ask_managers_in_turn(options.remote_addrs, JoinPort.root)
     return choose_manager_addrs(options.advertise_addr, options.listen_addr, found)
-
-
-async def _require_any_manager(remote_addrs: Sequence[str]) -> None:
-    """Checks that at least one of the managers answers on its join port. Otherwise raises Unavailable with the
-    last failure.
-    """
-    failure: Unavailable | None = None
-    async with JoinPort.session() as session:
-        for remote in remote_addrs:
-            try:
-                await JoinPort(session, remote).root()
-            except Unavailable as exc:
-                failure = _with_usual_port(exc, remote)
-            else:
-                return
-    if failure is not None:
-        raise failure
 
 
 async def join_cluster(
@@ -116,28 +102,37 @@ async def join_cluster(
         local_addrs=tuple(sorted(own_addrs())),
     )
     path, feature = (DATA_PATH_CERTIFICATE_PATH, "--data-path-addr") if data_path_addr else (CERTIFICATE_PATH, "")
-    failure: PyswarmError | None = None
+
+    async def ask_for_certificate(join_port: JoinPort) -> CertificateReply:
+        root = await join_port.root()
+        # Only the certificate with the token's digest is believed, whatever else the answer has.
+        known = [cert for cert in roots_in(root.root_ca_pem.encode()) if digest_of(cert) == digest]
+        if not known:
+            raise PermissionDenied(
+                f"the manager at {join_port.shown} belongs to another cluster than this token, or its root "
+                "certificate was replaced since (the root certificate does not match the token's digest)"
+            )
+        check_data_path_port(root.data_path_port)
+        trusted = trusted_roots(root, known)
+        return await join_port.ask(path, request, CertificateReply, trusted, cluster_in(root), feature)
+
+    reply = await _ask_managers_in_turn(remote_addrs, ask_for_certificate)
+    return JoinResult(reply, TLSIdentity(reply.root_ca_pem.encode(), reply.certificate_pem.encode(), key_pem))
+
+
+async def _ask_managers_in_turn(remote_addrs: Sequence[str], ask: Callable[[JoinPort], Awaitable[T]]) -> T:
+    """Calls ``ask`` with the join port of each manager in turn, and returns the first result.
+
+    A manager for which ``ask`` raises Unavailable is skipped. If all are skipped, the last failure is raised.
+    """
+    failure = Unavailable("no manager answered")
     async with JoinPort.session() as session:
         for remote in remote_addrs:
-            join_port = JoinPort(session, remote)
             try:
-                root = await join_port.root()
-                # Only the certificate with the token's digest is believed, whatever else the answer has.
-                known = [each for each in roots_in(root.root_ca_pem.encode()) if digest_of(each) == digest]
-                if not known:
-                    raise PermissionDenied(
-                        f"the manager at {remote} belongs to another cluster than this token, or its root "
-                        "certificate was replaced since (the root certificate does not match the token's digest)"
-                    )
-                check_data_path_port(root.data_path_port)
-                trusted = trusted_roots(root, known)
-                reply = await join_port.ask(path, request, CertificateReply, trusted, cluster_in(root), feature)
+                return await ask(JoinPort(session, remote))
             except Unavailable as exc:
                 failure = _with_usual_port(exc, remote)
-                continue
-            identity = TLSIdentity(reply.root_ca_pem.encode(), reply.certificate_pem.encode(), key_pem)
-            return JoinResult(reply, identity)
-    raise failure or Unavailable("no manager answered")
+    raise failure
 
 
 def _with_usual_port(failure: Unavailable, remote: str) -> Unavailable:
