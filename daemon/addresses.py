@@ -78,7 +78,10 @@ def leading_to_managers(
     # A private address that leads to a public one is behind NAT, where other hosts cannot reach it.
     if not is_public(source) and any(is_public(manager_ip) for manager_ip in sources):
         return tuple(found)
-    return tuple(address for address in found if address.addr == source)[:1] or tuple(found)
+    for address in found:
+        if address.addr == source:
+            return (address,)
+    return tuple(found)
 
 
 def choose_manager_addrs(
@@ -115,7 +118,7 @@ def choose_advertise_addr(
     of one host. Raises InvalidArgument; for several candidates, the message lists them in Docker's words.
     """
     if wanted:
-        return _named(wanted, found, option, port, alone)
+        return _resolve_addr_or_interface(wanted, found, option, port, alone)
     if len(found) == 1:
         return found[0].addr
     if not found:
@@ -131,7 +134,9 @@ def choose_advertise_addr(
     )
 
 
-def _named(wanted: str, found: Sequence[HostAddress], option: str, port: int, alone: bool) -> str:
+def _resolve_addr_or_interface(
+    wanted: str, found: Sequence[HostAddress], option: str, port: int, alone: bool
+) -> str:
     """Returns the IP address that ``wanted``, an address or an interface with an optional port, stands for. Raises
     InvalidArgument.
     """

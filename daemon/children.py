@@ -71,7 +71,7 @@ class Child:
         #: Why the process could not be started the last time; otherwise empty.
         self._not_started = ""
         self._stopping = False
-        self._expected = False
+        self._exit_is_expected = False
 
     def start(self) -> None:
         """Starts the process, and starts it again whenever it ends."""
@@ -92,7 +92,7 @@ class Child:
         current arguments.
         """
         if self._process is not None and self._process.runs:
-            self._expected = True
+            self._exit_is_expected = True
             self._owner.spawn(self._end(self._process, timeout_s), "end")
 
     async def replace(self, timeout_s: float = _STOP_TIMEOUT_S) -> None:
@@ -100,7 +100,7 @@ class Child:
         the new process can start.
         """
         if self._process is not None and self._process.runs:
-            self._expected = True
+            self._exit_is_expected = True
             self._owner.spawn(self._ask_to_release(self._process, self._released, timeout_s), "replace")
             await self._released.wait()
 
@@ -138,8 +138,8 @@ class Child:
                 backoff.reset()
                 await self._needed()
                 continue
-            if self._expected:
-                self._expected = False
+            if self._exit_is_expected:
+                self._exit_is_expected = False
                 continue
             if loop.time() - started > _HEALTHY_AFTER_S:
                 backoff.reset()
@@ -156,8 +156,10 @@ class Child:
     @property
     def trouble(self) -> str:
         """Why the process ended or cannot be started, while it does not run; otherwise empty."""
-        if self._stopping or self._not_started:
-            return "" if self._stopping else self._not_started
+        if self._stopping:
+            return ""
+        if self._not_started:
+            return self._not_started
         ended = self._process is not None and not self._process.runs
         return self._last_failure() if ended else ""
 
@@ -207,16 +209,16 @@ class Child:
         """
         if self._failure_file is not None:
             self._failure_file.unlink(missing_ok=True)
-        ours, theirs = socket.socketpair()
-        ours.setblocking(False)
+        daemon_end, child_end = socket.socketpair()
+        daemon_end.setblocking(False)
         try:
             # Without -P, a clone named pyswarm in the working directory would replace the installed package.
             python = (sys.executable, "-P", "-m", self._module)
-            argv = [*python, *self._args(), "--parent-pipe", str(theirs.fileno())]
-            process = await ChildProcess.start(argv, self._pid_file, fds=(theirs.fileno(), *self._fds))
+            argv = [*python, *self._args(), "--parent-pipe", str(child_end.fileno())]
+            process = await ChildProcess.start(argv, self._pid_file, fds=(child_end.fileno(), *self._fds))
         except BaseException:
-            ours.close()
+            daemon_end.close()
             raise
         finally:
-            theirs.close()
-        return process, ours
+            child_end.close()
+        return process, daemon_end

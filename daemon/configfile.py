@@ -10,12 +10,15 @@ from pyswarm.common.system.text_files import text_of
 from pyswarm.common.text import one_line
 
 #: Clearer texts for the TOML parser's messages about the two most common mistakes.
-_MEANT = {
+_CLEARER_MESSAGES = {
     "Invalid value": 'this is not a value: a string must be in "quotes"',
     "Cannot overwrite a value": "this key is already in the file",
 }
 #: Characters that text processors put in place of quotes and blanks.
-_ODD = {**dict.fromkeys("\u201c\u201d\u201e\u2018\u2019", "curly quote"), "\u00a0": "non-breaking space"}
+_TYPOGRAPHIC_CHARS = {
+    **dict.fromkeys("\u201c\u201d\u201e\u2018\u2019", "curly quote"),
+    "\u00a0": "non-breaking space",
+}
 _WHERE = re.compile(r" \(at (?:line (\d+), column \d+|end of document)\)$")
 
 
@@ -30,24 +33,24 @@ class ConfigFile:
         try:
             self.values: dict[str, Any] = tomllib.loads("\n".join(self._lines))
         except tomllib.TOMLDecodeError as exc:
-            raise self._unreadable(str(exc)) from exc
+            raise self._syntax_error(str(exc)) from exc
 
-    def _unreadable(self, said: str) -> InvalidArgument:
+    def _syntax_error(self, message: str) -> InvalidArgument:
         """Turns the TOML parser's message into an error that names the line."""
-        where = _WHERE.search(said)
+        where = _WHERE.search(message)
         line = int(where[1]) if where and where[1] else len(self._lines)
-        said = _WHERE.sub("", said)
-        if odd := next((each for each in self._lines[line - 1] if each in _ODD), ""):
-            return self._at(line, f"there is a {_ODD[odd]}, where a plain one belongs")
-        return self._at(line, _MEANT.get(said, said))
+        message = _WHERE.sub("", message)
+        if odd := next((char for char in self._lines[line - 1] if char in _TYPOGRAPHIC_CHARS), ""):
+            return self._error_at(line, f"there is a {_TYPOGRAPHIC_CHARS[odd]}, where a plain one belongs")
+        return self._error_at(line, _CLEARER_MESSAGES.get(message, message))
 
     def wrong(self, key: str, text: str) -> InvalidArgument:
         """Returns an error with the message ``text``, preceded by the file's path and the line on which ``key`` is
         set.
         """
-        return self._at(self._line_of(key), text)
+        return self._error_at(self._line_of(key), text)
 
-    def _at(self, line: int, text: str) -> InvalidArgument:
+    def _error_at(self, line: int, text: str) -> InvalidArgument:
         return InvalidArgument(f"{self._path}, line {line}: {one_line(text, 400)}")
 
     def _line_of(self, key: str) -> int:

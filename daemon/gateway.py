@@ -48,8 +48,8 @@ class Gateway:
             self._args,
             pid_file,
             fds=self._fds,
-            needed=self._needed,
-            on_crash_loop=self._refuse,
+            needed=self._wait_for_client,
+            on_crash_loop=self._refuse_waiting_clients,
         )
 
     def start(self) -> None:
@@ -73,7 +73,7 @@ class Gateway:
             *("--log-level", options.log_level, *tcp),
         )
 
-    def _refuse(self, reason: str) -> None:
+    def _refuse_waiting_clients(self, reason: str) -> None:
         """Answers all waiting clients with status 503 and ``reason``. It is called while the gateway keeps
         crashing.
         """
@@ -88,7 +88,7 @@ class Gateway:
                 with connection, suppress(OSError):
                     connection.send(response, socket.MSG_DONTWAIT)
 
-    async def _needed(self) -> None:
+    async def _wait_for_client(self) -> None:
         """Waits until a client connects to one of the listening sockets."""
         loop, waiting = asyncio.get_running_loop(), asyncio.Event()
         for fd in self._fds:

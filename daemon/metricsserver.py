@@ -99,7 +99,7 @@ class MetricsServer:
             asked = {"WWW-Authenticate": "Bearer"}
             return web.Response(status=401, text="a valid token is needed\n", headers=asked)
         texts = [generate_latest(self._collectors)]
-        texts += await asyncio.gather(*(self._child(path) for path in self._children().values()))
+        texts += await asyncio.gather(*(self._child_metrics(path) for path in self._children().values()))
         body = b"".join(text if self._with_services else self._without_names(text) for text in texts)
         return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE_LATEST})
 
@@ -114,7 +114,7 @@ class MetricsServer:
 
         return _VOLUME_LABEL.sub(hidden, _SERVICE_METRICS.sub(b"", text))
 
-    async def _child(self, socket_path: Path) -> bytes:
+    async def _child_metrics(self, socket_path: Path) -> bytes:
         """Returns the metrics of the child process at ``socket_path``, or empty bytes if it does not answer."""
         if not socket_path.exists():
             return b""

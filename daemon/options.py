@@ -231,9 +231,9 @@ class _Option(NamedTuple):
     def of_toml(self, value: Any) -> Any:
         """Checks and converts the option's value from the configuration file. Raises ValueError."""
         if self.many:
-            if not isinstance(value, list) or not all(isinstance(each, str) for each in value):
+            if not isinstance(value, list) or not all(isinstance(item, str) for item in value):
                 raise ValueError('must be a list of strings: ["...", "..."]')
-            return tuple(self._read(each) for each in value)
+            return tuple(self._read(item) for item in value)
         if self.number:
             if not isinstance(value, int) or isinstance(value, bool):
                 raise ValueError("must be a whole number, without quotes")
@@ -327,10 +327,12 @@ def options_of(argv: Sequence[str]) -> DaemonOptions:
     written = {_BY_NAME[key].field: value for key, value in _values_of(file).items()}
     given = {name: tuple(value) if isinstance(value, list) else value for name, value in given.items()}
     # On a terminal, log lines would appear amid the output of the commands that people type there.
-    usual = {"log_level": "warning"} if sys.stderr.isatty() else {}
-    options = DaemonOptions(**{**usual, **written, **given})
-    for name, text in _contradictions(options):
-        if name.replace("-", "_") in written and name.replace("-", "_") not in given:
+    terminal_defaults = {"log_level": "warning"} if sys.stderr.isatty() else {}
+    options = DaemonOptions(**{**terminal_defaults, **written, **given})
+    if (problem := _first_problem(options)) is not None:
+        name, text = problem
+        field = name.replace("-", "_")
+        if field in written and field not in given:
             raise file.wrong(name, text)
         raise InvalidArgument(text)
     return options
@@ -395,30 +397,30 @@ def _values_of(file: ConfigFile) -> dict[str, Any]:
     return found
 
 
-def _contradictions(options: DaemonOptions) -> Sequence[tuple[str, str]]:
+def _first_problem(options: DaemonOptions) -> tuple[str, str] | None:
     """Returns the name of the first option that conflicts with other options or cannot be used, with the error
-    message. The result has one such pair, or none.
+    message. Returns None if there is no such option.
     """
     tls = {"tlscacert": options.tlscacert, "tlscert": options.tlscert, "tlskey": options.tlskey}
     if options.api_addr:
         missing = [name for name, value in tls.items() if not value]
         if 0 < len(missing) < len(tls):
-            return [("api-addr", f"api-addr needs {', '.join(missing)} as well, or none of {', '.join(tls)}")]
+            return "api-addr", f"api-addr needs {', '.join(missing)} as well, or none of {', '.join(tls)}"
         try:
             if options.tls is not None:
                 server_context(options.tls)
         except InvalidArgument as exc:
-            return [("api-addr", f"api-addr cannot be served: {exc}")]
+            return "api-addr", f"api-addr cannot be served: {exc}"
     elif given := next((name for name, value in tls.items() if value), ""):
-        return [(given, f"{given} is for the API over TCP, which only api-addr turns on")]
+        return given, f"{given} is for the API over TCP, which only api-addr turns on"
     if options.metrics_token_file and not read_token(options.metrics_token_file):
-        return [("metrics-token-file", f"metrics-token-file has no token: {options.metrics_token_file}")]
+        return "metrics-token-file", f"metrics-token-file has no token: {options.metrics_token_file}"
     if len(options.dns) > _MAX_DNS:
-        return [("dns", f"dns has {len(options.dns)} name servers; at most {_MAX_DNS} are asked")]
+        return "dns", f"dns has {len(options.dns)} name servers; at most {_MAX_DNS} are asked"
     if len(options.public_addr) > MAX_PUBLIC_ADDRS:
-        return [("public-addr", f"public-addr may have at most {MAX_PUBLIC_ADDRS} addresses")]
+        return "public-addr", f"public-addr may have at most {MAX_PUBLIC_ADDRS} addresses"
     try:
         check_pools(options.default_addr_pool, options.default_addr_pool_mask_length)
     except InvalidArgument as exc:
-        return [("default-addr-pool", str(exc))]
-    return ()
+        return "default-addr-pool", str(exc)
+    return None

@@ -22,7 +22,7 @@ POLL_INTERVAL_S = 1.0
 
 
 def present_addr(
-    joined: str, last: str, managers: Sequence[str], here: Collection[str], source: Callable[[str], str]
+    joined: str, last: str, managers: Sequence[str], host_addrs: Collection[str], source: Callable[[str], str]
 ) -> str:
     """Returns the address at which other hosts now reach this host.
 
@@ -30,12 +30,12 @@ def present_addr(
     address from which the host reaches one of ``managers`` (``ip:port``), preferably ``last``, the previous
     result. If there is no such address, as between two DHCP leases, it is ``last``.
     """
-    if joined in here:
+    if joined in host_addrs:
         return joined
-    leading = [found for manager in managers if (found := source(manager.rpartition(":")[0]))]
-    leading = [addr for addr in leading if not addr.startswith("127.")]
+    sources = [found for manager in managers if (found := source(manager.rpartition(":")[0]))]
+    sources = [addr for addr in sources if not addr.startswith("127.")]
     # Between two leases, another interface may have led to the managers for a moment.
-    return last if last in leading or not leading else leading[0]
+    return last if last in sources or not sources else sources[0]
 
 
 def addr_now(joined: str, managers: Sequence[str]) -> str:
@@ -85,8 +85,8 @@ class OwnAddress:
 
     def _poll(self) -> str:
         try:
-            here = self._here()
+            host_addrs = self._here()
         except OverlayError as exc:
             log.warning("cannot list this host's addresses", reason=str(exc))
             return self.addr
-        return present_addr(self._joined(), self.addr, self._managers(), here, self._source)
+        return present_addr(self._joined(), self.addr, self._managers(), host_addrs, self._source)

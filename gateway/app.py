@@ -150,8 +150,8 @@ async def _errors(request: web.Request, handler: Handler) -> web.StreamResponse:
         return await handler(request)
     except Leaderless as exc:
         # The cause may be known to this host's daemon, with a hint about what to do.
-        here = await request.app[BACKEND].node.info()
-        text = f"{exc} On this host: {here.error}." if here.error else str(exc)
+        node_info = await request.app[BACKEND].node.info()
+        text = f"{exc} On this host: {node_info.error}." if node_info.error else str(exc)
         return error_response(exc.http_status, text, exc.code)
     except PyswarmError as exc:
         return error_response(exc.http_status, str(exc), exc.code)

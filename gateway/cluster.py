@@ -65,5 +65,6 @@ class ClusterAccess:
         asked_at_s = self._clock.monotonic()
         info = await self.node.info()
         if asked_at_s > self._forgot_at_s:
-            self._known, self._known_since_s = info if info.is_manager else None, asked_at_s
+            self._known = info if info.is_manager else None
+            self._known_since_s = asked_at_s
         return info

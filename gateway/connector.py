@@ -60,7 +60,9 @@ class ManagerConnector:
 
     async def close(self) -> None:
         """Closes all connections."""
-        clients = [*self._retired, *([self._client] if self._client is not None else [])]
+        clients = list(self._retired)
+        if self._client is not None:
+            clients.append(self._client)
         self._client, self._key, self._retired = None, None, []
         for client in clients:
             await client.close()

@@ -92,13 +92,13 @@ class EngineProxy:
 
         The range is cached. With ``current``, the engine is asked again if the cached range is some seconds old.
         """
-        if self._is_to_be_asked(engine, current):
+        if self._versions_are_due(engine, current):
             async with self._asking:
-                if self._is_to_be_asked(engine, current):
+                if self._versions_are_due(engine, current):
                     await self._ask_versions(engine)
         return self._spoken.get(engine, versions.UNKNOWN)
 
-    def _is_to_be_asked(self, engine: str, current: bool) -> bool:
+    def _versions_are_due(self, engine: str, current: bool) -> bool:
         until_s = self._asked_until_s.get(engine, 0.0)
         return (current or engine not in self._spoken) and self._clock.monotonic() >= until_s
 
@@ -107,9 +107,9 @@ class EngineProxy:
         timeout = aiohttp.ClientTimeout(total=_VERSIONS_TIMEOUT_S if is_known else _FIRST_VERSIONS_TIMEOUT_S)
         try:
             async with self._session(engine).get("http://engine/version", timeout=timeout) as reply:
-                said = msgspec.json.decode(await reply.read())
-            oldest = versions.parse(said.get("MinAPIVersion") or versions.shown(versions.OLDEST_API))
-            self._spoken[engine] = ApiVersions(oldest, versions.parse(said["ApiVersion"]))
+                version_info = msgspec.json.decode(await reply.read())
+            oldest = versions.parse(version_info.get("MinAPIVersion") or versions.shown(versions.OLDEST_API))
+            self._spoken[engine] = ApiVersions(oldest, versions.parse(version_info["ApiVersion"]))
         except TimeoutError:
             # Not every client has to wait for a hanging engine; one that is only starting will answer soon.
             wait_s = _VERSIONS_KNOWN_FOR_S if is_known else _FIRST_VERSIONS_TIMEOUT_S
@@ -117,7 +117,7 @@ class EngineProxy:
             wait_s = 0.0  # a refusal is quick, so the next client can ask again
         self._asked_until_s[engine] = self._clock.monotonic() + wait_s
 
-    def _heard(self, engine: str, reply: aiohttp.ClientResponse) -> None:
+    def _check_version_header(self, engine: str, reply: aiohttp.ClientResponse) -> None:
         """Drops the engine's cached API versions if the ``Api-Version`` header of its response shows that they
         have changed.
         """
@@ -163,12 +163,12 @@ class EngineProxy:
             async with self._session(engine).request(
                 method, url, timeout=timeout, data=data, headers=headers
             ) as reply:
-                self._heard(engine, reply)
+                self._check_version_header(engine, reply)
                 answer = await reply.read()
         except (aiohttp.ClientError, OSError, TimeoutError) as exc:
             raise _no_answer(engine, exc) from exc
         if reply.status >= 400:
-            raise _refusal(reply.status, answer)
+            raise _engine_error(reply.status, answer)
         return msgspec.json.decode(answer) if answer else None
 
     async def lines(self, engine: str, path: str, api: Api = COMMON_API) -> AsyncGenerator[bytes, None]:
@@ -213,17 +213,24 @@ class EngineProxy:
           object elsewhere.
         - ``rewrite`` transforms the whole body of a response with status 200.
         """
-        asked, rest = versions.split(request.raw_path)
-        rest = path or rest
-        path = await self._prefix(engine, asked or versions.NEWEST_API) + rest
+        asked, request_path = versions.split(request.raw_path)
+        versioned_path = await self._prefix(engine, asked or versions.NEWEST_API) + (path or request_path)
         if exec_attach.is_stream(request):
-            try:
-                answer = await exec_attach.forward(request, engine.removeprefix("unix://"), path)
-            except (OSError, TimeoutError) as exc:
-                raise _no_answer(engine, exc) from exc
-            if try_other_nodes and answer.status == 404 and isinstance(answer, web.Response):
-                raise _refusal(404, answer.body if isinstance(answer.body, bytes) else b"")
-            return answer
+            return await _forward_raw_stream(request, engine, versioned_path, try_other_nodes)
+        async with await self._send_request(request, engine, versioned_path, body) as reply:
+            if try_other_nodes and reply.status == 404:
+                raise _engine_error(404, await reply.read())
+            if rewrite is not None and reply.status == 200:
+                return await _rewritten(engine, reply, rewrite)
+            return await _stream_response(request, reply, limit)
+
+    async def _send_request(
+        self, request: web.Request, engine: str, path: str, body: bytes | None
+    ) -> aiohttp.ClientResponse:
+        """Sends a client's request to the engine, and returns the response as soon as its headers have arrived.
+
+        The request's body is streamed unless ``body`` has it. Raises Unavailable if the engine does not answer.
+        """
         headers = CIMultiDict((k, v) for k, v in request.headers.items() if k.lower() not in _HOP_BY_HOP)
         data: Any = body
         if body is not None:
@@ -237,47 +244,66 @@ class EngineProxy:
             )
         except (aiohttp.ClientError, OSError) as exc:
             raise _no_answer(engine, exc) from exc
-        self._heard(engine, reply)
-        async with reply:
-            if try_other_nodes and reply.status == 404:
-                raise _refusal(404, await reply.read())
-            if rewrite is not None and reply.status == 200:
-                return await _rewritten(engine, reply, rewrite)
-            response = web.StreamResponse(status=reply.status, reason=reply.reason)
-            for name, value in reply.headers.items():
-                if name.lower() not in _HOP_BY_HOP:
-                    response.headers.add(name, value)
-            if (
-                "Content-Length" not in reply.headers
-                and request.method != "HEAD"
-                and reply.status not in (204, 304)
-            ):
-                response.enable_chunked_encoding()
-            await response.prepare(request)
-            try:
-                async with limit or nullcontext():
-                    async for chunk in reply.content.iter_any():
-                        await response.write(chunk)
-            except aiohttp.ClientError:
-                # The status was sent already, so the error can only be shown by cutting the answer short.
-                response.force_close()
-                if request.transport is not None:
-                    request.transport.abort()
-                return response
-            except TimeoutError:
-                reply.close()
-            await response.write_eof()
-            if not request.content.is_eof():
-                # The engine answered without waiting for the whole request.
-                reply.close()
-                response.force_close()
-            return response
+        self._check_version_header(engine, reply)
+        return reply
 
     async def close(self) -> None:
         """Closes all connections."""
         for session in self._sessions.values():
             await session.close()
         self._sessions.clear()
+
+
+async def _forward_raw_stream(
+    request: web.Request, engine: str, path: str, try_other_nodes: bool
+) -> web.StreamResponse:
+    """Forwards a request whose connection the engine may hijack, as for attach and exec. With ``try_other_nodes``,
+    a 404 is raised as EngineErrorResponse."""
+    try:
+        answer = await exec_attach.forward(request, engine.removeprefix("unix://"), path)
+    except (OSError, TimeoutError) as exc:
+        raise _no_answer(engine, exc) from exc
+    if try_other_nodes and answer.status == 404 and isinstance(answer, web.Response):
+        raise _engine_error(404, answer.body if isinstance(answer.body, bytes) else b"")
+    return answer
+
+
+async def _stream_response(
+    request: web.Request, reply: aiohttp.ClientResponse, limit: AbstractAsyncContextManager[None] | None
+) -> web.StreamResponse:
+    """Streams the engine's ``reply`` to the client, until the reply ends or ``limit`` raises TimeoutError."""
+    response = _response_with_headers_of(reply, request.method)
+    await response.prepare(request)
+    try:
+        async with limit or nullcontext():
+            async for chunk in reply.content.iter_any():
+                await response.write(chunk)
+    except aiohttp.ClientError:
+        # The status was sent already, so the error can only be shown by cutting the answer short.
+        response.force_close()
+        if request.transport is not None:
+            request.transport.abort()
+        return response
+    except TimeoutError:
+        reply.close()
+    await response.write_eof()
+    if not request.content.is_eof():
+        # The engine answered without waiting for the whole request.
+        reply.close()
+        response.force_close()
+    return response
+
+
+def _response_with_headers_of(reply: aiohttp.ClientResponse, method: str) -> web.StreamResponse:
+    """Returns a response for the client with the status and the end-to-end headers of the engine's ``reply``. It
+    is chunked if it has a body of unknown length."""
+    response = web.StreamResponse(status=reply.status, reason=reply.reason)
+    for name, value in reply.headers.items():
+        if name.lower() not in _HOP_BY_HOP:
+            response.headers.add(name, value)
+    if "Content-Length" not in reply.headers and method != "HEAD" and reply.status not in (204, 304):
+        response.enable_chunked_encoding()
+    return response
 
 
 async def _rewritten(
@@ -292,7 +318,7 @@ async def _rewritten(
     return web.Response(body=await rewrite(body), headers=headers)
 
 
-def _refusal(status: int, answer: bytes) -> EngineErrorResponse:
+def _engine_error(status: int, answer: bytes) -> EngineErrorResponse:
     """Returns the exception for an engine's error response, with the message from the response's body."""
     try:
         decoded = msgspec.json.decode(answer) if answer else None

@@ -9,7 +9,7 @@ from pyswarm.gateway.backend import Backend
 from pyswarm.gateway.versions import COMMON_API, Api
 
 
-def standing_for(local: dict[str, Any]) -> str:
+def cluster_network_id(local: dict[str, Any]) -> str:
     """Returns the ID of the cluster network for which the engine's network ``local`` is the bridge, or an empty
     text if it is no such bridge.
     """

@@ -303,12 +303,12 @@ class _BufferedSocket:
         return io.BytesIO(self._data)
 
 
-def _as_response(request: web.Request, said: bytes) -> web.Response:
+def _as_response(request: web.Request, raw_response: bytes) -> web.Response:
     """Parses the raw bytes of an engine's ordinary HTTP response, which is mostly an error, into a response for
     the client.
     """
     try:
-        answer = http.client.HTTPResponse(_BufferedSocket(said), method=request.method)  # type: ignore[arg-type]
+        answer = http.client.HTTPResponse(_BufferedSocket(raw_response), method=request.method)  # type: ignore[arg-type]
         answer.begin()
         body = answer.read()
     except http.client.HTTPException as exc:

@@ -35,7 +35,7 @@ SAVED_S = 1.0
 CALL_S = 0.0005
 MIB_S = 0.02
 #: The costs of the expensive calls, which store something, sign, or are answered with all that a node has to run.
-DEARER_S = {
+EXPENSIVE_CALLS_S = {
     "/pyswarm.v1.Dispatcher/Session": 0.005,
     "/pyswarm.v1.Dispatcher/Assignments": 0.005,
     "/pyswarm.v1.Dispatcher/Attach": 0.005,
@@ -52,7 +52,7 @@ DEARER_S = {
 HEARTBEAT = "/pyswarm.v1.Dispatcher/Heartbeat"
 MAX_WAIT_S = 5.0
 #: The least time between two warnings in the log about the same throttled node.
-TELL_AGAIN_S = 60.0
+WARN_INTERVAL_S = 60.0
 #: The most budgets that are kept. That is more than two for each node of the largest swarm, so only the budgets of
 #: former nodes are dropped.
 _MAX_BUDGETS = 10_000
@@ -65,7 +65,7 @@ class CallBudget:
     def __init__(self) -> None:
         #: The time at which the node's share will have paid for all of its calls so far.
         self._earned_at_s = 0.0
-        self.told_at_s = float("-inf")
+        self.warned_at_s = float("-inf")
 
     def wait_s(self, cost_s: float, now_s: float) -> float | None:
         """Charges a call of ``cost_s`` to the budget, and returns how many seconds the call must wait. Returns
@@ -83,7 +83,7 @@ def cost_s(method: str, request: object) -> float:
     stream's messages do not count, as they are not known when it is opened.
     """
     size = request.ByteSize() if isinstance(request, Message) else 0
-    return DEARER_S.get(method, CALL_S) + MIB_S * size / _MIB
+    return EXPENSIVE_CALLS_S.get(method, CALL_S) + MIB_S * size / _MIB
 
 
 if TYPE_CHECKING:
@@ -128,19 +128,19 @@ class CallBudgetInterceptor(_Interceptor):
         except PyswarmError as exc:
             await abort_with(context, exc)
 
-    async def _take_turn(self, node_id: str, beats: bool, cost: float) -> None:
+    async def _take_turn(self, node_id: str, is_heartbeat: bool, cost: float) -> None:
         """Waits until the node's budget allows a call. If the wait would be too long, raises Unavailable after
         ``MAX_WAIT_S``.
         """
-        budget = self._budgets.get((node_id, beats)) or CallBudget()
-        remember(self._budgets, (node_id, beats), budget, _MAX_BUDGETS)
+        budget = self._budgets.get((node_id, is_heartbeat)) or CallBudget()
+        remember(self._budgets, (node_id, is_heartbeat), budget, _MAX_BUDGETS)
         now_s = self._clock.monotonic()
         wait_s = budget.wait_s(cost, now_s)
         if wait_s == 0:
             return
         self._held.inc()
-        if now_s - budget.told_at_s > TELL_AGAIN_S:
-            budget.told_at_s = now_s
+        if now_s - budget.warned_at_s > WARN_INTERVAL_S:
+            budget.warned_at_s = now_s
             log.warning("a node exceeded its rate limit; throttling its calls", node=node_id)
         await self._clock.sleep(MAX_WAIT_S if wait_s is None else wait_s)
         if wait_s is None:

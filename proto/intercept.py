@@ -32,10 +32,9 @@ def behind(admit: Admit, handler: Any) -> Any:
                     await check()
                 yield message
 
-    kind = ("stream" if handler.request_streaming else "unary") + (
-        "_stream" if handler.response_streaming else "_unary"
-    )
-    make = getattr(grpc, f"{kind}_rpc_method_handler")
+    request_kind = "stream" if handler.request_streaming else "unary"
+    response_kind = "stream" if handler.response_streaming else "unary"
+    make = getattr(grpc, f"{request_kind}_{response_kind}_rpc_method_handler")
     return make(
         stream if inspect.isasyncgenfunction(inner) else reply,
         handler.request_deserializer,

@@ -123,7 +123,7 @@ class JoinPort:
                 )
             waiting = refusal is not None and refusal.code in ("not_leader", "unavailable", "outcome_unknown")
             if refusal is None or not waiting or asyncio.get_running_loop().time() > deadline:
-                raise _refusal(text, self.shown)
+                raise _error_from_response(text, self.shown)
             if refusal.leader:
                 endpoint = refusal.leader
             else:
@@ -154,7 +154,7 @@ class JoinPort:
                 server_hostname=server_name,
                 allow_redirects=False,
             ) as response:
-                return response.status, await _bounded(response, shown)
+                return response.status, await _read_limited_body(response, shown)
         except (aiohttp.ClientError, OSError) as exc:
             raise await explain_failure(exc, who, endpoint) from exc
 
@@ -180,7 +180,7 @@ def cluster_in(reply: RootReply) -> str:
     return reply.cluster_id or (str(names[0].value) if names else "")
 
 
-async def _bounded(response: aiohttp.ClientResponse, shown: str) -> bytes:
+async def _read_limited_body(response: aiohttp.ClientResponse, shown: str) -> bytes:
     """Reads the body of a response. Raises Unavailable if the body exceeds ``MAX_REPLY_BYTES``."""
     body = bytearray()
     async for chunk in response.content.iter_chunked(64 * 1024):
@@ -197,7 +197,7 @@ def _error_reply(body: bytes) -> ErrorReply | None:
         return None
 
 
-def _refusal(body: bytes, shown: str) -> PyswarmError:
+def _error_from_response(body: bytes, shown: str) -> PyswarmError:
     """Returns the error to raise for the body of a failed response."""
     reply = _error_reply(body)
     if reply is None:

@@ -29,8 +29,8 @@ log = get_logger("returning")
 
 #: How long a node without a session waits before the first attempt, and between further attempts. It waits at
 #: first because the managers may be busy with an election.
-FIRST_S = 5.0
-AGAIN_S = 15.0
+FIRST_ATTEMPT_S = 5.0
+RETRY_S = 15.0
 
 
 def is_accepted(identity: TLSIdentity, roots: Sequence[x509.Certificate], now_s: float) -> bool:
@@ -45,7 +45,7 @@ def is_accepted(identity: TLSIdentity, roots: Sequence[x509.Certificate], now_s:
     return {key_id(root) for root in roots} <= set(root_ids(identity.ca_pem))
 
 
-async def returned(identity: TLSIdentity, managers: Sequence[str], now_s: float) -> TLSIdentity | None:
+async def recover_identity(identity: TLSIdentity, managers: Sequence[str], now_s: float) -> TLSIdentity | None:
     """Asks the managers for a new certificate, with the old key as proof, and returns the new identity. Returns
     None if the managers still accept the present certificate, or offer only a certificate that is not valid yet
     either.
@@ -69,7 +69,7 @@ async def returned(identity: TLSIdentity, managers: Sequence[str], now_s: float)
                     accepted = True
                     continue
                 key_pem, csr_pem = new_key_and_request()
-                request = _request(identity, csr_pem.decode())
+                request = _signed_request(identity, csr_pem.decode())
                 answer = await join_port.ask(RETURN_PATH, request, ReturnReply, roots, identity.cluster_id)
             except (FailedPrecondition, NodeRemoved):
                 raise
@@ -87,7 +87,7 @@ async def returned(identity: TLSIdentity, managers: Sequence[str], now_s: float)
     raise failure
 
 
-async def leads_to(identity: TLSIdentity, digest: str, managers: Sequence[str]) -> bool:
+async def is_root_of_own_swarm(identity: TLSIdentity, digest: str, managers: Sequence[str]) -> bool:
     """Returns whether the root certificate with ``digest`` belongs to this node's swarm: the node trusts that
     root, or one of ``managers`` proves that it succeeds a trusted root.
     """
@@ -102,7 +102,7 @@ async def leads_to(identity: TLSIdentity, digest: str, managers: Sequence[str]) 
     return False
 
 
-def _request(identity: TLSIdentity, csr_pem: str) -> ReturnRequest:
+def _signed_request(identity: TLSIdentity, csr_pem: str) -> ReturnRequest:
     """Returns the request for a new certificate, signed with the node's old key."""
     key = load_pem_private_key(identity.key_pem, password=None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
@@ -111,7 +111,7 @@ def _request(identity: TLSIdentity, csr_pem: str) -> ReturnRequest:
     return ReturnRequest(identity.cert_pem.decode(), csr_pem, base64.b64encode(proof).decode())
 
 
-def _expired(identity: TLSIdentity, now_s: float) -> str:
+def _advice_if_expired(identity: TLSIdentity, now_s: float) -> str:
     """Returns advice for the operator if this node's certificate has expired, and otherwise an empty text. It is
     meant for when no manager answers, as the managers' certificates may have expired too.
     """
@@ -123,7 +123,7 @@ def _expired(identity: TLSIdentity, now_s: float) -> str:
     )
 
 
-def _stranded(reason: PyswarmError) -> str:
+def _advice_if_denied(reason: PyswarmError) -> str:
     """Returns advice for the operator if ``reason`` is PermissionDenied, and otherwise an empty text. That error
     means that this node does not trust the managers, or that the managers do not know this node.
     """
@@ -166,14 +166,14 @@ class CertificateRecovery:
         """Periodically checks whether the certificate needs recovery, and attempts it. Runs until it is cancelled,
         or until the managers say that the node was removed.
         """
-        wait_s = FIRST_S
+        wait_s = FIRST_ATTEMPT_S
         while True:
             await self._clock.sleep(wait_s * random.uniform(0.8, 1.2))  # noqa: S311 - spreads load, keeps no secret
             # A session outlasts the correction of a clock, but no other connection can be made.
             if self._is_connected() and begins_s(self._load().cert_pem) <= self._clock.now():
-                wait_s, self.refusal = FIRST_S, ""
+                wait_s, self.refusal = FIRST_ATTEMPT_S, ""
                 continue
-            wait_s = AGAIN_S
+            wait_s = RETRY_S
             try:
                 await self.ask(self._managers())
             except NodeRemoved as exc:
@@ -185,14 +185,14 @@ class CertificateRecovery:
                 self.refusal = str(exc)
             except PyswarmError as exc:
                 log.debug("cannot check whether the managers accept this node", reason=str(exc))
-                self.refusal = _expired(self._load(), self._clock.now()) or _stranded(exc)
+                self.refusal = _advice_if_expired(self._load(), self._clock.now()) or _advice_if_denied(exc)
             else:
                 self.refusal = ""
 
     async def ask(self, managers: Sequence[str]) -> None:
         """Gets a new certificate from these managers and starts to use it, if they do not accept the present
-        certificate. Raises the same errors as ``returned``.
+        certificate. Raises the same errors as ``recover_identity``.
         """
-        identity = await returned(self._load(), managers, self._clock.now())
+        identity = await recover_identity(self._load(), managers, self._clock.now())
         if identity is not None and await self._take(identity):
             log.info("recovered this node's certificate; reconnecting to the swarm")

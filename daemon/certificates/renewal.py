@@ -56,7 +56,7 @@ def is_improvement(certificate_pem: bytes, present_pem: bytes, now_s: float) -> 
     return begin <= now_s < end or renewal_due_s(present_pem, now_s, _LAST_RESORT) == 0
 
 
-def is_first_roots(certificate_pem: bytes, roots_pem: bytes) -> bool:
+def is_issued_by_first_root(certificate_pem: bytes, roots_pem: bytes) -> bool:
     """Returns whether a certificate was issued by the first root in ``roots_pem``, which is the root that signs
     new certificates.
     """
@@ -113,12 +113,12 @@ class CertificateRenewal:
 
     async def _move(self) -> None:
         try:
-            while not await self._tried(self._certified_for(self._wanted_addr)):
+            while not await self._succeeds(self._ensure_addr(self._wanted_addr)):
                 await self._clock.sleep(MOVE_RETRY_S)
         finally:
             self._moving = False
 
-    async def _certified_for(self, addr: str) -> bool:
+    async def _ensure_addr(self, addr: str) -> bool:
         """Renews the certificate unless it already names ``addr``. Returns whether the certificate names the
         address now.
         """
@@ -137,14 +137,14 @@ class CertificateRenewal:
     async def _follow(self) -> None:
         try:
             while (roots := self._roots) != self._followed:
-                if await self._tried(self._trust(roots)) and await self._tried(self._certified_by(roots)):
+                if await self._succeeds(self._trust(roots)) and await self._succeeds(self._ensure_issuer(roots)):
                     self._followed = roots
                 else:
                     await self._clock.sleep(MOVE_RETRY_S)
         finally:
             self._following = False
 
-    async def _tried(self, work: Awaitable[bool]) -> bool:
+    async def _succeeds(self, work: Awaitable[bool]) -> bool:
         """Awaits ``work`` and returns its result. Logs FailedPrecondition and returns False, because reading the
         certificate may fail only for the moment, when no file descriptor is free.
         """
@@ -165,12 +165,12 @@ class CertificateRenewal:
             log.info("the swarm's root certificates have changed", trusted=len(roots_in(roots)))
             return await self._take(replace(identity, ca_pem=roots))
 
-    async def _certified_by(self, roots: bytes) -> bool:
+    async def _ensure_issuer(self, roots: bytes) -> bool:
         """Renews the certificate unless the first of ``roots`` has issued it. Returns whether the node has a
         certificate of that root now.
         """
         identity = TLSIdentity.load(self._folders.certs)
-        return is_first_roots(identity.cert_pem, roots) or await self._renew(roots=roots)
+        return is_issued_by_first_root(identity.cert_pem, roots) or await self._renew(roots=roots)
 
     async def take(self, identity: TLSIdentity) -> bool:
         """Stores an identity that was obtained without a renewal, such as by recovery, and makes this node use it.
@@ -191,7 +191,7 @@ class CertificateRenewal:
 
     async def _run(self) -> None:
         while True:
-            if not await self._tried(self._renew_when_due()):
+            if not await self._succeeds(self._renew_when_due()):
                 await self._clock.sleep(RETRY_S)
 
     async def _renew_when_due(self) -> bool:
@@ -206,7 +206,10 @@ class CertificateRenewal:
             return True
         # Nodes that joined together must not all renew in the same second.
         fraction = random.uniform(0.5, 0.8)  # noqa: S311 - spreads load, keeps no secret
-        while (due_s := renewal_due_s(identity.cert_pem, self._clock.now(), fraction)) or not await self._renew():
+        while True:
+            due_s = renewal_due_s(identity.cert_pem, self._clock.now(), fraction)
+            if not due_s and await self._renew():
+                break
             await wait_at_most(self._taken, self._clock, min(due_s, CHECK_S) if due_s else RETRY_S)
             self._taken.clear()
             if TLSIdentity.load(self._folders.certs).cert_pem != identity.cert_pem:
@@ -233,7 +236,7 @@ class CertificateRenewal:
 
     async def _ask(self, identity: TLSIdentity, role: str, addr: str, roots: bytes) -> bool:
         key_pem, csr_pem = new_key_and_request()
-        managers, differing = self._managers(), 0
+        managers, clock_mismatches = self._managers(), 0
         for manager in managers:
             try:
                 async with identity.channel(manager) as channel:
@@ -247,7 +250,7 @@ class CertificateRenewal:
                 continue
             # Only the leader decides which roots to trust, as this manager may not know the newest root.
             renewed = TLSIdentity(identity.ca_pem, reply.certificate_pem, key_pem)
-            if roots and not is_first_roots(renewed.cert_pem, roots):
+            if roots and not is_issued_by_first_root(renewed.cert_pem, roots):
                 log.info("a manager does not sign with the new root yet", manager=manager)
                 continue
             if role and (renewed.role != role or renewed.peer.is_locked):
@@ -257,8 +260,8 @@ class CertificateRenewal:
                 log.info("a manager does not know this node's new address yet", manager=manager, addr=addr)
                 continue
             if not is_improvement(renewed.cert_pem, identity.cert_pem, self._clock.now()):
-                differing += 1
-                if not role or 2 * differing <= len(managers):
+                clock_mismatches += 1
+                if not role or 2 * clock_mismatches <= len(managers):
                     log.warning(
                         "certificate rejected: it is not valid according to this host's clock", manager=manager
                     )

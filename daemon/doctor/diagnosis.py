@@ -106,7 +106,10 @@ def _daemon(facts: DoctorFacts) -> Iterator[HostProblem]:
 def _holder(facts: DoctorFacts, port: str) -> ListeningProcess | None:
     """Returns the process that listens on ``port``, such as ``2377/tcp``, or None."""
     number, _, protocol = port.partition("/")
-    return next((each for each in facts.listeners if (each.protocol, each.port) == (protocol, int(number))), None)
+    for listener in facts.listeners:
+        if (listener.protocol, listener.port) == (protocol, int(number)):
+            return listener
+    return None
 
 
 def _ports(facts: DoctorFacts) -> Iterator[HostProblem]:
@@ -122,11 +125,11 @@ def _ports(facts: DoctorFacts) -> Iterator[HostProblem]:
             by = f"{holder.program} (pid {holder.pid})"
             remedy = "stop it, or give it another port"
         yield _broken(f"port {port}, which pyswarm needs for {purpose}, is held by {by}: {remedy}")
-    for each in facts.listeners:
-        if each.port == _DNS_PORT and each.addr in _ANYWHERE and each.pid not in facts.own_pids:
+    for listener in facts.listeners:
+        if listener.port == _DNS_PORT and listener.addr in _ANYWHERE and listener.pid not in facts.own_pids:
             yield _broken(
-                f"{each.program or 'a process'} (pid {each.pid}) listens on port 53/{each.protocol} of all "
-                "addresses, so containers cannot look up names: let it listen on single addresses only"
+                f"{listener.program or 'a process'} (pid {listener.pid}) listens on port 53/{listener.protocol} "
+                "of all addresses, so containers cannot look up names: let it listen on single addresses only"
             )
 
 
@@ -154,7 +157,8 @@ def _wireguard(facts: DoctorFacts) -> Iterator[HostProblem]:
             f"encrypted networks{' and synchronous standbys' if facts.replicates else ''} are slow here, as they "
             "use wireguard-go: use a kernel with WireGuard, such as Debian's"
         )
-    if facts.overlay_mtu >= MIN_MTU > (mtu := facts.overlay_mtu - WIREGUARD_OVERHEAD_BYTES):
+    mtu = facts.overlay_mtu - WIREGUARD_OVERHEAD_BYTES
+    if mtu < MIN_MTU <= facts.overlay_mtu:
         yield _broken(
             f"the interface between hosts leaves encrypted networks an MTU of only {mtu}: raise its own, "
             "best to 1500"
@@ -175,10 +179,11 @@ def _replication(facts: DoctorFacts) -> Iterator[HostProblem]:
             f"the newest kernel, {release}, has no module drbd, so synchronous volumes fail here after a reboot: "
             f"on Ubuntu run 'apt-get install linux-modules-extra-{release}'"
         )
-    anywhere = (each for each in facts.listeners if each.protocol == "tcp" and each.addr in _ANYWHERE)
-    for port, program in sorted(
-        {(each.port, each.program) for each in anywhere if each.port in REPLICATION_PORTS}
-    ):
+    conflicts = set()
+    for listener in facts.listeners:
+        if listener.protocol == "tcp" and listener.addr in _ANYWHERE and listener.port in REPLICATION_PORTS:
+            conflicts.add((listener.port, listener.program))
+    for port, program in sorted(conflicts):
         yield _warning(
             f"{program or 'a process'} listens on port {port}/tcp of all addresses, which a synchronous volume "
             f"may need: give it a port outside {REPLICATION_PORTS[0]}-{REPLICATION_PORTS[-1]}, or a single address"
@@ -300,12 +305,11 @@ def _needed_ports(facts: DoctorFacts) -> Iterator[RequiredPort]:
     """Yields the ports that this host's firewall must leave open. A host in no swarm needs a manager's ports too,
     as it may take any role.
     """
-    managers = tuple(addr for each in facts.managers if _is_ipv4(addr := each.addr.partition(":")[0]))
+    hosts = (manager.addr.partition(":")[0] for manager in facts.managers)
+    managers = tuple(host for host in hosts if _is_ipv4(host))
     if facts.role != "worker":
-        yield from (
-            RequiredPort(number, "tcp", managers) for number in (facts.manager_port, facts.manager_port + 1)
-        )
-        yield from (RequiredPort(number, "tcp", managers) for number in (2379, 2380))
+        for number in (facts.manager_port, facts.manager_port + 1, 2379, 2380):
+            yield RequiredPort(number, "tcp", managers)
     sources = () if facts.data_path_addr else managers
     # An encrypted swarm has VXLAN only inside the tunnel.
     if not _runs_wireguard(facts) or _holder(facts, f"{facts.data_path_port}/udp"):
@@ -343,7 +347,7 @@ def _firewall(facts: DoctorFacts) -> Iterator[HostProblem]:
         yield HostProblem(block.is_fault, f"{block.text}: {block.remedy}")
 
 
-def _names(facts: DoctorFacts) -> Iterator[HostProblem]:
+def _dns_lookups(facts: DoctorFacts) -> Iterator[HostProblem]:
     """Yields a problem if DNS lookups fail in this host's containers, with the likely cause."""
     if facts.failed_lookups and facts.diverting_device:
         yield _broken(
@@ -373,5 +377,5 @@ def _disks(facts: DoctorFacts) -> Iterator[HostProblem]:
 
 _CHECKS = (
     _configuration, _programs, _engine, _daemon, _ports, _metrics, _addresses, _shared_addresses, _conntrack,
-    _mtu, _clock, _managers, _data_path, _wireguard, _replication, _firewall, _names, _disks,
+    _mtu, _clock, _managers, _data_path, _wireguard, _replication, _firewall, _dns_lookups, _disks,
 )  # fmt: skip

@@ -79,24 +79,16 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> D
     the addresses of the managers of a swarm that this host is to join.
     """
     daemon_pid = _pid(Path(run_dir) / "pyswarmd.pid")
-    config_error = ""
-    try:
-        options = options_of(_arguments(daemon_pid) if daemon_pid else ["--config", config] if config else [])
-    except InvalidArgument as exc:
-        options, config_error = DaemonOptions(), str(exc)
+    options, config_error = _options_and_error(daemon_pid, config)
     folders = Folders(options.data_dir, run_dir)
-    membership, membership_error = None, ""
-    try:
-        membership = load_membership(folders)
-    except FailedPrecondition as exc:
-        membership_error = str(exc)
+    membership, membership_error = _membership_and_error(folders)
     info = await _daemon_info(folders) if daemon_pid else {}
     engine = await _engine(options.engine)
-    addr, address_error = await asyncio.to_thread(_address, options, membership, managers)
+    addr, address_error = await asyncio.to_thread(_addr_and_error, options, membership, managers)
     own_addrs = tuple(found.addr for found in host_addresses())
     room_bytes = _overlay_mtu(addr)
     packet_bytes = (min(options.mtu or room_bytes, room_bytes) or 1450) + overhead_bytes(addr)
-    others = [each for each in membership.managers if each != membership.manager_addr] if membership else []
+    checked_managers = [*_other_managers(membership), *managers]
     data_path_addr = membership.separate_data_path_addr if membership else ""
     # With a separate data path, containers' packets need not fit the path to the managers. Until the host's
     # address is chosen, the size of its packets is not known.
@@ -107,10 +99,8 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> D
     return DoctorFacts(
         hostname=socket.gethostname(),
         config_error=config_error,
-        missing_programs=tuple(preflight.missing_programs(manager=membership is None or _manages(membership))),
-        missing_volume_packages=tuple(
-            dict.fromkeys(p for name, p in VOLUME_PACKAGES.items() if not find_program(name))
-        ),
+        missing_programs=tuple(preflight.missing_programs(manager=membership is None or _is_manager(membership))),
+        missing_volume_packages=_missing_volume_packages(),
         runs_proxy=proxy_runs(folders.run),
         missing_features=tuple(await asyncio.to_thread(lambda: list(missing_features()))),
         wireguard=await asyncio.to_thread(wireguard),
@@ -158,9 +148,43 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> D
         diverting_device=await asyncio.to_thread(_diverting_device, containers),
         disks=tuple(_disks([options.data_dir, *engine.settings.get("Docker Root Dir", [])])),
         managers=tuple(
-            await asyncio.gather(*(check_manager(each, to_managers_bytes) for each in (*others, *managers)))
+            await asyncio.gather(*(check_manager(manager, to_managers_bytes) for manager in checked_managers))
         ),
     )
+
+
+def _options_and_error(daemon_pid: int, config: str) -> tuple[DaemonOptions, str]:
+    """Returns the running daemon's options, or else the options from the file ``config``, and an empty text. If
+    the options are invalid, returns the defaults and the error."""
+    if daemon_pid:
+        argv = _arguments(daemon_pid)
+    elif config:
+        argv = ["--config", config]
+    else:
+        argv = []
+    try:
+        return options_of(argv), ""
+    except InvalidArgument as exc:
+        return DaemonOptions(), str(exc)
+
+
+def _membership_and_error(folders: Folders) -> tuple[Membership | None, str]:
+    """Returns the membership on disk, or None, and the error if the membership's file is damaged."""
+    try:
+        return load_membership(folders), ""
+    except FailedPrecondition as exc:
+        return None, str(exc)
+
+
+def _other_managers(membership: Membership | None) -> list[str]:
+    if membership is None:
+        return []
+    return [addr for addr in membership.managers if addr != membership.manager_addr]
+
+
+def _missing_volume_packages() -> tuple[str, ...]:
+    missing = (package for program, package in VOLUME_PACKAGES.items() if not find_program(program))
+    return tuple(dict.fromkeys(missing))
 
 
 def _saves_routed_table() -> bool:
@@ -177,7 +201,7 @@ def _configured_port(options: DaemonOptions) -> int:
     return DEFAULT_PORT
 
 
-def _manages(membership: Membership) -> bool:
+def _is_manager(membership: Membership) -> bool:
     return membership.role == "manager"
 
 
@@ -270,7 +294,9 @@ def _diverting_device(containers: Sequence[ContainerInfo]) -> str:
     return "" if is_local_interface(device) else device
 
 
-def _address(options: DaemonOptions, membership: Membership | None, managers: Sequence[str]) -> tuple[str, str]:
+def _addr_and_error(
+    options: DaemonOptions, membership: Membership | None, managers: Sequence[str]
+) -> tuple[str, str]:
     """Returns this host's data-path address and an error text, one of which is empty. For a host in no swarm, the
     address is what the host would advertise.
     """
@@ -319,7 +345,9 @@ def _taken_ports() -> Iterator[tuple[str, str]]:
     # The devices of an earlier membership are removed or reused when the host joins a swarm.
     own_device = any(Path("/sys/class/net").glob("psw*"))
     needed = [("tcp", number, purpose) for number, purpose in preflight.manager_ports(2377)]
-    for protocol, number, purpose in needed if own_device else (*needed, ("udp", 4789, "VXLAN")):
+    if not own_device:
+        needed.append(("udp", 4789, "VXLAN"))
+    for protocol, number, purpose in needed:
         try:
             preflight.check_free("udp" if protocol == "udp" else "tcp", number, purpose)
         except FailedPrecondition:
@@ -348,7 +376,7 @@ def _disks(paths: Sequence[str]) -> Iterator[FileSystemSpace]:
     """Yields the size and free space of the file systems that hold ``paths``, once for each file system."""
     seen = set()
     for path in paths:
-        existing = next((each for each in (Path(path), *Path(path).parents) if each.exists()), Path("/"))
+        existing = next((folder for folder in (Path(path), *Path(path).parents) if folder.exists()), Path("/"))
         device = existing.stat().st_dev
         if device in seen:
             continue

@@ -47,8 +47,8 @@ async def _clock_ahead_s(endpoint: str) -> float:
         aiohttp.ClientSession(timeout=limit, trust_env=False) as session,
         session.get(f"https://{endpoint}{ROOT_PATH}", ssl=unverified, allow_redirects=False) as answer,
     ):
-        theirs_s = parsedate_to_datetime(answer.headers.get("Date", "")).timestamp() + 0.5
-        return theirs_s - time.time()
+        manager_time_s = parsedate_to_datetime(answer.headers.get("Date", "")).timestamp() + 0.5
+        return manager_time_s - time.time()
 
 
 def narrow_path_bytes(addr: str, packet_bytes: int) -> int:

@@ -50,7 +50,7 @@ from pyswarm.daemon.membership.init_options import (
 from pyswarm.daemon.membership.join_client import choose_joining_addrs, join_cluster
 from pyswarm.daemon.membership.leaving import leave_raft, leave_refusal, leave_warning, managers_reached
 from pyswarm.daemon.membership.lost_managers import find_managers, has_lost_managers
-from pyswarm.daemon.membership.manager_folder import refuse_data, settle
+from pyswarm.daemon.membership.manager_folder import finish_put_aside, refuse_data
 from pyswarm.daemon.membership.new_host import clean_host, restore_host_settings
 from pyswarm.daemon.membership.preflight import (
     check_data_path_port,
@@ -116,7 +116,7 @@ class NodeService:
             collectors=collectors,
             on_role=lambda role: self._roles.set_role(role),
             on_failure=on_failure,
-            on_conflict=self._refused,
+            on_conflict=self._on_conflict,
         )
         self._conflict = Conflict(folders, self._engine, settings, clock)
         self._owner = TaskGroupOwner("node", on_failure)
@@ -129,7 +129,7 @@ class NodeService:
         """
         membership = load_membership(self._folders)
         self._lock.close()
-        settle(self._folders.manager, done=membership is not None)
+        finish_put_aside(self._folders.manager, done=membership is not None)
         if membership is not None:
             self._current.resume(membership)
             if membership.role == "worker" and (self._folders.manager.exists() or self._folders.etcd.exists()):
@@ -142,7 +142,7 @@ class NodeService:
         elif not await self._has_containers():
             await asyncio.to_thread(remove_leftover_files, self._folders.run)
 
-    def _refused(self) -> None:
+    def _on_conflict(self) -> None:
         """Handles the leader's refusal of this host as a duplicate of another node."""
         # The refusal is recorded at once, so that a leave that runs before the stand-down does not tell the
         # managers.
@@ -197,17 +197,23 @@ class NodeService:
         state = "pending" if self._pending else "inactive"
         if membership is None and self._lock.is_closed:
             state = "locked"
-        here = NodeInfo(
+        host_info = NodeInfo(
             local_state=state,
             engine=self._engine_url,
             version=VERSION,
             error=error or "; ".join(filter(None, troubles)),
         )
         if membership is None:
-            return here
+            return host_info
+        if error:
+            state = "error"
+        elif current.is_locked:
+            state = "locked"
+        else:
+            state = "active"
         return msgspec.structs.replace(
-            here,
-            local_state="error" if error else "locked" if current.is_locked else "active",
+            host_info,
+            local_state=state,
             node_id=membership.node_id,
             cluster_id=membership.cluster_id,
             role=membership.role,
@@ -275,7 +281,7 @@ class NodeService:
                 lock=self._lock,
                 clock=self._clock,
             )
-            await self._begin(membership, identity, bootstrap=True)
+            await self._start_membership(membership, identity, bootstrap=True)
             return membership.node_id
 
     async def restore(self, backup: bytes, options: InitOptions) -> str:
@@ -299,7 +305,7 @@ class NodeService:
             defaults=self._defaults,
             clock=self._clock,
             mtu=self._settings.mtu,
-            begin=lambda membership, identity: self._begin(membership, identity, bootstrap=True),
+            begin=lambda membership, identity: self._start_membership(membership, identity, bootstrap=True),
         )
 
     async def join(self, options: JoinOptions) -> NodeInfo:
@@ -350,7 +356,7 @@ class NodeService:
                 data_path_port=reply.data_path_port,
                 data_path_addr=data_path_addr,
             )
-            await self._begin(membership, joined.identity, bootstrap=False)
+            await self._start_membership(membership, joined.identity, bootstrap=False)
             return await self.info()
 
     async def advertise(self, addr: str) -> str:
@@ -392,7 +398,9 @@ class NodeService:
                 await self._current.halt()
                 warning = await self._conflict.reset(membership)
                 return tuple(filter(None, (warning, await self._end_tasks_and_forget())))
-            warnings = [await self._leave_managers(membership, force) if membership.role == "manager" else ""]
+            warnings = []
+            if membership.role == "manager":
+                warnings.append(await self._leave_managers(membership, force))
             warnings.append(save_proof(self._folders, timestamp(self._clock.now())))
             warnings.append(await self._end_tasks_and_forget())
             log.info("left the swarm", node=membership.node_id, cluster=membership.cluster_id)
@@ -443,8 +451,11 @@ class NodeService:
         reach = await managers_reached(identity, membership)
         if not force:
             raise WrongMembership(leave_refusal(reach))
-        alone = not any(addr != membership.manager_addr for addr in membership.managers)
-        if alone if reach is None else reach.managers == 1:
+        if reach is None:
+            is_last_manager = all(addr == membership.manager_addr for addr in membership.managers)
+        else:
+            is_last_manager = reach.managers == 1
+        if is_last_manager:
             return ""
         warning = leave_warning(membership.node_id, reach, counted_out=await leave_raft(identity, membership))
         if warning:
@@ -482,7 +493,7 @@ class NodeService:
         if self._current.membership is not None:
             raise WrongMembership(self._conflict.error or _ALREADY_MEMBER)
 
-    async def _begin(self, membership: Membership, identity: TLSIdentity, *, bootstrap: bool) -> None:
+    async def _start_membership(self, membership: Membership, identity: TLSIdentity, *, bootstrap: bool) -> None:
         """Stores a new membership and identity, starts the node's components, and waits until they are ready.
         After a failure, the membership is undone.
 
@@ -506,20 +517,20 @@ class NodeService:
                     'background. Use the "pyswarm info" command to see the current swarm status of your node.'
                     f"{reason}"
                 ) from exc
-            await self._take_back()
+            await self._halt_and_forget()
             raise Unavailable(
                 f"the manager did not become ready within {limit_s:g} s; the daemon's log says why"
             ) from exc
         except Exception:
             if bootstrap:
                 # A swarm that is restored may have containers here, which must go on.
-                await self._take_back()
+                await self._halt_and_forget()
             else:
                 # The managers may have given it tasks already.
                 await self._end_tasks_and_forget()
             raise
 
-    async def _take_back(self) -> None:
+    async def _halt_and_forget(self) -> None:
         """Stops the node's components and deletes its membership. Containers keep running."""
         await self._current.halt()
         self._current.forget()
@@ -530,6 +541,6 @@ class NodeService:
         warning for the user, or an empty text.
         """
         warning = await self._current.leave()
-        await self._take_back()
+        await self._halt_and_forget()
         await restore_host_settings(self._folders.run)
         return warning

@@ -25,9 +25,9 @@ from pyswarm.proto.v1 import control_pb2, control_pb2_grpc, raft_pb2, raft_pb2_g
 
 log = get_logger("node")
 
-REACH_LIMIT_S = 2.0
+LIST_TIMEOUT_S = 2.0
 #: The timeouts for each manager that is asked to remove this manager, and for all attempts together.
-COUNT_OUT_LIMIT_S, COUNT_OUT_LIMIT_ALL_S = 10.0, 20.0
+REMOVAL_TIMEOUT_S, REMOVAL_TOTAL_TIMEOUT_S = 10.0, 20.0
 
 _PARTICIPATES = "You are attempting to leave the swarm on a node that is participating as a manager. "
 _LAST = "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message."
@@ -89,7 +89,9 @@ async def managers_reached(identity: TLSIdentity, membership: Membership) -> Rea
     result is the local view of the first manager that answers.
     """
     for stale in (False, True):
-        asked = (_reach(identity, membership.node_id, *endpoint, stale) for endpoint in _endpoints(membership))
+        asked = (
+            _count_managers(identity, membership.node_id, *endpoint, stale) for endpoint in _endpoints(membership)
+        )
         answers = await asyncio.gather(*asked)
         if (reach := next((answer for answer in answers if answer is not None), None)) is not None:
             return reach
@@ -104,7 +106,7 @@ def _endpoints(membership: Membership) -> list[tuple[str, str]]:
     return [(membership.manager_addr, membership.node_id), *((addr, "manager") for addr in others)]
 
 
-async def _reach(
+async def _count_managers(
     identity: TLSIdentity, node_id: str, addr: str, expect: str, stale: bool
 ) -> ReachedManagers | None:
     """Counts the managers in the list of nodes that the manager at ``addr`` returns. Returns None if the call
@@ -115,7 +117,7 @@ async def _reach(
     try:
         async with identity.channel(addr, expect=expect) as channel:
             while True:
-                reply = await control_pb2_grpc.ControlStub(channel).List(request, timeout=REACH_LIMIT_S)
+                reply = await control_pb2_grpc.ControlStub(channel).List(request, timeout=LIST_TIMEOUT_S)
                 nodes += [msgspec.msgpack.decode(data, type=Node) for data in reply.objects]
                 if not reply.next:
                     break
@@ -133,12 +135,12 @@ async def leave_raft(identity: TLSIdentity, membership: Membership) -> bool:
     """
     reason: str | None = "there is no other manager"
     try:
-        async with asyncio.timeout(COUNT_OUT_LIMIT_ALL_S):
+        async with asyncio.timeout(REMOVAL_TOTAL_TIMEOUT_S):
             for addr, expect in _endpoints(membership):
                 try:
                     async with identity.channel(addr, expect=expect) as channel:
                         stub = raft_pb2_grpc.RaftStub(channel)
-                        await stub.Leave(raft_pb2.RaftLeaveRequest(), timeout=COUNT_OUT_LIMIT_S)
+                        await stub.Leave(raft_pb2.RaftLeaveRequest(), timeout=REMOVAL_TIMEOUT_S)
                     return True
                 except grpc.aio.AioRpcError as exc:
                     if exc.code() is grpc.StatusCode.PERMISSION_DENIED:

@@ -9,7 +9,7 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.nodes.control import JoinOptions
 from pyswarm.common.security.join_token import token_digest
 from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.daemon.certificates.recovery import leads_to
+from pyswarm.daemon.certificates.recovery import is_root_of_own_swarm
 from pyswarm.daemon.membership.join_client import manager_endpoint
 from pyswarm.daemon.membership.running import RunningMembership
 from pyswarm.daemon.state import Folders
@@ -23,7 +23,7 @@ async def has_lost_managers(current: RunningMembership, folders: Folders, option
         return False
     # If the root was replaced while this node was offline, the token names a root that the node does not know yet.
     identity = TLSIdentity.load(folders.certs)
-    return await leads_to(identity, token_digest(options.token), options.remote_addrs)
+    return await is_root_of_own_swarm(identity, token_digest(options.token), options.remote_addrs)
 
 
 async def find_managers(current: RunningMembership, remote_addrs: Sequence[str], timeout_s: float) -> None:

@@ -40,7 +40,7 @@ def put_aside(folder: Path) -> Iterator[None]:
     shutil.rmtree(aside, ignore_errors=True)
 
 
-def settle(folder: Path, *, done: bool) -> None:
+def finish_put_aside(folder: Path, *, done: bool) -> None:
     """Cleans up after a crash within ``put_aside``. If the work was ``done``, deletes the old folder that was put
     aside; otherwise moves it back in place of ``folder``.
     """

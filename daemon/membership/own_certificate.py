@@ -68,7 +68,7 @@ class FutureCertificate:
         """Replaces this manager's certificate on disk if it is not valid yet and safe to replace. Call it before
         the manager process starts. Does nothing on a worker.
         """
-        if (membership := self._affected()) and (identity := await self._replacement(membership)):
+        if (membership := self._membership_if_affected()) and (identity := await self._replacement(membership)):
             with suppress(OSError):  # ``watch`` tries again, and says why that fails
                 identity.save(self._folders.certs)
 
@@ -80,7 +80,7 @@ class FutureCertificate:
         """
         while True:
             await self._clock.sleep(CHECK_S)
-            if membership := self._affected():
+            if membership := self._membership_if_affected():
                 await manager.stop()
                 identity = await self._replacement(membership)
                 is_replaced = identity is not None and await take(identity)
@@ -88,7 +88,7 @@ class FutureCertificate:
                 if not is_replaced:
                     await self._clock.sleep(RETRY_S)
 
-    def _affected(self) -> Membership | None:
+    def _membership_if_affected(self) -> Membership | None:
         """Returns the membership if this node is a manager whose certificate should be replaced, and otherwise
         None.
         """

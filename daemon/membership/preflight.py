@@ -45,7 +45,9 @@ def missing_programs(*, manager: bool, own_etcd: bool = True) -> Iterator[tuple[
 
 def check_programs(*, manager: bool, own_etcd: bool = True) -> None:
     """Raises FailedPrecondition that names the first missing program and its package."""
-    for program, package in missing_programs(manager=manager, own_etcd=own_etcd):
+    missing = next(missing_programs(manager=manager, own_etcd=own_etcd), None)
+    if missing is not None:
+        program, package = missing
         raise FailedPrecondition(f"{program} is not installed: run 'apt-get install {package}' and try again")
 
 

@@ -239,11 +239,13 @@ def node_of_name(view: View, hostname: str, volumes: Collection[str]) -> Node | 
     named = [node for node in view.nodes.values() if node.description.hostname == hostname]
     if len(named) != 1:
         return None
-    kept = {volume.spec.name for volume in view.volumes.values() if volume.node_id == named[0].id}
+    (node,) = named
+    node_volumes = {volume.spec.name for volume in view.volumes.values() if volume.node_id == node.id}
+    if node_volumes:
+        return node if node_volumes <= set(volumes) else None
     with_copies = {volume.replication.standby_node_id for volume in view.volumes.values()}
     with_copies |= {backup.repository.node_id for backup in view.backups.values()}
-    lost = bool(kept) or (named[0].manager_status is not None and named[0].id not in with_copies)
-    return named[0] if lost and kept <= set(volumes) else None
+    return node if node.manager_status is not None and node.id not in with_copies else None
 
 
 async def restored_node(

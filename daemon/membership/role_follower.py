@@ -27,7 +27,7 @@ ROLE_RETRY_S = 1.0
 _LONGEST_RETRY_S = 30.0
 #: The node reports an error after this many failed renewals. Fewer failures may only mean that a manager does not
 #: know the new role yet, or is being replaced.
-_TOLD_AFTER_RENEWALS = 4
+_REPORT_AFTER_RENEWALS = 4
 
 
 class CurrentMembership(Protocol):
@@ -167,9 +167,9 @@ class RoleFollower:
                 log.warning("cannot change the node's role yet", role=role, reason=str(exc))
                 self._current.set_role_error(f"cannot become a {role} yet: {exc}")
                 return False
-            return self._is(role)
+            return self._has_role(role)
 
-    def _is(self, role: str) -> bool:
+    def _has_role(self, role: str) -> bool:
         membership = self._current.membership
         return membership is None or membership.role == role
 
@@ -181,7 +181,7 @@ class RoleFollower:
             await self._check_manager()
         if not await self._current.renew(role):
             self._refused_renewals += 1
-            if self._refused_renewals >= _TOLD_AFTER_RENEWALS:
+            if self._refused_renewals >= _REPORT_AFTER_RENEWALS:
                 reason = "no manager has given it a certificate of that role; this node's log says why"
                 self._current.set_role_error(f"cannot become a {role} yet: {reason}")
             return False

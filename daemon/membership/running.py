@@ -68,7 +68,7 @@ class RunningMembership:
         self._engine = engine
         self._settings = settings
         self._clock = clock
-        self._figures = CurrentMetrics(collectors)
+        self._metrics = CurrentMetrics(collectors)
         self._on_role = on_role
         self._on_conflict = on_conflict
         self._on_failure = on_failure
@@ -86,7 +86,7 @@ class RunningMembership:
         self._join_error = ""
         #: Whether this node is a manager that waits for the unlock key.
         self.is_locked = False
-        self._newest = TLSIdentity(b"", b"", b"")
+        self._newest_identity = TLSIdentity(b"", b"", b"")
         self._recovery: CertificateRecovery | None = None
 
     @property
@@ -117,7 +117,7 @@ class RunningMembership:
         """Why this node cannot take its new role yet, or why other nodes cannot reach it as a manager; otherwise
         empty.
         """
-        return self._role_error or self._moved() or self._join_error
+        return self._role_error or self._lost_address_advice() or self._join_error
 
     @property
     def has_session(self) -> bool:
@@ -167,13 +167,13 @@ class RunningMembership:
         reports to the managers. An empty text clears it.
         """
         self._role_error = reason
-        self._tell_role_error()
+        self._report_role_error()
 
-    def _tell_role_error(self) -> None:
+    def _report_role_error(self) -> None:
         if self._member is not None:
             self._member.agent.set_role_error(self.role_error)
 
-    def _moved(self) -> str:
+    def _lost_address_advice(self) -> str:
         """Returns advice for the operator if this node is a manager whose host has lost its advertised address,
         and otherwise an empty text. Only this manager can tell the other nodes its new address.
         """
@@ -222,7 +222,7 @@ class RunningMembership:
         future = FutureCertificate(self._folders, lambda: self._membership, self._lock.keys, self._clock)
         if not self.is_locked and not self.error:
             await future.replace_before_start()
-        identity = self._newest = TLSIdentity.load(self._folders.certs)
+        identity = self._newest_identity = TLSIdentity.load(self._folders.certs)
         self._address = OwnAddress(
             lambda: self._membership.advertise_addr if self._membership is not None else "",
             lambda: self._membership.managers if self._membership is not None else (),
@@ -230,7 +230,7 @@ class RunningMembership:
             self._address_changed,
         )
         present = membership.at(self._address.addr)
-        if moved := self._moved():
+        if moved := self._lost_address_advice():
             log.error("other nodes cannot reach this manager", reason=moved)
         if self.is_locked or self.error:
             reason = self.error or "it is locked; 'pyswarm swarm unlock' starts it"
@@ -248,8 +248,8 @@ class RunningMembership:
                 fds=(self._lock.keys.fileno(),),
             )
             self._manager.start()
-        self._figures.collectors = CollectorRegistry()
-        register_expiry(lambda: self._newest, self._figures.collectors)
+        self._metrics.collectors = CollectorRegistry()
+        register_expiry(lambda: self._newest_identity, self._metrics.collectors)
         self._member = MemberServices(
             identity=identity,
             membership=present,
@@ -257,7 +257,7 @@ class RunningMembership:
             engine=self._engine,
             settings=self._settings,
             clock=self._clock,
-            collectors=self._figures.collectors,
+            collectors=self._metrics.collectors,
             on_managers=self._managers_changed,
             on_role=self._on_role,
             on_new_addr=lambda addr: self._renewal.move(addr) if self._renewal is not None else None,
@@ -266,7 +266,7 @@ class RunningMembership:
             on_conflict=self._on_conflict,
             on_failure=self._on_failure,
         )
-        self._tell_role_error()
+        self._report_role_error()
         # The renewal is created before the agent starts, as the agent's first session may name new roots.
         renewal = self._renewal = CertificateRenewal(
             folders=self._folders,
@@ -279,7 +279,7 @@ class RunningMembership:
         renewal.start()
         self._recovery_tasks.spawn(self._address.run(), "own-address")
         self._recovery = CertificateRecovery(
-            load=lambda: self._newest,
+            load=lambda: self._newest_identity,
             managers=lambda: self._member.agent.managers if self._member is not None else (),
             is_connected=lambda: self._member is not None and self._member.agent.connected,
             clock=self._clock,
@@ -318,7 +318,7 @@ class RunningMembership:
         if member is not None:
             await member.stop()
             self._member = None
-            self._figures.collectors = None
+            self._metrics.collectors = None
         try:
             if self._manager is not None:
                 await self._manager.stop()
@@ -414,17 +414,17 @@ class RunningMembership:
         if moved != membership:
             self.adopt(moved)
             self._manager.restart()
-            self._tell_role_error()
+            self._report_role_error()
         while moved.manager_addr not in (self._membership or moved).managers:
             if self.error:
                 raise Unavailable(self.error)
             await asyncio.sleep(POLL_S)
 
     async def _address_changed(self, addr: str) -> None:
-        if moved := self._moved():
+        if moved := self._lost_address_advice():
             log.error("other nodes cannot reach this manager", reason=moved)
         if self._member is not None and self._membership is not None:
-            self._tell_role_error()
+            self._report_role_error()
             await self._member.move(self._membership.at(addr))
 
     def _manager_failed(self, reason: str) -> None:
@@ -436,7 +436,7 @@ class RunningMembership:
             return
         if not self._folders.counted_in.exists():
             self._join_error = f"cannot become a manager yet: {reason}"
-            self._tell_role_error()
+            self._report_role_error()
 
     async def _clear_join_error(self) -> None:
         """Waits until this node's manager has joined the Raft group, and then clears the error about its joining.
@@ -447,7 +447,7 @@ class RunningMembership:
         while not self._folders.counted_in.exists():  # noqa: ASYNC110 - the manager process writes it
             await asyncio.sleep(POLL_S)
         self._join_error = ""
-        self._tell_role_error()
+        self._report_role_error()
 
     def _managers_changed(self, managers: Sequence[str]) -> None:
         membership = self._membership
@@ -462,7 +462,7 @@ class RunningMembership:
 
     def _renewed(self, identity: TLSIdentity) -> None:
         """Passes a new certificate or new roots on to the node's components, and restarts those that need it."""
-        self._newest, before = identity, self._newest
+        self._newest_identity, before = identity, self._newest_identity
         if self._member is not None and set(root_ids(before.ca_pem)) != set(root_ids(identity.ca_pem)):
             self._member.renew_trust()
         if self._manager is not None and identity.role == "manager":
@@ -482,7 +482,7 @@ class RunningMembership:
             async with asyncio.timeout(MANAGER_TIMEOUT_S):
                 await self.manager_ready()
         if self._member is not None:
-            self._member.set_identity(self._newest)
+            self._member.set_identity(self._newest_identity)
 
     def _removed(self, reason: str) -> None:
         self.is_removed = True

@@ -38,12 +38,12 @@ class Callers:
         """Opens an in-process connection to ``server``, the API, whose requests are attributed to ``origin``.
         Returns the client's end of the connection.
         """
-        ours, theirs = socket.socketpair()
-        for end in (ours, theirs):
+        client_end, server_end = socket.socketpair()
+        for end in (client_end, server_end):
             end.setblocking(False)
-        transport, _ = await asyncio.get_running_loop().connect_accepted_socket(server, theirs)
+        transport, _ = await asyncio.get_running_loop().connect_accepted_socket(server, server_end)
         self._let_in[transport] = origin
-        return await asyncio.open_unix_connection(sock=ours)
+        return await asyncio.open_unix_connection(sock=client_end)
 
 
 def _local(transport: asyncio.BaseTransport) -> Origin:
@@ -57,11 +57,11 @@ def _local(transport: asyncio.BaseTransport) -> Origin:
     _, uid, _ = _CREDENTIALS.unpack(
         transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     )
-    return Origin(_called(uid), str(path))
+    return Origin(_user_label(uid), str(path))
 
 
 @lru_cache(maxsize=1024)
-def _called(uid: int) -> str:
+def _user_label(uid: int) -> str:
     """Returns a local user's label, such as ``uid 0 (root)``. The name is left out if this host has none for the
     uid, as may happen for a container's user.
     """

@@ -95,7 +95,9 @@ class Revocations:
                         continue
                     now = None
                 checked_at_s = self._clock.monotonic()
-                revoked = [key for key, each in earlier.items() if now is None or lost_rights(each.user, now)]
+                revoked = [
+                    key for key, request in earlier.items() if now is None or lost_rights(request.user, now)
+                ]
                 if revoked:
                     await self._clock.sleep(GRACE_S)
                     _abort([requests[key] for key in revoked if key in requests])

@@ -185,9 +185,9 @@ class TLSListener:
         """Serves one connection: does the TLS handshake, identifies the client, and relays its data to the API."""
         try:
             async with asyncio.timeout(HANDSHAKE_LIMIT_S):
-                here, *_ = writer.get_extra_info("sockname")
-                client = _TLSConnection(reader, writer, await self._client_auth.context(here))
-                await client.greet()
+                local_addr, *_ = writer.get_extra_info("sockname")
+                client = _TLSConnection(reader, writer, await self._client_auth.context(local_addr))
+                await client.handshake()
             self._open.set_busy(writer)
             origin = self._client_auth.origin(client.certificate, client.name, source)
             try:
@@ -211,7 +211,7 @@ class _TLSConnection:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
 
-    async def greet(self) -> None:
+    async def handshake(self) -> None:
         """Does the TLS handshake. Raises ssl.SSLError, an OSError, for a client without a valid certificate."""
         while True:
             try:
@@ -281,18 +281,18 @@ async def _relay(
     """Copies data in both directions between a TLS client and its connection to the API, until the client is gone
     or the API has ended its response.
     """
-    asking = asyncio.ensure_future(_ask(client, inner_writer))
-    telling = asyncio.ensure_future(_tell(inner_reader, client))
+    to_api = asyncio.ensure_future(_ask(client, inner_writer))
+    to_client = asyncio.ensure_future(_copy_to_client(inner_reader, client))
     try:
         # A client that has only finished sending gets the rest of its response. A client that is gone ends both
         # directions.
-        await asyncio.wait({asking, telling}, return_when=asyncio.FIRST_COMPLETED)
-        if not asking.done():
-            await asyncio.wait({asking}, timeout=_LINGER_S)
+        await asyncio.wait({to_api, to_client}, return_when=asyncio.FIRST_COMPLETED)
+        if not to_api.done():
+            await asyncio.wait({to_api}, timeout=_LINGER_S)
     finally:
-        for each in (asking, telling):
-            each.cancel()
-        await asyncio.gather(asking, telling, return_exceptions=True)
+        for task in (to_api, to_client):
+            task.cancel()
+        await asyncio.gather(to_api, to_client, return_exceptions=True)
         inner_writer.close()
 
 
@@ -316,7 +316,7 @@ async def _ask(client: _TLSConnection, inner: asyncio.StreamWriter) -> None:
     await client.gone()
 
 
-async def _tell(inner: asyncio.StreamReader, client: _TLSConnection) -> None:
+async def _copy_to_client(inner: asyncio.StreamReader, client: _TLSConnection) -> None:
     while data := await inner.read(_PIECE_BYTES):
         await client.write(data)
     await client.end()

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from pyswarm.common.errors import NotFound, PermissionDenied
 from pyswarm.common.types import ENGINE_NETWORKS, ServiceSpec
 from pyswarm.gateway.backend import Backend
-from pyswarm.gateway.engine_networks import local_networks, standing_for
+from pyswarm.gateway.engine_networks import cluster_network_id, local_networks
 
 T = TypeVar("T")
 
@@ -26,13 +26,13 @@ async def on_engine_networks(
     try:
         return await send(spec)
     except NotFound:
-        known = await _as_the_cluster_names_them(backend, spec)
+        known = await _with_cluster_network_refs(backend, spec)
         if known == spec:
             raise
         return await send(known)
 
 
-async def _as_the_cluster_names_them(backend: Backend, spec: ServiceSpec) -> ServiceSpec:
+async def _with_cluster_network_refs(backend: Backend, spec: ServiceSpec) -> ServiceSpec:
     """Returns the spec with each network of this host's engine replaced by the cluster's name or ID for it. Raises
     PermissionDenied for a network that only this host has.
     """
@@ -41,7 +41,7 @@ async def _as_the_cluster_names_them(backend: Backend, spec: ServiceSpec) -> Ser
         return spec
     # The bridge of another stack's network must not tell a limited user that network's id.
     visible = {"", *(network.id for network in await (await backend.control()).list_networks())}
-    local = [network for network in await local_networks(backend) if standing_for(network) in visible]
+    local = [network for network in await local_networks(backend) if cluster_network_id(network) in visible]
     found = []
     for attachment in template.networks:
         target = attachment.target
@@ -49,11 +49,11 @@ async def _as_the_cluster_names_them(backend: Backend, spec: ServiceSpec) -> Ser
             if target not in (network["Id"], network["Name"]):
                 continue
             name = network["Name"]
-            if name not in ENGINE_NETWORKS and not standing_for(network):
+            if name not in ENGINE_NETWORKS and not cluster_network_id(network):
                 raise PermissionDenied(
                     f"The network {name} cannot be used with services. Only networks scoped to the swarm can be "
                     "used, such as those created with the overlay driver."
                 )
-            target = standing_for(network) or name
+            target = cluster_network_id(network) or name
         found.append(replace(attachment, target=target))
     return replace(spec, task_template=replace(template, networks=tuple(found)))

@@ -15,7 +15,7 @@ from pyswarm.common.runtime.recent import remember
 from pyswarm.common.types.task import SHORT_ID_CHARS
 from pyswarm.gateway.backend import Backend
 from pyswarm.gateway.engine import MAX_ENGINES
-from pyswarm.gateway.engine_networks import standing_for
+from pyswarm.gateway.engine_networks import cluster_network_id
 
 #: The text is searched, not decoded, as a list of containers may have megabytes.
 _NETWORK_ID = re.compile(rb'(?<="NetworkID":")[0-9a-f]{64}(?=")')
@@ -62,6 +62,6 @@ async def _read_ids(backend: Backend, engine: str) -> dict[str, str]:
         listed = await backend.engine.get_json(engine, "/networks")
     except PyswarmError:
         return backend.network_ids.get(engine, {})
-    ids = {network["Id"]: standing_for(network) for network in listed or ()}
+    ids = {network["Id"]: cluster_network_id(network) for network in listed or ()}
     remember(backend.network_ids, engine, ids, MAX_ENGINES)
     return ids

@@ -69,16 +69,20 @@ def check_shape(value: Any) -> None:
         values += sum(len(outer) for outer in level if isinstance(outer, dict | list))
         if values > MAX_VALUES:
             raise InvalidArgument(f"invalid JSON: it has more than {MAX_VALUES} values")
-        level = [
-            item
-            for outer in level
-            if isinstance(outer, dict | list)
-            for item in (outer.values() if isinstance(outer, dict) else outer)
-            if isinstance(item, dict | list)
-        ]
+        level = _nested_in(level)
         if not level:
             return
     raise InvalidArgument(_TOO_DEEP)
+
+
+def _nested_in(values: list[Any]) -> list[Any]:
+    """Returns the JSON objects and arrays that are direct members of any of ``values``."""
+    nested: list[Any] = []
+    for value in values:
+        if isinstance(value, dict | list):
+            members = value.values() if isinstance(value, dict) else value
+            nested += [member for member in members if isinstance(member, dict | list)]
+    return nested
 
 
 def convert(value: Any, target: type[T], what: str, harmless: Harmless | None = None) -> T:
@@ -120,12 +124,12 @@ def _clean(value: Any, info: inspect.Type, path: str, harmless: Harmless, what: 
     cleaned = {}
     for name, item in value.items():
         field = known.get(name.lower())
-        here = f"{path}.{name}" if path else name
+        field_path = f"{path}.{name}" if path else name
         if field is None:
-            _refuse(item, here, harmless)
+            _refuse(item, field_path, harmless)
         elif item is not None:
-            here = f"{path}.{field.encode_name}" if path else field.encode_name
-            cleaned[field.encode_name] = _clean(item, field.type, here, harmless, what)
+            field_path = f"{path}.{field.encode_name}" if path else field.encode_name
+            cleaned[field.encode_name] = _clean(item, field.type, field_path, harmless, what)
     return cleaned
 
 

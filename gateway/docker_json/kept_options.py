@@ -213,9 +213,9 @@ def _inherited_address(port: PortConfig, removed: Iterable[PortConfig], service_
     return first.host_ip
 
 
-def _share_a_number(one: PortConfig, other: PortConfig) -> bool:
+def _share_a_number(port: PortConfig, other: PortConfig) -> bool:
     """Returns whether two ports have the same target port, or the same published port."""
-    return one.target_port == other.target_port or 0 != one.published_port == other.published_port
+    return port.target_port == other.target_port or 0 != port.published_port == other.published_port
 
 
 def _port_name(port: PortConfig) -> str:

@@ -66,8 +66,11 @@ def address_status(network: Network, services: Sequence[Service], tasks: Sequenc
     asked = network.spec.ipam[0] if network.spec.ipam else IPAMConfig()
     taken = {subnet.network_address, subnet.broadcast_address}
     texts = [network.gateway, *asked.auxiliary_addresses.values()]
-    texts += [v.addr for s in services for v in s.endpoint.virtual_ips if v.network_id == network.id]
-    texts += [a.addr for t in tasks if not t.status.state.ended for a in t.networks if a.network_id == network.id]
+    for service in services:
+        texts += [vip.addr for vip in service.endpoint.virtual_ips if vip.network_id == network.id]
+    for task in tasks:
+        if not task.status.state.ended:
+            texts += [attachment.addr for attachment in task.networks if attachment.network_id == network.id]
     taken |= {ipaddress.ip_interface(text).ip for text in texts if text}
     dynamic = ipaddress.ip_network(asked.ip_range or network.subnet, strict=False)
     left = dynamic.num_addresses - sum(addr in dynamic for addr in taken)

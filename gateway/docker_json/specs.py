@@ -93,8 +93,12 @@ def member(raw: Any, name: str) -> Any:
 
     Of several spellings, the last that is not null counts, as in ``fields.convert``.
     """
-    pairs = reversed(raw.items()) if isinstance(raw, dict) else ()
-    return next((value for key, value in pairs if key.lower() == name.lower() and value is not None), None)
+    if not isinstance(raw, dict):
+        return None
+    for key, value in reversed(raw.items()):
+        if key.lower() == name.lower() and value is not None:
+            return value
+    return None
 
 
 def with_owners(spec: ServiceSpec) -> ServiceSpec:
@@ -104,26 +108,26 @@ def with_owners(spec: ServiceSpec) -> ServiceSpec:
         return spec
     container = replace(
         container,
-        secrets=tuple(replace(ref, file=_owned(ref.file)) for ref in container.secrets),
-        configs=tuple(replace(ref, file=_owned(ref.file)) for ref in container.configs),
+        secrets=tuple(replace(ref, file=_with_default_owner(ref.file)) for ref in container.secrets),
+        configs=tuple(replace(ref, file=_with_default_owner(ref.file)) for ref in container.configs),
     )
     return replace(spec, task_template=replace(spec.task_template, container_spec=container))
 
 
-def _owned(file: FileTarget) -> FileTarget:
+def _with_default_owner(file: FileTarget) -> FileTarget:
     return replace(file, uid=file.uid or "0", gid=file.gid or "0")
 
 
 def secret_spec(raw: Any) -> SecretSpec:
     """Parses the spec of a secret from Docker's JSON, in which the content is in base64."""
     spec = convert(raw, SecretSpec, "secret spec")
-    return replace(spec, templating=_chosen(spec.templating))
+    return replace(spec, templating=_driver_or_none(spec.templating))
 
 
 def config_spec(raw: Any) -> ConfigSpec:
     """Parses the spec of a config from Docker's JSON."""
     spec = convert(raw, ConfigSpec, "config spec")
-    return replace(spec, templating=_chosen(spec.templating))
+    return replace(spec, templating=_driver_or_none(spec.templating))
 
 
 def _ports_with_defaults(endpoint: dict[str, Any]) -> dict[str, Any]:
@@ -133,14 +137,14 @@ def _ports_with_defaults(endpoint: dict[str, Any]) -> dict[str, Any]:
     ports = endpoint.get("Ports")
     if not isinstance(ports, list):
         return endpoint
-    optional = ("Protocol", "PublishMode")
-    return {
-        **endpoint,
-        "Ports": [
-            {k: v for k, v in port.items() if not (k in optional and v == "")} if isinstance(port, dict) else port
-            for port in ports
-        ],
-    }
+    return {**endpoint, "Ports": [_port_with_defaults(port) for port in ports]}
+
+
+def _port_with_defaults(port: Any) -> Any:
+    """Returns a port's JSON without an empty ``Protocol`` or ``PublishMode``, so that their defaults apply."""
+    if not isinstance(port, dict):
+        return port
+    return {key: value for key, value in port.items() if not (key in ("Protocol", "PublishMode") and value == "")}
 
 
 def _networks_in_template(raw: dict[str, Any]) -> dict[str, Any]:
@@ -338,7 +342,7 @@ def to_cluster_spec(given: SwarmSpec) -> ClusterSpec:
             ipv6_ports=bool(given.pyswarm.ipv6_ports),
         ),
         encrypted=bool(given.pyswarm.encrypted),
-        log_driver=_chosen(given.task_defaults.log_driver),
+        log_driver=_driver_or_none(given.task_defaults.log_driver),
         auto_lock_managers=given.encryption_config.auto_lock_managers,
         raft=RaftSettings(**{name: value for name, value in asdict(given.raft).items() if value}),
         ca=CASettings(force_rotate=given.ca_config.force_rotate, external_cas=given.ca_config.external_cas),
@@ -353,7 +357,7 @@ def new_root(raw: Any) -> tuple[bytes, bytes]:
     return config.signing_ca_cert.encode(), config.signing_ca_key.encode()
 
 
-def _chosen(driver: Driver | None) -> Driver | None:
+def _driver_or_none(driver: Driver | None) -> Driver | None:
     """Returns ``driver``, or None if it has neither a name nor options, which means that the client chose no
     driver.
     """
@@ -372,7 +376,7 @@ def given_settings(given: SwarmSpec) -> tuple[str, ...]:
         "--external-ca": bool(given.ca_config.external_cas),
         "Spec.Name": bool(given.name),
         "Spec.Labels": bool(given.labels),
-        "--log-driver": _chosen(given.task_defaults.log_driver) is not None,
+        "--log-driver": _driver_or_none(given.task_defaults.log_driver) is not None,
         "--max-snapshots": given.raft.keep_old_snapshots is not None,
         "--snapshot-interval": bool(given.raft.snapshot_interval),
         "--autolock": given.encryption_config.auto_lock_managers,

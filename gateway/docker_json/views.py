@@ -192,7 +192,7 @@ def _versions(obj: Secret | Config, history: FileHistory) -> Json:
             "Number": version.number,
             "CreatedAt": msgspec.to_builtins(version.created_at),
             "Services": list(version.services),
-            "Left": [{"Service": one.service, "Why": one.why} for one in version.left],
+            "Left": [{"Service": left.service, "Why": left.why} for left in version.left],
         }
         for version in history.versions
     ]

@@ -11,7 +11,7 @@ from pyswarm.common.backups.swarm_file import MAX_BACKUP_BYTES
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.gateway.backend import BACKEND, Backend, Route, flag, json_response
-from pyswarm.gateway.routes.swarm import settled
+from pyswarm.gateway.routes.swarm import wait_for_manager
 
 #: How long a backup that has not begun is retried, as an election may be under way.
 RETRY_TIMEOUT_S = 5.0
@@ -74,7 +74,7 @@ async def restore_swarm(request: web.Request, content: bytes, *, hosts_lost: boo
 
     async def run() -> str:
         node_id = await backend.node.restore(content, options)
-        await settled(backend)
+        await wait_for_manager(backend)
         return node_id
 
     return await backend.to_the_end(run(), "swarm-restore")

@@ -27,7 +27,7 @@ _RECORD = b"\x1e"
 WATCHERS = web.AppKey("event_watchers", Quota)
 
 
-def _kind(request: web.Request) -> str:
+def _content_type(request: web.Request) -> str:
     """Returns the content type for the stream of events, by the client's ``Accept`` header. Without a preference,
     it is JSON Lines, or ``application/json`` for API versions before 1.52.
     """
@@ -42,7 +42,7 @@ def _kind(request: web.Request) -> str:
     return _LINES if request[ASKED] >= _LINES_API else "application/json"
 
 
-def _in_form(lines: bytes, kind: str) -> bytes:
+def _formatted(lines: bytes, kind: str) -> bytes:
     """Returns JSON lines in the format of the content type ``kind``. Only a JSON sequence differs: each of its
     records starts with a separator (RFC 7464).
     """
@@ -79,7 +79,7 @@ async def _stream(request: web.Request, wanted: EventFilter, engine_url: str) ->
         api=request[ASKED],
         clock=backend.clock,
     )
-    kind = _kind(request)
+    kind = _content_type(request)
     response = web.StreamResponse(headers={"Content-Type": kind})
     response.enable_chunked_encoding()
     wants_past = bool(since_ns or until_ns)
@@ -89,12 +89,12 @@ async def _stream(request: web.Request, wanted: EventFilter, engine_url: str) ->
         # Sent at once, so that a watching client knows that it is connected even while nothing happens.
         await response.prepare(request)
         if wants_past and (past := await stream.past(since_ns, until_ns, now_ns)):
-            await response.write(_in_form(b"".join(past), kind))
+            await response.write(_formatted(b"".join(past), kind))
         if wants_more:
             left_s = until_ns / 10**9 - backend.clock.now() if until_ns else None
             async with backend.until_stopped(left_s), aclosing(stream.live(now_ns)) as live:
                 async for lines in live:
-                    await response.write(_in_form(lines, kind))
+                    await response.write(_formatted(lines, kind))
     except TimeoutError:
         pass  # the time ``until`` has come, or the gateway stops, which clients treat as a restart
     finally:

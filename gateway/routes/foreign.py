@@ -51,7 +51,9 @@ async def listing(request: web.Request) -> web.Response:
             return replace(
                 host, containers=containers, listening=node.description.listening if not host.error else ()
             )
-        return replace(host, containers=tuple(_redacted(each, query) for each in containers), networks=())
+        return replace(
+            host, containers=tuple(_redacted(container, query) for container in containers), networks=()
+        )
 
     return json_response(msgspec.to_builtins(await asyncio.gather(*map(ask, nodes))))
 

@@ -45,16 +45,18 @@ async def _stale_listing(backend: Backend, wanted: dict[str, list[str]]) -> web.
     query = urlencode(
         {"filters": json.dumps({key: dict.fromkeys(values, True) for key, values in wanted.items()})}
     )
-    images = [
-        {
-            **{key: image.get(key) for key in ("Id", "Created", "Size", "Labels")},
-            # Older engines give untagged images the names <none>:<none> and <none>@<none>.
-            **{key: [n for n in image.get(key) or () if "<none>" not in n] for key in ("RepoTags", "RepoDigests")},
-            EXTRAS: extras,
-        }
-        for image in await backend.engine.get_json(info.engine, f"/images/json?{query}")
-    ]
+    listed = await backend.engine.get_json(info.engine, f"/images/json?{query}")
+    images = [{**_engine_image_json(image), EXTRAS: extras} for image in listed]
     return json_response({"Images": images, "Warnings": ["only the images of this node are listed"]})
+
+
+def _engine_image_json(image: dict[str, Any]) -> dict[str, Any]:
+    """Returns an entry of the engine's list of images, reduced to the fields that the swarm's list has."""
+    view = {key: image.get(key) for key in ("Id", "Created", "Size", "Labels")}
+    for key in ("RepoTags", "RepoDigests"):
+        # Older engines give untagged images the names <none>:<none> and <none>@<none>.
+        view[key] = [name for name in image.get(key) or () if "<none>" not in name]
+    return view
 
 
 def _shown(image: ImageInfo) -> dict[str, Any]:
@@ -85,8 +87,8 @@ async def prune(request: web.Request) -> web.Response:
     pruned = await control.prune_images(wanted, request.query.get("node", ""), warnings.append)
     return json_response(
         {
-            "ImagesDeleted": [f"{one.hostname}: {text}" for one in pruned for text in one.removed],
-            "SpaceReclaimed": sum(one.reclaimed_bytes for one in pruned),
+            "ImagesDeleted": [f"{report.hostname}: {text}" for report in pruned for text in report.removed],
+            "SpaceReclaimed": sum(report.reclaimed_bytes for report in pruned),
             "Warnings": warnings,
         }
     )
@@ -146,7 +148,10 @@ async def prune_here(request: web.Request) -> web.StreamResponse:
     pruned = await backend.node.prune_images(ImageFilter(filters={k: tuple(v) for k, v in wanted.items()}))
     if pruned is None:
         return await backend.forward(request)
-    deleted = [{what.capitalize(): which} for what, _, which in (text.partition(": ") for text in pruned.removed)]
+    deleted = []
+    for text in pruned.removed:
+        action, _, image = text.partition(": ")
+        deleted.append({action.capitalize(): image})
     return json_response({"ImagesDeleted": deleted or None, "SpaceReclaimed": pruned.reclaimed_bytes})
 
 

@@ -83,10 +83,13 @@ async def _stream(request: web.Request, wanted: list[pb.ReadLogsRequest], *, tty
     backend, options = request.app[BACKEND], wanted[0].options
     left_s = float(options.until) - backend.clock.now() if options.until else None
     if left_s is not None and left_s <= 0:
-        for one in wanted:
-            one.options.follow = False
+        for log_request in wanted:
+            log_request.options.follow = False
     timestamps = flag(request, "timestamps")
-    logs = [LogStream(one, backend.control, timestamps=timestamps, tty=tty, clock=backend.clock) for one in wanted]
+    logs = [
+        LogStream(log_request, backend.control, timestamps=timestamps, tty=tty, clock=backend.clock)
+        for log_request in wanted
+    ]
     kind = _RAW_STREAM if tty or request[ASKED] < _FRAMED_API else _FRAMED_STREAM
     response = web.StreamResponse(headers={"Content-Type": kind})
     response.enable_chunked_encoding()

@@ -36,7 +36,7 @@ async def host_loss(request: web.Request) -> web.Response:
     control = await request.app[BACKEND].control()
     asked = pb.HostLossRequest(node=request.query.get("node"), consistent=flag(request, "consistent"))
     reply = await control.call(calls.PLAN_HOST_LOSS, asked)
-    return json_response([msgspec.msgpack.decode(each, type=HostLossPlan) for each in reply.objects])
+    return json_response([msgspec.msgpack.decode(encoded, type=HostLossPlan) for encoded in reply.objects])
 
 
 async def usage(request: web.Request) -> web.Response:

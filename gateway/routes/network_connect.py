@@ -16,8 +16,8 @@ from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment
 from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json.fields import decode_json
-from pyswarm.gateway.engine_networks import local_networks, standing_for
-from pyswarm.gateway.routes.networks import behind, control_if_any, find_network
+from pyswarm.gateway.engine_networks import cluster_network_id, local_networks
+from pyswarm.gateway.routes.networks import cluster_id_of_bridge, control_if_any, find_network
 from pyswarm.gateway.versions import Api
 
 #: The first API versions in which the engine takes a MAC address on a network: when a container is created, and
@@ -30,7 +30,7 @@ _SEVERAL_API: Api = (1, 44)
 CREATE_TIMEOUT_S = 120.0
 
 
-async def _clusters(backend: Backend, ref: str) -> str:
+async def _cluster_network_ref(backend: Backend, ref: str) -> str:
     """Returns the name or ID by which the cluster knows the network ``ref``, or an empty text if ``ref`` is the
     engine's own network or unknown.
 
@@ -39,10 +39,12 @@ async def _clusters(backend: Backend, ref: str) -> str:
     """
     control = await control_if_any(backend)
     if await find_network(backend, ref, control) is not None:
-        return behind(await local_networks(backend), ref) or ref
+        return cluster_id_of_bridge(await local_networks(backend), ref) or ref
     for local in await local_networks(backend):
         if local["Name"] == ref or local["Id"].startswith(ref):
-            return standing_for(local) and (behind([local], ref) or ref)
+            if not cluster_network_id(local):
+                return ""
+            return cluster_id_of_bridge([local], ref) or ref
     return ref if control is None and (await backend.node.info()).local_state == "active" else ""
 
 
@@ -87,7 +89,9 @@ def _options(
     )
 
 
-def _settled(settings: dict[str, Any], attachment: ContainerAttachment, mac: object = None) -> dict[str, Any]:
+def _with_reserved_addrs(
+    settings: dict[str, Any], attachment: ContainerAttachment, mac: object = None
+) -> dict[str, Any]:
     """Returns the endpoint config ``settings`` with the IP and MAC addresses that the cluster has reserved. A MAC
     address that the user gave, in ``settings`` or as ``mac``, takes precedence.
     """
@@ -109,28 +113,27 @@ async def create_container(request: web.Request) -> web.StreamResponse:
     mode = host.get("NetworkMode") or ""
     if not isinstance(mode, str):
         raise InvalidArgument("invalid container config: NetworkMode must be a string")
-    clusters = {
-        name: known
-        for name in dict.fromkeys([mode, *endpoints])
-        if name not in ("", "default", *ENGINE_NETWORKS)
-        and not name.startswith("container:")
-        and (known := await _clusters(backend, name))
-    }
-    if not clusters:
+    cluster_refs: dict[str, str] = {}
+    for name in dict.fromkeys([mode, *endpoints]):
+        if name in ("", "default", *ENGINE_NETWORKS) or name.startswith("container:"):
+            continue
+        if known := await _cluster_network_ref(backend, name):
+            cluster_refs[name] = known
+    if not cluster_refs:
         return await backend.forward(request, body)
-    if (len(clusters) > 1 or len(endpoints) > 1) and request[ASKED] < _SEVERAL_API:
+    if (len(cluster_refs) > 1 or len(endpoints) > 1) and request[ASKED] < _SEVERAL_API:
         raise InvalidArgument("a container is created on one network; connect it to others with 'network connect'")
     # The first network is that of the mode; in older versions a client may name it only as an endpoint.
-    first = mode if mode in clusters or len(endpoints) > 1 else next(iter(clusters))
+    first = mode if mode in cluster_refs or len(endpoints) > 1 else next(iter(cluster_refs))
     settings = {name: _object(endpoints, name, "endpoint config") for name in endpoints}
     creation = _ContainerCreation(backend, f"?{request.rel_url.raw_query_string}", request[ASKED])
-    if first in clusters:
-        options = _options(clusters[first], settings.get(first, {}), request.query.get("name", ""), raw, host)
+    if first in cluster_refs:
+        options = _options(cluster_refs[first], settings.get(first, {}), request.query.get("name", ""), raw, host)
         try:
             attachment = await backend.node.attach(options)
         except NotFound:
             return await backend.forward(request, body)
-        own = _settled(settings.get(first, {}), attachment, raw.get("MacAddress"))
+        own = _with_reserved_addrs(settings.get(first, {}), attachment, raw.get("MacAddress"))
         host = {**host, "NetworkMode": attachment.network, "Dns": list(attachment.nameservers)}
         new = {**raw, "HostConfig": host, "NetworkingConfig": {"EndpointsConfig": {attachment.network: own}}}
     else:
@@ -138,7 +141,7 @@ async def create_container(request: web.Request) -> web.StreamResponse:
         own_endpoints = {first: settings[first]} if first in settings else {}
         new = {**raw, "NetworkingConfig": {"EndpointsConfig": own_endpoints}}
     others = {name: settings[name] for name in settings if name != first}
-    created = await backend.to_the_end(creation.run(new, attachment, others, clusters), "create-attached")
+    created = await backend.to_the_end(creation.run(new, attachment, others, cluster_refs), "create-attached")
     return json_response(created, 201)
 
 
@@ -157,18 +160,18 @@ class _ContainerCreation:
         body: dict[str, Any],
         attachment: ContainerAttachment | None,
         others: dict[str, Any],
-        clusters: dict[str, str],
+        cluster_refs: dict[str, str],
     ) -> Any:
         """Creates the container that ``body`` describes, connects it to its further networks, and returns the
         engine's response to the creation.
 
         ``attachment`` is the reservation on the first network, if that is a cluster network. ``others`` has the
-        endpoint configs of the further networks, by name. ``clusters`` maps the requested names of cluster
+        endpoint configs of the further networks, by name. ``cluster_refs`` maps the requested names of cluster
         networks to the cluster's names or IDs. After a failure, the container is removed and ``attachment`` is
         released.
         """
         engine, ask = (await self._backend.node.info()).engine, self._backend.engine.ask_json
-        made = ""
+        container_id = ""
         try:
             created = await ask(
                 engine,
@@ -178,20 +181,20 @@ class _ContainerCreation:
                 timeout_s=CREATE_TIMEOUT_S,
                 api=max(self._asked, _CREATE_API),
             )
-            made = str(created["Id"])
+            container_id = str(created["Id"])
             if attachment is not None and attachment.egress:
-                await ask(engine, "POST", f"/networks/{attachment.egress}/connect", {"Container": made})
+                await ask(engine, "POST", f"/networks/{attachment.egress}/connect", {"Container": container_id})
             for name, settings in others.items():
-                wanted = {"Container": made, "EndpointConfig": settings}
-                if name in clusters:
-                    on_it = await _attach(self._backend, clusters[name], wanted)
-                    await _connect(self._backend, on_it, wanted, self._asked)
+                wanted = {"Container": container_id, "EndpointConfig": settings}
+                if name in cluster_refs:
+                    further_attachment = await _attach(self._backend, cluster_refs[name], wanted)
+                    await _connect(self._backend, further_attachment, wanted, self._asked)
                 else:
                     path = f"/networks/{quote(name, safe='')}/connect"
                     await ask(engine, "POST", path, wanted, api=max(self._asked, _CONNECT_API))
         except BaseException:
-            if made:
-                await ask(engine, "DELETE", f"/containers/{made}?force=1&v=1")
+            if container_id:
+                await ask(engine, "DELETE", f"/containers/{container_id}?force=1&v=1")
             if attachment is not None:
                 await self._backend.node.detach(attachment.place_id)
             raise
@@ -204,7 +207,7 @@ async def connect(request: web.Request) -> web.StreamResponse:
     """
     backend, ref = request.app[BACKEND], request.match_info["ref"]
     body = await request.read()
-    known = "" if ref in ENGINE_NETWORKS else await _clusters(backend, ref)
+    known = "" if ref in ENGINE_NETWORKS else await _cluster_network_ref(backend, ref)
     if not known:
         return await backend.forward(request, body)
     raw = decode_json(body)
@@ -231,7 +234,10 @@ async def _attach(backend: Backend, network: str, body: dict[str, Any]) -> Conta
 
 async def _connect(backend: Backend, attachment: ContainerAttachment, body: dict[str, Any], asked: Api) -> None:
     """Has the engine connect a container with its reserved address. Releases the reservation if that fails."""
-    new = {**body, "EndpointConfig": _settled(_object(body, "EndpointConfig", "endpoint config"), attachment)}
+    new = {
+        **body,
+        "EndpointConfig": _with_reserved_addrs(_object(body, "EndpointConfig", "endpoint config"), attachment),
+    }
     engine = (await backend.node.info()).engine
     try:
         path = f"/networks/{attachment.network}/connect"
@@ -248,7 +254,7 @@ async def disconnect(request: web.Request) -> web.StreamResponse:
     backend, ref = request.app[BACKEND], request.match_info["ref"]
     body = await request.read()
     known = await local_networks(backend)
-    name = next((n["Name"] for n in known if standing_for(n) == ref and n["Name"] != ref), "")
+    name = next((n["Name"] for n in known if cluster_network_id(n) == ref and n["Name"] != ref), "")
     if not name:
         return await backend.forward(request, body)
     info = await backend.node.info()

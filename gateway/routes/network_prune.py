@@ -32,13 +32,14 @@ async def networks(request: web.Request) -> web.Response:
     wanted = filters.parse(request.query.get("filters"), filters.NETWORKS_PRUNE)
     before_s = _until(wanted, backend.clock.now())
     try:
-        deleted = await _of_cluster(await backend.control(), wanted, before_s)
+        deleted = await _prune_cluster(await backend.control(), wanted, before_s)
     except (NotAManager, Unavailable):
         deleted = []
-    return json_response({"NetworksDeleted": deleted + await _of_host(backend, wanted, before_s) or None})
+    deleted += await _prune_host(backend, wanted, before_s)
+    return json_response({"NetworksDeleted": deleted or None})
 
 
-async def _of_host(backend: Backend, wanted: dict[str, list[str]], before_s: float) -> list[str]:
+async def _prune_host(backend: Backend, wanted: dict[str, list[str]], before_s: float) -> list[str]:
     """Removes the engine's own unused networks that match the filters, and returns their names. As with the
     engine's prune, templates (``--config-only``) stay.
     """
@@ -75,7 +76,7 @@ def _until(wanted: Mapping[str, Sequence[str]], now_s: float) -> float:
         raise InvalidArgument(str(exc)) from exc
 
 
-async def _of_cluster(control: ControlClient, wanted: dict[str, list[str]], before_s: float) -> list[str]:
+async def _prune_cluster(control: ControlClient, wanted: dict[str, list[str]], before_s: float) -> list[str]:
     """Removes the cluster networks that match the filters and that no service or task uses, except for the ingress
     network. Returns their names.
     """

@@ -31,7 +31,7 @@ from pyswarm.gateway.docker_json import filters, views
 from pyswarm.gateway.docker_json.fields import decode_json, not_supported
 from pyswarm.gateway.docker_json.network_inspect import address_status, network_services
 from pyswarm.gateway.docker_json.specs import network_spec
-from pyswarm.gateway.engine_networks import local_networks, standing_for
+from pyswarm.gateway.engine_networks import cluster_network_id, local_networks
 from pyswarm.proto.control.client import ControlClient
 
 _SHORT_ID_CHARS = 12
@@ -39,7 +39,7 @@ _SHORT_ID_CHARS = 12
 _STATUS_API = (1, 52)
 
 
-def behind(local: Iterable[dict[str, Any]], ref: str) -> str:
+def cluster_id_of_bridge(local: Iterable[dict[str, Any]], ref: str) -> str:
     """Returns the ID of the cluster network whose bridge, among the engine's networks ``local``, has the ID
     ``ref``. Returns an empty text if there is no such bridge.
 
@@ -48,7 +48,7 @@ def behind(local: Iterable[dict[str, Any]], ref: str) -> str:
     """
     if len(ref) < _SHORT_ID_CHARS:
         return ""
-    return next((standing_for(n) for n in local if n["Id"].startswith(ref) and standing_for(n)), "")
+    return next((cluster_network_id(n) for n in local if n["Id"].startswith(ref) and cluster_network_id(n)), "")
 
 
 async def control_if_any(backend: Backend) -> ControlClient | None:
@@ -64,7 +64,7 @@ def _as_cluster(local: dict[str, Any]) -> dict[str, Any]:
     used where the cluster cannot be asked, as on a worker.
     """
     labels = {k: v for k, v in (local.get("Labels") or {}).items() if not k.startswith("com.pyswarm.")}
-    return {**local, "Id": standing_for(local), "Scope": "swarm", "Driver": "overlay", "Labels": labels}
+    return {**local, "Id": cluster_network_id(local), "Scope": "swarm", "Driver": "overlay", "Labels": labels}
 
 
 async def listing(request: web.Request) -> web.Response:
@@ -81,7 +81,7 @@ async def listing(request: web.Request) -> web.Response:
     if control is not None and "dangling" not in wanted:
         if "id" in wanted:
             every = await _local_if_any(backend)
-            wanted["id"] = [behind(every, ref) or ref for ref in wanted["id"]]
+            wanted["id"] = [cluster_id_of_bridge(every, ref) or ref for ref in wanted["id"]]
         try:
             found = [views.network(n) for n in await control.list_networks(wanted)]
         except Unavailable:
@@ -97,8 +97,8 @@ async def listing(request: web.Request) -> web.Response:
         # A manager answers for the cluster even when its engine does not.
         local = []
     if control is None:
-        return json_response([_as_cluster(n) if standing_for(n) else n for n in local])
-    return json_response([n for n in local if not standing_for(n)] + found)
+        return json_response([_as_cluster(n) if cluster_network_id(n) else n for n in local])
+    return json_response([n for n in local if not cluster_network_id(n)] + found)
 
 
 async def create(request: web.Request) -> web.StreamResponse:
@@ -112,8 +112,8 @@ async def create(request: web.Request) -> web.StreamResponse:
     if driver != "overlay":
         if scope == "swarm":
             raise not_supported(f"a network of scope swarm with driver {driver}")
-        if await _is_clusters(backend, name):
-            raise taken(name)
+        if await _cluster_has_network(backend, name):
+            raise name_taken_error(name)
         return await backend.forward(request, body)
     if scope not in ("", "swarm"):
         raise InvalidArgument(f"an overlay network has scope swarm, not {scope}")
@@ -121,18 +121,18 @@ async def create(request: web.Request) -> web.StreamResponse:
         raise PermissionDenied(f"operation is not permitted on predefined {name} network")
     control = await backend.control()
     spec = network_spec(raw)
-    if await is_engines(backend, spec):
-        raise taken(name)
+    if await conflicts_with_engine_network(backend, spec):
+        raise name_taken_error(name)
     network = await control.create_network(spec)
     return json_response({"Id": network.id, "Warning": ""}, 201)
 
 
-def taken(name: str) -> AlreadyExists:
+def name_taken_error(name: str) -> AlreadyExists:
     """Returns the error for a network name that is already in use."""
     return AlreadyExists(f"network with name {name} already exists")
 
 
-async def _is_clusters(backend: Backend, name: str) -> bool:
+async def _cluster_has_network(backend: Backend, name: str) -> bool:
     """Returns whether the cluster has a network with this name. Returns False if this node cannot find out, so
     that the engine stays usable without the cluster.
     """
@@ -159,12 +159,12 @@ async def _last_known(control: ControlClient, ref: str) -> Network | None:
         return None
 
 
-async def is_engines(backend: Backend, spec: NetworkSpec) -> bool:
+async def conflicts_with_engine_network(backend: Backend, spec: NetworkSpec) -> bool:
     """Returns whether this host's engine has a network of its own whose name conflicts with the cluster network in
     ``spec``. A network that Docker Compose has created for the same project is no conflict, as the agent replaces
     it.
     """
-    named = (n for n in await _local_if_any(backend) if n["Name"] == spec.name and not standing_for(n))
+    named = (n for n in await _local_if_any(backend) if n["Name"] == spec.name and not cluster_network_id(n))
     stack = spec.labels.get(STACK_LABEL, "")
     return any(not is_network_of_project(n.get("Labels") or {}, stack) for n in named)
 
@@ -186,8 +186,8 @@ async def find_network(backend: Backend, ref: str, control: ControlClient | None
     if control is None:
         return None
     local = await _local_if_any(backend)
-    ref = behind(local, ref) or ref
-    own = any(not standing_for(n) and (n["Name"] == ref or n["Id"].startswith(ref)) for n in local)
+    ref = cluster_id_of_bridge(local, ref) or ref
+    own = any(not cluster_network_id(n) and (n["Name"] == ref or n["Id"].startswith(ref)) for n in local)
     try:
         # The engine's networks need no leader: this manager knows whether the cluster has one of that name too.
         network = await (_last_known(control, ref) if own else control.get_network(ref))
@@ -211,7 +211,7 @@ async def _is_of_engine_alone(backend: Backend, ref: str) -> bool:
         found = await local_networks(backend)
     except PyswarmError:
         return False
-    return any(ref in (local["Name"], local["Id"]) and not standing_for(local) for local in found)
+    return any(ref in (local["Name"], local["Id"]) and not cluster_network_id(local) for local in found)
 
 
 async def inspect(request: web.Request) -> web.StreamResponse:
@@ -223,22 +223,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     control = await control_if_any(backend)
     network = None if scope == "local" else await find_network(backend, ref, control)
     if network is not None and control is not None:
-        tasks = await control.list_tasks({"_network": [network.id]})
-        nodes = await control.list_nodes() if tasks else []
-        verbose, counts = flag(request, "verbose"), request[ASKED] >= _STATUS_API
-        services = await control.list_services() if verbose or counts else []
-        containers = await _containers(backend, network)
-        if (user := request.get(USER)) is not None and user.stacks:
-            # The result is an empty dict even if the host has no bridge, as a bridge may be there for another
-            # stack.
-            own = {task.container_name for task in tasks}
-            containers = {key: found for key, found in (containers or {}).items() if found.get("Name") in own}
-        view = views.network(network, containers, _peers(tasks, nodes))
-        if verbose:
-            view["Services"] = network_services(network, services, tasks, nodes)
-        if counts:
-            view["Status"] = address_status(network, services, tasks)
-        return json_response(view)
+        return json_response(await _cluster_network_json(request, control, network))
     if scope == "swarm" and control is not None and ref in ENGINE_NETWORKS:
         return json_response(views.predefined_network(ref))
     if scope == "swarm":
@@ -248,15 +233,42 @@ async def inspect(request: web.Request) -> web.StreamResponse:
                 "such as those created with the overlay driver."
             )
         raise NotFound(f"network {ref} not found")
-    if control is None:
-        for local in await local_networks(backend):
-            ids = (local["Id"], standing_for(local))
-            if standing_for(local) and (local["Name"] == ref or any(i.startswith(ref) for i in ids)):
-                info = await backend.node.info()
-                whole = await backend.engine.get_json(info.engine, f"/networks/{local['Id']}", request[ASKED])
-                return json_response(_as_cluster(whole))
+    if control is None and (bridge := await _find_bridge(backend, ref)) is not None:
+        info = await backend.node.info()
+        whole = await backend.engine.get_json(info.engine, f"/networks/{bridge['Id']}", request[ASKED])
+        return json_response(_as_cluster(whole))
     _require_known(request)
     return await backend.forward(request)
+
+
+async def _cluster_network_json(request: web.Request, control: ControlClient, network: Network) -> dict[str, Any]:
+    """Returns the JSON of ``network inspect`` for a cluster network: with its peers, the containers on this host
+    that the caller may see, and the details that the request's query and API version ask for."""
+    tasks = await control.list_tasks({"_network": [network.id]})
+    nodes = await control.list_nodes() if tasks else []
+    verbose, with_status = flag(request, "verbose"), request[ASKED] >= _STATUS_API
+    services = await control.list_services() if verbose or with_status else []
+    containers = await _containers(request.app[BACKEND], network)
+    if (user := request.get(USER)) is not None and user.stacks:
+        # The result is an empty dict even if the host has no bridge, as a bridge may be there for another stack.
+        visible = {task.container_name for task in tasks}
+        containers = {key: found for key, found in (containers or {}).items() if found.get("Name") in visible}
+    view = views.network(network, containers, _peers(tasks, nodes))
+    if verbose:
+        view["Services"] = network_services(network, services, tasks, nodes)
+    if with_status:
+        view["Status"] = address_status(network, services, tasks)
+    return view
+
+
+async def _find_bridge(backend: Backend, ref: str) -> dict[str, Any] | None:
+    """Returns the engine's bridge for the cluster network ``ref``, or None. ``ref`` is the bridge's name, or a
+    prefix of the bridge's ID or of the cluster network's ID."""
+    for local in await local_networks(backend):
+        cluster_id = cluster_network_id(local)
+        if cluster_id and (local["Name"] == ref or local["Id"].startswith(ref) or cluster_id.startswith(ref)):
+            return local
+    return None
 
 
 async def _containers(backend: Backend, network: Network) -> dict[str, Any] | None:
@@ -267,7 +279,7 @@ async def _containers(backend: Backend, network: Network) -> dict[str, Any] | No
     wanted = quote(f'{{"label":["{NETWORK_LABEL}={network.id}"]}}')
     try:
         for local in await local_networks(backend, f"?filters={wanted}"):
-            if standing_for(local) != network.id:
+            if cluster_network_id(local) != network.id:
                 continue
             whole = await backend.engine.get_json(info.engine, f"/networks/{local['Id']}")
             return dict(whole.get("Containers") or {})
@@ -315,7 +327,7 @@ async def _refuse_bridge(backend: Backend, ref: str) -> None:
     bridge, as the agent manages it.
     """
     for local in await local_networks(backend):
-        if standing_for(local) and (local["Name"] == ref or local["Id"].startswith(ref)):
+        if cluster_network_id(local) and (local["Name"] == ref or local["Id"].startswith(ref)):
             # Reached on a worker, or for a bridge that remains of a removed cluster network.
             await backend.control()
             raise PermissionDenied(f"network {ref} belongs to this node's part of a cluster network")

@@ -30,8 +30,8 @@ async def listing(request: web.Request) -> web.Response:
     reply = await control.call(calls.LIST_NOTIFIERS, pb.ListNotifiersRequest(stale=flag(request, "stale")))
     found = msgspec.msgpack.decode(reply.object, type=Notifications)
     targets = [
-        {"Name": each.name, "Scheme": each.scheme, "FailingSince": each.failing_since, "Error": each.error}
-        for each in found.targets
+        {"Name": target.name, "Scheme": target.scheme, "FailingSince": target.failing_since, "Error": target.error}
+        for target in found.targets
     ]
     silent_until = None if found.silent_until == EPOCH else found.silent_until
     return json_response({"Targets": targets, "SilentUntil": silent_until})

@@ -23,7 +23,7 @@ class _NewDeployment(Object, frozen=True):
     backups: tuple[str, ...] = ()
 
 
-def _named(request: web.Request) -> tuple[str, str]:
+def _name_and_token(request: web.Request) -> tuple[str, str]:
     """Returns the project's name from the request's path, and the token of its lock from the query."""
     return request.match_info["name"], request.query.get("token", "")
 
@@ -32,7 +32,7 @@ async def lock(request: web.Request) -> web.Response:
     """Takes or renews a project's deployment lock. If another command holds the lock, the response's ``Holder``
     describes that command.
     """
-    (name, token), query = _named(request), request.query
+    (name, token), query = _name_and_token(request), request.query
     asked = pb.LockProjectRequest(name=name, token=token, store=flag(request, "store"))
     asked.command, asked.client = query.get("command", ""), query.get("client", "")
     reply = await (await request.app[BACKEND].control()).call(calls.LOCK_PROJECT, asked)
@@ -41,7 +41,7 @@ async def lock(request: web.Request) -> web.Response:
 
 async def unlock(request: web.Request) -> web.Response:
     """Releases a project's deployment lock, if it is held with the query's ``token``."""
-    name, token = _named(request)
+    name, token = _name_and_token(request)
     control = await request.app[BACKEND].control()
     await control.call(calls.UNLOCK_PROJECT, pb.LockProjectRequest(name=name, token=token))
     return web.Response(status=204)
@@ -51,7 +51,7 @@ async def history(request: web.Request) -> web.Response:
     """Lists a project's deployments, the oldest first."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_DEPLOYMENTS, pb.DeploymentRequest(name=request.match_info["name"]))
-    found = (msgspec.msgpack.decode(each, type=DeploymentInfo) for each in reply.objects)
+    found = (msgspec.msgpack.decode(encoded, type=DeploymentInfo) for encoded in reply.objects)
     return json_response([_in_full(info) | {"Note": _in_full(info.note)} for info in found])
 
 
@@ -64,7 +64,10 @@ async def begin(request: web.Request) -> web.Response:
     """Adds a deployment to a project's history. The body has the deployment's ``Note``, and the ``Backups`` that
     were taken before it.
     """
-    (name, token), new = _named(request), convert(decode_json(await request.read()), _NewDeployment, "deployment")
+    (name, token), new = (
+        _name_and_token(request),
+        convert(decode_json(await request.read()), _NewDeployment, "deployment"),
+    )
     asked = pb.DeploymentRequest(name=name, token=token, note=encode_spec(new.note), backups=new.backups)
     await (await request.app[BACKEND].control()).call(calls.CREATE_DEPLOYMENT, asked)
     return web.Response(status=204)
@@ -74,7 +77,7 @@ async def finish(request: web.Request) -> web.Response:
     """Completes a project's current deployment in the history: records the project as the deployment has left it,
     and the query's ``state`` as its outcome.
     """
-    name, token = _named(request)
+    name, token = _name_and_token(request)
     asked = pb.DeploymentRequest(name=name, token=token, state=request.query.get("state", ""))
     await (await request.app[BACKEND].control()).call(calls.UPDATE_DEPLOYMENT, asked)
     return web.Response(status=204)
@@ -88,7 +91,7 @@ async def remove(request: web.Request) -> web.Response:
 
 
 def _rollback(request: web.Request) -> pb.RollbackRequest:
-    (name, token), number = _named(request), request.query.get("number", "0")
+    (name, token), number = _name_and_token(request), request.query.get("number", "0")
     if not is_number(number) or len(number) > _MAX_NUMBER_CHARS:
         raise InvalidArgument(f"invalid number of a deployment: '{excerpt(number)}'")
     with_data, prune = flag(request, "data"), flag(request, "prune")

@@ -52,7 +52,7 @@ async def login(request: web.Request) -> web.Response:
         raise InvalidArgument("a user name and a password are needed")
     backend = request.app[BACKEND]
     control = await backend.control()
-    token = await _checked(backend, registry, given)
+    token = await _verify_credentials(backend, registry, given)
     auth = encoded_auth(
         username=given.username,
         password="" if token else given.password,
@@ -63,7 +63,7 @@ async def login(request: web.Request) -> web.Response:
     return json_response({"Status": "Login Succeeded"})
 
 
-async def _checked(backend: Backend, registry: str, given: _Credentials) -> str:
+async def _verify_credentials(backend: Backend, registry: str, given: _Credentials) -> str:
     """Has this host's engine verify credentials with a registry. Returns the identity token that the registry gave
     in exchange for the password, or an empty text. Raises the registry's error if it refuses them.
     """

@@ -15,7 +15,7 @@ from pyswarm.common.types.hosts import HostAnswer, HostsQuery
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.specs import config_spec, needs_present, network_spec, secret_spec, service_spec
-from pyswarm.gateway.routes.networks import is_engines, taken
+from pyswarm.gateway.routes.networks import conflicts_with_engine_network, name_taken_error
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -43,12 +43,12 @@ async def check(request: web.Request) -> web.Response:
 
     async def network(given: Any) -> NetworkSpec:
         spec = network_spec(given)
-        if await is_engines(backend, spec):
-            raise taken(spec.name)
+        if await conflicts_with_engine_network(backend, spec):
+            raise name_taken_error(spec.name)
         return spec
 
     async def service(given: Any) -> ServiceSpec:
-        return service_spec(given, await _present(backend, given) if needs_present(given) else None)
+        return service_spec(given, await _stored_spec(backend, given) if needs_present(given) else None)
 
     try:
         networks = [await _read("network", given, network) for given in _listed(raw, "Networks")]
@@ -97,7 +97,7 @@ async def _read(kind: str, given: Any, read: Callable[[Any], Awaitable[T]]) -> T
         raise _PartRefused(kind, name, str(exc)) from exc
 
 
-async def _present(backend: Backend, given: Any) -> ServiceSpec | None:
+async def _stored_spec(backend: Backend, given: Any) -> ServiceSpec | None:
     """Returns the stored spec of the service that has the ``Name`` in the JSON ``given``, or None if there is no
     such service.
     """

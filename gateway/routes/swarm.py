@@ -60,7 +60,7 @@ async def init(request: web.Request) -> web.Response:
 
     async def run() -> str:
         node_id = await backend.node.init(options)
-        await settled(backend)
+        await wait_for_manager(backend)
         return node_id
 
     return json_response(await backend.to_the_end(run(), "swarm-init"))
@@ -83,13 +83,13 @@ async def join(request: web.Request) -> web.Response:
 
     async def run() -> None:
         await backend.node.join(options)
-        await settled(backend)
+        await wait_for_manager(backend)
 
     await backend.to_the_end(run(), "swarm-join")
     return web.Response()
 
 
-async def settled(backend: Backend) -> None:
+async def wait_for_manager(backend: Backend) -> None:
     """Waits up to ``_SETTLE_S`` until this node's manager answers, so that the client's next request succeeds.
     Returns at once on a worker, and ignores the manager's errors.
     """
@@ -153,7 +153,7 @@ async def unlock(request: web.Request) -> web.Response:
 
     async def run() -> None:
         await backend.node.unlock(given.unlock_key)
-        await settled(backend)
+        await wait_for_manager(backend)
 
     await backend.to_the_end(run(), "swarm-unlock")
     return web.Response()

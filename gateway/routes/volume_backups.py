@@ -38,8 +38,8 @@ def _shown(copies: list[Backup], hostnames: dict[str, str], now_s: float) -> dic
     restore would read.
     """
     backup, repository = copies[0], copies[0].repository
-    others = (each for each in copies[1:] if each.may_be_intact and each.repository.node_id in hostnames)
-    hosts = [hostnames.get(each.repository.node_id, "(removed)") for each in (backup, *others)]
+    others = (copy for copy in copies[1:] if copy.may_be_intact and copy.repository.node_id in hostnames)
+    hosts = [hostnames.get(copy.repository.node_id, "(removed)") for copy in (backup, *others)]
     return {
         "ID": backup.original_id,
         "Volume": backup.spec.name,

@@ -11,7 +11,7 @@ import contextlib
 import functools
 import json
 import re
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
@@ -20,11 +20,11 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument, Leaderless, NotAManager, NotFound, Unavailable
-from pyswarm.common.types import VolumeInfo
+from pyswarm.common.types import Service, VolumeInfo
 from pyswarm.common.types.conversion import VolumeUpdated
 from pyswarm.common.types.hosts import PathsRecord
 from pyswarm.common.types.replication import FailoverPlan
-from pyswarm.common.types.volume import is_anonymous
+from pyswarm.common.types.volume import Volume, VolumeClaim, is_anonymous
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters
@@ -61,32 +61,32 @@ def _or_engine(answer: OnManager) -> Callable[[web.Request], Awaitable[web.Strea
 
 
 @_or_engine
-async def listing(request: web.Request, control: ControlClient, own: str) -> web.StreamResponse:
+async def listing(request: web.Request, control: ControlClient, own_node_id: str) -> web.StreamResponse:
     """Lists the volumes of this host, or of the nodes in the filter ``node``."""
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES)
     if "node" in wanted:
         warnings: list[str] = []
         volumes = await control.list_volumes(wanted, warn=warnings.append)
         return json_response(
-            {"Volumes": [_shown(v, own) for v in volumes if not is_path(v.name)], "Warnings": warnings}
+            {"Volumes": [_shown(v, own_node_id) for v in volumes if not is_path(v.name)], "Warnings": warnings}
         )
     names = wanted.pop("name", [])
-    here = await _of_host(control, own, wanted)
-    if here is None:
+    host_volumes = await _host_volumes(control, own_node_id, wanted)
+    if host_volumes is None:
         return await request.app[BACKEND].forward(request)
-    shown = [_shown(volume, own) for volume in here if _is_named(volume.name, names)]
+    shown = [_shown(volume, own_node_id) for volume in host_volumes if _is_named(volume.name, names)]
     return json_response({"Volumes": shown, "Warnings": []})
 
 
-async def _of_host(
-    control: ControlClient, own: str, wanted: dict[str, list[str]] | None = None, name: str = ""
+async def _host_volumes(
+    control: ControlClient, own_node_id: str, wanted: dict[str, list[str]] | None = None, name: str = ""
 ) -> list[VolumeInfo] | None:
     """Returns this host's volumes as the cluster lists them, without recorded host paths. Returns None if the
     cluster cannot tell, because there is no leader or the leader does not hear from this host.
     """
     missing: list[str] = []
     try:
-        volumes = await control.list_volumes(wanted, own, name, missing.append)
+        volumes = await control.list_volumes(wanted, own_node_id, name, missing.append)
     except Unavailable:
         return None
     return None if missing else [volume for volume in volumes if not is_path(volume.name)]
@@ -122,26 +122,30 @@ async def update(_request: web.Request) -> web.StreamResponse:
 
 
 @_or_engine
-async def inspect(request: web.Request, control: ControlClient, own: str) -> web.StreamResponse:
+async def inspect(request: web.Request, control: ControlClient, own_node_id: str) -> web.StreamResponse:
     """Shows a volume of this host, or a volume of another host that is named as ``HOST/NAME``."""
     ref = request.match_info["ref"]
-    node, name = _node_and_name(ref, own)
-    volumes = await (_of_host(control, own, name=name) if node == own else control.list_volumes(None, node, name))
+    node, name = _node_and_name(ref, own_node_id)
+    volumes = await (
+        _host_volumes(control, own_node_id, name=name)
+        if node == own_node_id
+        else control.list_volumes(None, node, name)
+    )
     if volumes is None:
         return await request.app[BACKEND].forward(request)
     if not volumes:
         raise NotFound(f"get {ref}: no such volume")
-    return json_response(_shown(volumes[0], own))
+    return json_response(_shown(volumes[0], own_node_id))
 
 
 @_or_engine
-async def remove(request: web.Request, control: ControlClient, own: str) -> web.StreamResponse:
+async def remove(request: web.Request, control: ControlClient, own_node_id: str) -> web.StreamResponse:
     """Removes a volume of this host, or a volume of another host that is named as ``HOST/NAME``."""
-    node, name = _node_and_name(request.match_info["ref"], own)
+    node, name = _node_and_name(request.match_info["ref"], own_node_id)
     try:
         await control.remove_volume(name, node, flag(request, "force"))
     except Leaderless:
-        if node != own or await _is_kept(control, node=[own], name=[name]):
+        if node != own_node_id or await _is_kept(control, node=[own_node_id], name=[name]):
             raise
         return await request.app[BACKEND].forward(request)
     return web.Response(status=204)
@@ -157,7 +161,7 @@ async def prune(request: web.Request) -> web.StreamResponse:
     """
     backend = request.app[BACKEND]
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES_PRUNE)
-    newer = request[ASKED] >= _ANONYMOUS_API or _asks_of_anonymous(request.headers.get("User-Agent", ""))
+    newer = request[ASKED] >= _ANONYMOUS_API or _prunes_only_anonymous(request.headers.get("User-Agent", ""))
     if "all" not in wanted:
         wanted["all"] = ["false" if newer else "true"]
     info = await backend.node.info()
@@ -215,7 +219,7 @@ def _quoted(wanted: dict[str, list[str]]) -> str:
     return quote(json.dumps(wanted))
 
 
-def _asks_of_anonymous(agent: str) -> bool:
+def _prunes_only_anonymous(agent: str) -> bool:
     """Returns whether the User-Agent is Docker's client of release 23 or later, whose ``system prune --volumes``
     tells the user that only anonymous volumes are removed.
     """
@@ -234,56 +238,68 @@ def _pruned(gone: Sequence[VolumeInfo], names: Sequence[str]) -> dict[str, Any]:
     return {"VolumesDeleted": names, "SpaceReclaimed": sum(volume.size_bytes for volume in gone)}
 
 
-def _node_and_name(ref: str, own: str) -> tuple[str, str]:
+def _node_and_name(ref: str, own_node_id: str) -> tuple[str, str]:
     """Splits a volume's reference ``HOST/NAME`` into the node and the name. A plain name is a volume of this
     node.
     """
     host, slash, name = ref.partition("/")
-    return (host, name) if slash else (own, ref)
+    return (host, name) if slash else (own_node_id, ref)
 
 
-def _name(volume: VolumeInfo, own: str) -> str:
-    return volume.name if volume.node_id == own else f"{volume.hostname}/{volume.name}"
+def _name(volume: VolumeInfo, own_node_id: str) -> str:
+    return volume.name if volume.node_id == own_node_id else f"{volume.hostname}/{volume.name}"
 
 
-def _shown(volume: VolumeInfo, own: str = "") -> dict[str, Any]:
+def _shown(volume: VolumeInfo, own_node_id: str = "") -> dict[str, Any]:
     """Returns a volume as Docker's JSON, with the cluster's details under ``Pyswarm``. If this node's ID is given,
     a volume of another node is named ``HOST/NAME``.
     """
-    mount = volume.stored.spec.image_mount if volume.stored is not None else None
-    declared_at = volume.stored.declared_at if volume.stored is not None else ()
     return {
         "CreatedAt": volume.created_at,
         "Driver": volume.driver,
         "Labels": volume.labels or None,
         "Mountpoint": volume.mountpoint,
-        "Name": _name(volume, own) if own else volume.name,
+        "Name": _name(volume, own_node_id) if own_node_id else volume.name,
         "Options": volume.options or None,
         "Scope": volume.scope,
-        "Pyswarm": {
-            "NodeID": volume.node_id,
-            "Hostname": volume.hostname,
-            "UsedBy": volume.used_by,
-            "Claims": [
-                {"ServiceID": claim.service_id, "ServiceName": claim.service_name, "Slot": claim.slot}
-                for claim in volume.claims
-            ],
-            **({"LastBackupAt": volume.last_backup_at} if volume.last_backup_at is not None else {}),
-            **({"Restore": known.restore.value} if (known := volume.stored) and known.restore.value else {}),
-            **({"Standby": msgspec.to_builtins(volume.standby)} if volume.standby is not None else {}),
-            **({"Protection": msgspec.to_builtins(volume.protection)} if volume.protection is not None else {}),
-            **({"SetMembers": volume.set_members} if volume.set_members else {}),
-            **({"ImageMount": msgspec.to_builtins(mount)} if mount is not None else {}),
-            **({"Shadowed": True} if volume.stored is not None and volume.stored.is_shadowed else {}),
-            **({"DeclaredAt": msgspec.to_builtins(declared_at)} if declared_at else {}),
-            **({"Usage": msgspec.to_builtins(volume.usage)} if volume.usage is not None else {}),
-            **(
-                {"Settings": msgspec.to_builtins(stored.settings)}
-                if (stored := volume.stored) and stored.uid
-                else {}
-            ),
-        },
+        "Pyswarm": _cluster_details(volume),
     }
+
+
+def _cluster_details(volume: VolumeInfo) -> dict[str, Any]:
+    """Returns the JSON of what Docker's volumes do not have, such as the node, the claims and the standby. Details
+    that do not apply to the volume are left out."""
+    stored = volume.stored
+    view: dict[str, Any] = {
+        "NodeID": volume.node_id,
+        "Hostname": volume.hostname,
+        "UsedBy": volume.used_by,
+        "Claims": [
+            {"ServiceID": claim.service_id, "ServiceName": claim.service_name, "Slot": claim.slot}
+            for claim in volume.claims
+        ],
+    }
+    if volume.last_backup_at is not None:
+        view["LastBackupAt"] = volume.last_backup_at
+    if stored is not None and stored.restore.value:
+        view["Restore"] = stored.restore.value
+    if volume.standby is not None:
+        view["Standby"] = msgspec.to_builtins(volume.standby)
+    if volume.protection is not None:
+        view["Protection"] = msgspec.to_builtins(volume.protection)
+    if volume.set_members:
+        view["SetMembers"] = volume.set_members
+    if stored is not None and stored.spec.image_mount is not None:
+        view["ImageMount"] = msgspec.to_builtins(stored.spec.image_mount)
+    if stored is not None and stored.is_shadowed:
+        view["Shadowed"] = True
+    if stored is not None and stored.declared_at:
+        view["DeclaredAt"] = msgspec.to_builtins(stored.declared_at)
+    if volume.usage is not None:
+        view["Usage"] = msgspec.to_builtins(volume.usage)
+    if stored is not None and stored.uid:
+        view["Settings"] = msgspec.to_builtins(stored.settings)
+    return view
 
 
 # --- volumes of all hosts ---
@@ -319,18 +335,25 @@ async def _stale_listing(control: ControlClient) -> web.Response:
             scope="local",
             labels=volume.spec.labels,
             options=volume.spec.options,
-            claims=tuple(
-                # Users see the slots of jobs numbered from 0.
-                replace(claim, slot=max(claim.slot - service.spec.mode.is_job, 0))
-                for claim in volume.claims
-                if (service := services.get(claim.service_id))
-            ),
+            claims=_claims_as_shown(volume, services),
         )
         for volume in await control.kept_volumes()
     ]
     volumes.sort(key=lambda volume: (volume.hostname, volume.node_id, volume.name))
     warning = "only volumes in which services keep data are listed"
     return json_response({"Volumes": [_shown(volume) for volume in volumes], "Warnings": [warning]})
+
+
+def _claims_as_shown(volume: Volume, services: Mapping[str, Service]) -> tuple[VolumeClaim, ...]:
+    """Returns a volume's claims by services that still exist, with the slot numbers that users see."""
+    claims = []
+    for claim in volume.claims:
+        if (service := services.get(claim.service_id)) is None:
+            continue
+        # Users see the slots of jobs numbered from 0.
+        slot = claim.slot - 1 if service.spec.mode.is_job else claim.slot
+        claims.append(replace(claim, slot=max(slot, 0)))
+    return tuple(claims)
 
 
 async def cluster_remove(request: web.Request) -> web.Response:

@@ -155,9 +155,9 @@ class EventStream:
         told_ns = max([since_ns, *(event.time_ns for event in self._remembered)])
         if self._unheard_since_ns:
             told_ns = self._unheard_since_ns - 1
-        owner.spawn(self._keep(self._cluster_live, waiting, told_ns), "cluster")
+        owner.spawn(self._relay_source(self._cluster_live, waiting, told_ns), "cluster")
         if self._wanted.wants_engine:
-            owner.spawn(self._keep(self._engine_live, waiting, since_ns), "engine")
+            owner.spawn(self._relay_source(self._engine_live, waiting, since_ns), "engine")
         try:
             while True:
                 lines = [await waiting.get()]
@@ -167,7 +167,7 @@ class EventStream:
         finally:
             await owner.stop()
 
-    async def _keep(
+    async def _relay_source(
         self,
         side: Callable[[int], AsyncGenerator[tuple[int, bytes], None]],
         waiting: asyncio.Queue[bytes],

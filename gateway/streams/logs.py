@@ -130,8 +130,8 @@ class LogStream:
 
     def _message(self, text: str) -> bytes:
         """Returns ``text`` in the form in which the engine reports an error within a log stream."""
-        said = f"Error grabbing logs: {text}\n".encode()
-        return said if self._tty else frame(SYSTEM, said)
+        line = f"Error grabbing logs: {text}\n".encode()
+        return line if self._tty else frame(SYSTEM, line)
 
     def _shown(self, chunk: pb.LogChunk) -> bytes:
         """Returns the wanted lines of a chunk in the client's format, and advances the position in the task's
@@ -146,7 +146,8 @@ class LogStream:
                 cursor.read(line.stream, line.time)
                 if line.stream not in self._wanted:
                     continue
-                head, text = line.time + b" " if self._timestamps else b"", line.text
+                head = line.time + b" " if self._timestamps else b""
+                text = line.text
                 if self._details:
                     attributes, _, text = text.partition(b" ")
                     head += _details(attributes.decode(errors="replace"), context) + b" " if attributes else prefix

@@ -30,7 +30,7 @@ _STATUS = {code.value[0]: code for code in grpc.StatusCode}
 Metadata = Sequence[tuple[str, str]]
 
 
-class _NotTaken(Exception):
+class _StreamNotAccepted(Exception):
     """Raised for a call whose stream the server refused before it read any call, so that the call can be sent
     again separately.
     """
@@ -53,7 +53,7 @@ class _CallStream:
         self._wake = asyncio.Event()
         self._accepted = False
         self._ended = False
-        self._silent_limits = 0
+        self._timeouts_in_a_row = 0
         self._call: Any = None
 
     @property
@@ -65,7 +65,7 @@ class _CallStream:
 
     async def call(self, method: str, request: bytes, timeout_s: float, metadata: Metadata) -> bytes:
         """Sends a call on the stream, and returns its reply. Raises AioRpcError as a separate call would, or
-        _NotTaken if the server refused the stream.
+        _StreamNotAccepted if the server refused the stream.
         """
         loop = asyncio.get_running_loop()
         self._last_id = number = self._last_id + 1
@@ -90,13 +90,13 @@ class _CallStream:
     @property
     def _silent(self) -> bool:
         """Whether the server seems to have stopped reading or answering, though the connection may be fine."""
-        return self._silent_limits >= SILENT_LIMITS
+        return self._timeouts_in_a_row >= SILENT_LIMITS
 
     def _expire(self, future: "asyncio.Future[bytes]") -> None:
         if future.done():
             return
         future.set_exception(_failed(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded"))
-        self._silent_limits += 1
+        self._timeouts_in_a_row += 1
         if self._silent:
             self.closed = True
 
@@ -110,7 +110,7 @@ class _CallStream:
             self._accepted = any(key == ACCEPTED_KEY for key, _ in await call.initial_metadata() or ())
             self._wake.set()
             async for answers in call:
-                self._take_in(answers)
+                self._deliver(answers)
             failure = _failed(grpc.StatusCode.UNAVAILABLE, "the server ended the stream")
         except grpc.aio.AioRpcError as exc:
             failure = exc
@@ -127,13 +127,13 @@ class _CallStream:
         type tells whether the server may have received the call.
         """
         if not self._accepted and answered(failure):
-            return _NotTaken()
+            return _StreamNotAccepted()
         if number > self._sent_id:
             return UnsentCallError(failure.details() or "")
         return _failed(failure.code(), failure.details() or "")
 
-    def _take_in(self, answers: pb.Answers) -> None:
-        self._silent_limits = 0
+    def _deliver(self, answers: pb.Answers) -> None:
+        self._timeouts_in_a_row = 0
         for answer in answers.answers:
             future = self._waiting.pop(answer.id, None)
             if future is None or future.done():
@@ -202,7 +202,7 @@ class Multiplexer:
             return await self._call_alone(method, request, timeout_s, metadata)
         try:
             return await stream.call(method, request, timeout_s, metadata)
-        except _NotTaken:
+        except _StreamNotAccepted:
             # A separate call gets the refusal as an answer of its own.
             left_s = timeout_s - (asyncio.get_running_loop().time() - began_s)
             return await self._call_alone(method, request, left_s, metadata)

@@ -118,8 +118,8 @@ class _ActiveCall:
 class _Session:
     """The server's end of one client's stream: it queues and runs the stream's calls, and sends their answers."""
 
-    def __init__(self, serves: "CallServer", peer: PeerIdentity, shared: PeerStreams, context: Any) -> None:
-        self._serves = serves
+    def __init__(self, server: "CallServer", peer: PeerIdentity, shared: PeerStreams, context: Any) -> None:
+        self._server = server
         self._context = context
         self._peer = peer
         self._shared = shared
@@ -191,9 +191,9 @@ class _Session:
         """
         for number in list(self._queue):
             self._unqueue(number)
-        running = [one.task for one in self._running.values() if one.task is not None]
-        for one in self._running.values():
-            one.give_up()
+        running = [active.task for active in self._running.values() if active.task is not None]
+        for active in self._running.values():
+            active.give_up()
         await asyncio.gather(*running, return_exceptions=True)
         self._shared.charged_bytes -= sum(size for size, _ in self._answers)
         self._answers.clear()
@@ -232,7 +232,7 @@ class _Session:
         """
         if not self._queue:
             return None
-        return self._serves.charges.of(self._queue[next(iter(self._queue))].call.method)
+        return self._server.charges.of(self._queue[next(iter(self._queue))].call.method)
 
     def begin_next(self) -> None:
         """Starts the stream's next queued call as a task, or drops the call if its deadline has passed."""
@@ -243,23 +243,23 @@ class _Session:
                 self._wake.set()
             return
         context = CallContext(self._context, call, until_s)
-        one = self._running[call.id] = _ActiveCall(self._serves.charges.of(call.method))
-        self._shared.charged_bytes += one.charge
-        one.task = loop.create_task(self._run(call, context, one), name="multiplexed-call")
-        timer = loop.call_at(until_s, one.give_up)
+        active = self._running[call.id] = _ActiveCall(self._server.charges.of(call.method))
+        self._shared.charged_bytes += active.charge
+        active.task = loop.create_task(self._run(call, context, active), name="multiplexed-call")
+        timer = loop.call_at(until_s, active.give_up)
 
         def ended(task: asyncio.Task[None]) -> None:
             timer.cancel()
             del self._running[call.id]
-            self._shared.charged_bytes -= one.charge
+            self._shared.charged_bytes -= active.charge
             self._shared.changed()
-            self._own_up(call, one, task)
+            self._answer_if_unanswered(call, active, task)
             if self._read_all:
                 self._wake.set()
 
-        one.task.add_done_callback(ended)
+        active.task.add_done_callback(ended)
 
-    async def _run(self, call: pb.Call, context: CallContext, one: _ActiveCall) -> None:
+    async def _run(self, call: pb.Call, context: CallContext, active: _ActiveCall) -> None:
         try:
             answer = pb.Answer(id=call.id, reply=await self._reply(call, context))
         except _Aborted as exc:
@@ -267,15 +267,15 @@ class _Session:
             for key, value in exc.trailing:
                 answer.trailing.add(key=key, value=value)
         self._add(answer)
-        self._serves.charges.weighed(call.method, len(answer.reply))
-        one.answered = True
+        self._server.charges.weighed(call.method, len(answer.reply))
+        active.answered = True
 
-    def _own_up(self, call: pb.Call, one: _ActiveCall, task: "asyncio.Task[None]") -> None:
+    def _answer_if_unanswered(self, call: pb.Call, active: _ActiveCall, task: "asyncio.Task[None]") -> None:
         """Answers with OutcomeUnknown if a call's task has ended without an answer while the caller still waits.
         That happens if the task was cancelled by mistake, or if its answer cannot be sent.
         """
         error = None if task.cancelled() else task.exception()
-        if one.answered or one.given_up:
+        if active.answered or active.given_up:
             return
         log.error("call ended without a response", method=call.method, exc_info=error)
         unknown = OutcomeUnknown(
@@ -292,12 +292,12 @@ class _Session:
         self._wake.set()
 
     async def _reply(self, call: pb.Call, context: CallContext) -> bytes:
-        method = self._serves.methods.get(call.method)
+        method = self._server.methods.get(call.method)
         if method is None:
             await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
         try:
             metadata = dict(context.invocation_metadata())
-            self._serves.admit(f"/{self._serves.service}/{call.method}", self._peer, metadata)
+            self._server.admit(f"/{self._server.service}/{call.method}", self._peer, metadata)
             request = method.parse(call.request)
             reply = method.serialize(await method.run(request, context))
             if len(reply) > MAX_REPLY_BYTES:
@@ -314,9 +314,9 @@ class _Session:
     def _next_message(self) -> tuple[pb.Answers, int]:
         size, answers = 0, []
         while self._answers and size < MAX_MESSAGE_BYTES:
-            one, answer = self._answers.popleft()
+            answer_bytes, answer = self._answers.popleft()
             answers.append(answer)
-            size += one
+            size += answer_bytes
         return pb.Answers(answers=answers), size
 
 

@@ -33,7 +33,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "own-word",
         "a manager that was away does not take its own word for what the others accept",
-        "returned",
+        "recover_identity",
         "                    accepted = True\n                    continue\n",
         "                    return None\n",
         "component/manager/ca/test_returning.py::test_a_manager_that_was_away_does_not_rely_on_its_own_word",

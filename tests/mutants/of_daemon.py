@@ -49,8 +49,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "restored-without-its-data",
         "a host that is recreated under its old name is not given tasks whose data is gone",
         "node_of_name",
-        "if lost and kept <= set(volumes) else",
-        "if lost else",
+        "return node if node_volumes <= set(volumes) else None",
+        "return node",
         BACKUP,
     ),
     safeguard(

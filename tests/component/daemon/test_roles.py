@@ -287,7 +287,7 @@ async def test_a_node_that_has_joined_but_cannot_go_on_ends_its_tasks_and_is_in_
     node.failures[step] = [OSError(24, "Too many open files")]
     async with serving(node, VirtualClock(), tmp_path, monkeypatch) as service:
         with pytest.raises(OSError, match="Too many open files"):
-            await service._begin(WORKER, Pki().identity("worker"), bootstrap=False)
+            await service._start_membership(WORKER, Pki().identity("worker"), bootstrap=False)
         assert node.steps[node.steps.index(step) + 1 :] == ["leave", "halt", "forget", "give back host"]
 
 

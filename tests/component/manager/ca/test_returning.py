@@ -24,7 +24,7 @@ from pyswarm.common.security.roots import roots_in, succeeds
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Cluster, Node, NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus
 from pyswarm.daemon.certificates import recovery
-from pyswarm.daemon.certificates.recovery import CertificateRecovery, leads_to, returned
+from pyswarm.daemon.certificates.recovery import CertificateRecovery, is_root_of_own_swarm, recover_identity
 from pyswarm.manager.ca.authority import cross_sign
 from pyswarm.manager.cluster.membership.joining import JoinServer
 from pyswarm.manager.consensus.state import Store, Transaction
@@ -69,7 +69,7 @@ class Swarm:
     async def returned(self, identity: TLSIdentity, *first: str) -> TLSIdentity | None:
         """Asks the manager after those at other addresses; nobody is at one of them."""
         managers = ["127.0.0.1:1", *first, f"127.0.0.1:{self.port - 1}"]
-        return await returned(identity, managers, SystemClock().now())
+        return await recover_identity(identity, managers, SystemClock().now())
 
 
 @asynccontextmanager
@@ -137,7 +137,7 @@ async def test_a_refusal_of_somebody_who_has_not_proved_to_be_a_manager_is_not_b
     await web.TCPSite(runner, "127.0.0.1", port, ssl_context=context).start()
     try:
         with pytest.raises(Unavailable, match="is not a pyswarm manager"):
-            await returned(Pki().identity("worker"), [f"127.0.0.1:{port - 1}"], SystemClock().now())
+            await recover_identity(Pki().identity("worker"), [f"127.0.0.1:{port - 1}"], SystemClock().now())
     finally:
         await runner.cleanup()
 
@@ -145,9 +145,9 @@ async def test_a_refusal_of_somebody_who_has_not_proved_to_be_a_manager_is_not_b
 async def test_the_token_of_a_later_root_leads_a_node_back_to_its_swarm(swarm: Swarm) -> None:
     """It was away while the root was replaced and all managers moved, so an operator tells it where they are."""
     identity, managers = await swarm.away(), [f"127.0.0.1:{swarm.port - 1}"]
-    assert await leads_to(identity, root_digest(swarm.second.root_pem), managers)
-    assert not await leads_to(identity, root_digest(Pki().root_pem), managers)
-    assert await leads_to(identity, root_digest(swarm.first.root_pem), []), "it knows that one"
+    assert await is_root_of_own_swarm(identity, root_digest(swarm.second.root_pem), managers)
+    assert not await is_root_of_own_swarm(identity, root_digest(Pki().root_pem), managers)
+    assert await is_root_of_own_swarm(identity, root_digest(swarm.first.root_pem), []), "it knows that one"
 
 
 async def test_a_node_trusts_only_a_root_that_took_the_place_of_its_own(swarm: Swarm) -> None:
@@ -177,7 +177,9 @@ async def test_a_node_with_a_certificate_from_the_future_gets_one_that_is_valid(
     assert renewed is not None
     assert roots_in(renewed.cert_pem)[0].not_valid_before_utc < datetime.now(UTC)
     behind_s = SystemClock().now() - 7200
-    assert await returned(early, [f"127.0.0.1:{swarm.port - 1}"], behind_s) is None, "as the new one is no better"
+    assert await recover_identity(early, [f"127.0.0.1:{swarm.port - 1}"], behind_s) is None, (
+        "as the new one is no better"
+    )
 
 
 async def test_a_node_that_is_there_cannot_be_readmitted(swarm: Swarm) -> None:
@@ -215,7 +217,7 @@ async def test_a_node_looks_for_its_way_back_only_while_it_has_no_session(monkey
         taken.append(renewed)
         return True
 
-    monkeypatch.setattr(recovery, "returned", answer)
+    monkeypatch.setattr(recovery, "recover_identity", answer)
     connected = [True]
     way_back = CertificateRecovery(
         load=lambda: identity,

@@ -25,7 +25,7 @@ from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import VolumeSpec
 from pyswarm.daemon.cleaning import _refuse_manager
-from pyswarm.daemon.membership.manager_folder import put_aside, refuse_data, settle
+from pyswarm.daemon.membership.manager_folder import finish_put_aside, put_aside, refuse_data
 from pyswarm.daemon.membership.new_cluster import new_cluster
 from pyswarm.daemon.membership.restore import (
     FormerNode,
@@ -223,7 +223,7 @@ def test_folders_that_were_moved_aside_are_put_back_after_a_failure_or_a_crash(t
         (folder / "file").write_text("old")
         folder.rename(tmp_path / "manager.before")
         fill("new")
-        settle(folder, done=done)
+        finish_put_aside(folder, done=done)
         assert (folder / "file").read_text() == left
         assert [path.name for path in tmp_path.iterdir()] == ["manager"]
 
