@@ -136,7 +136,7 @@ class RoleFollower:
         try:
             backoff = Backoff(ROLE_RETRY_S, _LONGEST_RETRY_S)
             wait_s = ROLE_RETRY_S
-            while not await self._settle():
+            while not await self._try_to_take_role():
                 await self._pause(wait_s)
                 wait_s = backoff.next_s()
             self._current.set_role_error("")
@@ -150,7 +150,7 @@ class RoleFollower:
         while self._wanted == wanted and (left := until - self._clock.monotonic()) > 0:
             await self._clock.sleep(min(left, ROLE_RETRY_S))
 
-    async def _settle(self) -> bool:
+    async def _try_to_take_role(self) -> bool:
         """Makes one attempt to get the node running in the wanted role. Returns False if another attempt is
         needed.
         """

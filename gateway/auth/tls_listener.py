@@ -178,10 +178,10 @@ class TLSListener:
     def _enter(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         source, *_ = writer.get_extra_info("peername") or ("",)
         if self._open.admit(writer, source, writer.transport.abort):
-            task = self._tasks.spawn(self._lead(reader, writer, source), "client")
+            task = self._tasks.spawn(self._serve_client(reader, writer, source), "client")
             task.add_done_callback(lambda _task: self._open.release(writer))
 
-    async def _lead(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str) -> None:
+    async def _serve_client(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str) -> None:
         """Serves one connection: does the TLS handshake, identifies the client, and relays its data to the API."""
         try:
             async with asyncio.timeout(HANDSHAKE_LIMIT_S):
@@ -281,7 +281,7 @@ async def _relay(
     """Copies data in both directions between a TLS client and its connection to the API, until the client is gone
     or the API has ended its response.
     """
-    to_api = asyncio.ensure_future(_ask(client, inner_writer))
+    to_api = asyncio.ensure_future(_copy_to_api(client, inner_writer))
     to_client = asyncio.ensure_future(_copy_to_client(inner_reader, client))
     try:
         # A client that has only finished sending gets the rest of its response. A client that is gone ends both
@@ -307,7 +307,7 @@ async def _refuse(client: _TLSConnection, message: str) -> None:
         await client.gone()
 
 
-async def _ask(client: _TLSConnection, inner: asyncio.StreamWriter) -> None:
+async def _copy_to_api(client: _TLSConnection, inner: asyncio.StreamWriter) -> None:
     """Copies the client's data to the API connection ``inner``. Returns when the client is gone."""
     while data := await client.read():
         inner.write(data)

@@ -119,10 +119,10 @@ class _CallStream:
             self._wake.set()
             for number, future in self._waiting.items():
                 if not future.done():
-                    future.set_exception(self._fate(number, failure))
+                    future.set_exception(self._error_for_call(number, failure))
             self._waiting.clear()
 
-    def _fate(self, number: int, failure: grpc.aio.AioRpcError) -> Exception:
+    def _error_for_call(self, number: int, failure: grpc.aio.AioRpcError) -> Exception:
         """Returns the error for a call that was still waiting when the stream ended with ``failure``. The error's
         type tells whether the server may have received the call.
         """

@@ -76,7 +76,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "silent-strangers-kept",
         "who says nothing over TCP is let go",
-        "TLSListener._lead",
+        "TLSListener._serve_client",
         "asyncio.timeout(HANDSHAKE_LIMIT_S)",
         "asyncio.timeout(None)",
         f"{_LISTENER}::test_a_client_that_says_nothing_is_let_go",
@@ -101,7 +101,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "requests-kept-for-a-slow-api",
         "a client over TCP that sends faster than the API takes it does not fill the gateway's memory",
-        "_ask",
+        "_copy_to_api",
         "        await inner.drain()\n",
         "",
         f"{_LISTENER}::test_neither_a_slow_client_nor_a_slow_api_fills_the_gateways_memory",
@@ -166,7 +166,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "calls-of-an-accepted-stream-are-sent-again",
         "a call that may have run is not sent again",
-        "_CallStream._fate",
+        "_CallStream._error_for_call",
         "if not self._accepted and answered(failure):",
         "if answered(failure):",
         "component/proto/test_multiplex.py",

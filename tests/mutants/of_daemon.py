@@ -16,7 +16,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "settled-with-nothing-running",
         "a start with the new role that failed is tried again",
-        "RoleFollower._settle",
+        "RoleFollower._try_to_take_role",
         "                if not self._current.runs:\n",
         "                if not self._current.runs and membership.role != role:\n",
         f"{ROLES}::test_a_failed_start_in_the_new_role_is_repeated_until_it_succeeds",

@@ -43,7 +43,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "connections-without-shares",
         "one user cannot hold all connections over TCP",
-        "TLSListener._lead",
+        "TLSListener._serve_client",
         "self._connections.slot(origin)",
         "self._connections.slot(None)",
         f"{_GATEWAY}::test_a_user_gets_a_share_of_the_connections",
