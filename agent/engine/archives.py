@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 from pyswarm.agent.engine.errors import EngineError
-from pyswarm.common.docker.image_content import content_configured
+from pyswarm.common.docker.image_content import content_from_configuration
 
 #: The size above which a file in an archive is taken for a layer. Configurations have tens of kilobytes.
 MAX_CONFIGURATION_BYTES = 4 * 1024 * 1024
@@ -79,7 +79,7 @@ def _is_configuration(text: bytes, layers: tuple[str, ...]) -> bool:
     that it does not know, and corrects the case of keys.
     """
     try:
-        return content_configured(text).layers == layers
+        return content_from_configuration(text).layers == layers
     except (ValueError, AttributeError):
         return False
 

@@ -38,7 +38,7 @@ from pyswarm.agent.engine.imagestore import DiskSpace, LocalImage
 from pyswarm.agent.engine.pulls import parse_progress
 from pyswarm.agent.engine.volumes import SIZES_TIMEOUT_S
 from pyswarm.common.docker.image import is_image_reference
-from pyswarm.common.docker.image_content import ImageContent, content_shown
+from pyswarm.common.docker.image_content import ImageContent, content_from_inspect
 from pyswarm.common.docker.labels import has_label
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.runtime.limited_client_response import MAX_ERROR_BYTES
@@ -99,7 +99,7 @@ class LocalImages:
         """Returns the image with this name or ID; None if it is missing or its content cannot be determined."""
         shown = await self._inspect(name)
         try:
-            content = self._assumed.get(shown.get("Id", "")) or content_shown(shown)
+            content = self._assumed.get(shown.get("Id", "")) or content_from_inspect(shown)
         except ValueError:
             return None
         return _image_of(shown, content)

@@ -11,7 +11,7 @@ import msgspec
 
 from pyswarm.agent.engine import LocalImage
 from pyswarm.common.docker.image import source_tags_in, with_tag
-from pyswarm.common.docker.image_content import ImageContent, content_described
+from pyswarm.common.docker.image_content import ImageContent, content_from_text
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.recent import remember
@@ -69,7 +69,7 @@ class ReceivedImages:
         found = {}
         for image_id, text in read_names(self._contents_path).items():
             with suppress(ValueError):
-                found[image_id] = content_described(text.encode())
+                found[image_id] = content_from_text(text.encode())
         return found
 
     def put_content(self, image_id: str, content: ImageContent) -> None:

@@ -27,7 +27,7 @@ from pyswarm.agent.images.received import ReceivedImages
 from pyswarm.agent.images.removal import ImageRemoval
 from pyswarm.common.docker.architecture import architecture
 from pyswarm.common.docker.image import name_in_store, with_tag
-from pyswarm.common.docker.image_content import content_configured
+from pyswarm.common.docker.image_content import content_from_configuration
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
@@ -195,7 +195,7 @@ class SwarmImages:
             if loaded.id not in before:
                 self.owned.add(loaded.id, wanted.image)
             if loaded.content.key != image.key:
-                loaded = replace(loaded, content=content_configured(image.configuration))
+                loaded = replace(loaded, content=content_from_configuration(image.configuration))
                 self._store.assume(loaded.id, loaded.content)
                 self.received.put_content(loaded.id, loaded.content)
             if named:

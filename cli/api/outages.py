@@ -13,12 +13,12 @@ T = TypeVar("T")
 RETRY_TIMEOUT_S = 30.0
 POLL_S = 0.5
 NO_ANSWER, ANSWERS_AGAIN = "no answer, trying again", "answers again"
-#: Whether ``asked_again`` is running. The client then does not retry reads itself, because the caller of that
-#: function shows the outage in its own way.
+#: Whether ``read_with_retries`` is running. The client then does not retry reads itself, because the caller of
+#: that function shows the outage in its own way.
 IS_ASKING_AGAIN: ContextVar[bool] = ContextVar("is_asking_again", default=False)
 
 
-def asked_again(ask: Callable[[], T], tell: Callable[[str], None]) -> T:
+def read_with_retries(ask: Callable[[], T], tell: Callable[[str], None]) -> T:
     """Calls ``ask``, which must only read, and returns its result. While the daemon or the leader does not answer,
     retries the call for up to ``RETRY_TIMEOUT_S``. ``tell`` receives a message when the outage begins and when it
     ends.

@@ -38,7 +38,7 @@ class ChangeRequest(NamedTuple):
     body: Any
 
 
-class Stored(NamedTuple):
+class AlreadyStored(NamedTuple):
     """A check's verdict that an earlier attempt of a change was stored. ``answer`` takes the place of the answer
     that was lost.
     """
@@ -54,11 +54,11 @@ class ResendCheck:
     made twice.
     """
 
-    def before_resend(self) -> Stored | None:
+    def before_resend(self) -> AlreadyStored | None:
         """Returns Stored if an earlier attempt was stored, or None to have the change sent again."""
         return None
 
-    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Stored | ChangeRequest | None:
+    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> AlreadyStored | ChangeRequest | None:
         """Decides what to do after the daemon has refused the change. Returns Stored if an earlier attempt has
         caused the refusal, a change to send instead, or None if the refusal stands.
         """
@@ -149,14 +149,14 @@ class Resender:
                     raise failure
                 outage.unknown = outage.unknown or failure
             verdict = self._verdict_after(failure, check, outage, may_amend=amendments < _MAX_AMENDMENTS)
-            if isinstance(verdict, Stored):
+            if isinstance(verdict, AlreadyStored):
                 return verdict.answer
             if verdict is not None:
                 change, amendments = verdict, amendments + 1
 
     def _verdict_after(
         self, failure: CliError, check: ResendCheck | None, outage: _Outage, *, may_amend: bool
-    ) -> Stored | ChangeRequest | None:
+    ) -> AlreadyStored | ChangeRequest | None:
         """Decides how to go on after a failed attempt of a change, and sleeps first during an outage.
 
         Returns Stored if an earlier attempt was stored, a change to send instead, or None to send the same change

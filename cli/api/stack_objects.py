@@ -25,7 +25,7 @@ def failed(step: str, exc: CliError) -> StepFailed:
     return StepFailed(f"{step}: {exc.prefix}{exc}")
 
 
-def check_filled(stack: str) -> None:
+def check_stack_name_not_empty(stack: str) -> None:
     """Raises CliError if a stack's name is empty, or has only whitespace and quotes."""
     if not stack.strip(" \t\r\n\"'"):
         raise CliError(f'invalid stack name: "{stack}"')

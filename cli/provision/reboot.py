@@ -12,7 +12,7 @@ from urllib.parse import quote
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import RETRY_TIMEOUT_S, asked_again
+from pyswarm.cli.api.outages import RETRY_TIMEOUT_S, read_with_retries
 from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.commands.node.update import change_node
 from pyswarm.cli.commands.notify import silence_reboot
@@ -114,7 +114,7 @@ def _reboot_all(
     try:
         while remaining:
             # The nodes are read again for each host, as the leader may have changed.
-            nodes = asked_again(lambda: client.listed("nodes", {"id": list(remaining)}), note)
+            nodes = read_with_retries(lambda: client.listed("nodes", {"id": list(remaining)}), note)
             if not nodes:
                 raise CliError("the remaining nodes were removed")
             node = reboot_plan.next_node(nodes)
@@ -288,7 +288,9 @@ class _Reboot:
         with suppress(KeyboardInterrupt):
             for manager in managers:
                 with suppress(CliError):
-                    asked_again(partial(change_node, manager, self._node_id, reboot_plan.finish), lambda _: None)
+                    read_with_retries(
+                        partial(change_node, manager, self._node_id, reboot_plan.finish), lambda _: None
+                    )
                     return
         remedy = reboot_plan.finish_command(self._node)
         report(self._host, f"warning: it may still be drained and without DNS records: run {in_quotes(remedy)}")
@@ -343,4 +345,4 @@ class _Reboot:
 
     def _ask(self, ask: Callable[[], T]) -> T:
         """Calls ``ask`` and returns its answer, and retries while the managers elect a leader."""
-        return asked_again(ask, lambda text: report(self._host, f"manager: {text}"))
+        return read_with_retries(ask, lambda text: report(self._host, f"manager: {text}"))

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.parsing.base import is_confirmed
 from pyswarm.cli.provision.checks import hostnames, node_of
@@ -58,7 +58,7 @@ class RebootChecks:
     def check_again(self, host: SshHost, node_id: str) -> None:
         """Raises CliError if the host may no longer be rebooted."""
         facts = self._hosts.examine_again(host)
-        reason = asked_again(
+        reason = read_with_retries(
             lambda: self._why_not_now(facts, node_id), lambda text: report(host, f"manager: {text}")
         )
         if reason:

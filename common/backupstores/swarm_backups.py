@@ -20,7 +20,7 @@ from pyswarm.common.backups.swarm_file import decode_backup
 from pyswarm.common.backupstores.keys import swarm_id
 from pyswarm.common.backupstores.objects import ObjectStore
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
-from pyswarm.common.security.encrypted_backup import decrypt_backup, encrypt_backup, lock_of
+from pyswarm.common.security.encrypted_backup import decrypt_backup, encrypt_backup, encryption_header_of
 
 #: The newest backups are kept, and the last one of each of the latest days on which there were any.
 KEEP_NEWEST, KEEP_DAYS = 5, 30
@@ -112,7 +112,7 @@ def _made_at(stored: bytes) -> datetime:
     or its header is damaged.
     """
     # If plain files were accepted, whoever can write to the store could make new hosts run a swarm of their own.
-    if (header := lock_of(stored)) is None:
+    if (header := encryption_header_of(stored)) is None:
         raise InvalidArgument("the backup is not encrypted")
     return datetime.fromtimestamp(int(header.made_at_s), UTC)
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import PurePosixPath
 
 from pyswarm.common.docker.image_volumes import clean_path
-from pyswarm.common.docker.volume_drivers import lies_elsewhere, local_options
+from pyswarm.common.docker.volume_drivers import is_off_host_disk, local_options
 from pyswarm.common.types import ContainerSpec, Mount, ServiceSpec
 
 _POSTGRESQL = "PostgreSQL"
@@ -42,7 +42,7 @@ def _mount_at(container: ContainerSpec, path: str) -> Mount | None:
     return max(above, key=lambda mount: len(clean_path(mount.target)), default=None)
 
 
-def second_writers(spec: ServiceSpec, before: ServiceSpec | None) -> Iterator[str]:
+def shared_database_warnings(spec: ServiceSpec, before: ServiceSpec | None) -> Iterator[str]:
     """Yields a warning for each database volume that several replicas of the service would write to, unless they
     already shared it in the spec ``before``.
     """
@@ -81,4 +81,4 @@ def _is_remote(mount: Mount) -> bool:
     share it.
     """
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
-    return lies_elsewhere(driver) and local_options(mount).get("type") != "tmpfs"
+    return is_off_host_disk(driver) and local_options(mount).get("type") != "tmpfs"

@@ -38,21 +38,21 @@ class ImageContent(msgspec.Struct, frozen=True):
     layers: tuple[str, ...]
 
 
-def content_shown(shown: Mapping[str, Any]) -> ImageContent:
+def content_from_inspect(shown: Mapping[str, Any]) -> ImageContent:
     """Returns the content of an image from the engine's ``inspect`` output. Raises ValueError if that does not
     describe an image with layers.
     """
     return _content(shown, "Architecture", "Os", "Config", "RootFS", "Layers")
 
 
-def content_configured(configuration: bytes) -> ImageContent:
+def content_from_configuration(configuration: bytes) -> ImageContent:
     """Returns the content of an image from its JSON configuration file. Raises ValueError if that does not
     describe an image with layers.
     """
     return _content(_read(configuration, Any), "architecture", "os", "config", "rootfs", "diff_ids")
 
 
-def content_described(text: bytes) -> ImageContent:
+def content_from_text(text: bytes) -> ImageContent:
     """Rebuilds an ``ImageContent`` from its canonical ``text``. Raises ValueError for an invalid text."""
     *_, layers = _read(text, tuple[str, str, dict[str, Any], tuple[str, ...]])
     return _of_text(text, layers)

@@ -12,7 +12,7 @@ _NOT_OF_A_HOST = frozenset(
 )
 
 
-def lies_elsewhere(driver: "Driver | None") -> bool:
+def is_off_host_disk(driver: "Driver | None") -> bool:
     """Returns whether a volume's data is not on the disks of the task's host, but on a server, in memory, or
     wherever a driver other than ``local`` puts it.
     """

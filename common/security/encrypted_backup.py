@@ -48,7 +48,7 @@ def encrypt_backup(content: bytes, passphrase: str, opened_by: OpenedBy, made_at
     return b"".join((ENCRYPTED_MAGIC, _LENGTH.pack(len(head)), head, encrypted))
 
 
-def lock_of(content: bytes, name: str = "this") -> EncryptionHeader | None:
+def encryption_header_of(content: bytes, name: str = "this") -> EncryptionHeader | None:
     """Returns the header of an encrypted backup file, which says what opens it, or None if the file is not
     encrypted.
 
@@ -66,7 +66,7 @@ def decrypt_backup(content: bytes, passphrase: str, name: str = "this") -> bytes
     """Decrypts a backup file, or returns it unchanged if it is not encrypted. Raises InvalidArgument for a wrong
     passphrase or a damaged file.
     """
-    header = lock_of(content, name)
+    header = encryption_header_of(content, name)
     if header is None:
         return content
     head, encrypted = _parts(content)

@@ -81,7 +81,7 @@ class CertificateReply(msgspec.Struct, frozen=True, kw_only=True):
 class ReturnRequest(msgspec.Struct, frozen=True):
     """A member's request for a new certificate, when managers do not accept its old certificate any more.
 
-    ``proof`` is the old key's signature, in base64, of the text that ``to_prove`` returns.
+    ``proof`` is the old key's signature, in base64, of the text that ``return_proof_text`` returns.
     """
 
     certificate_pem: str
@@ -96,7 +96,7 @@ class ReturnReply(msgspec.Struct, frozen=True):
     roots_pem: str
 
 
-def to_prove(cluster_id: str, csr_pem: str) -> bytes:
+def return_proof_text(cluster_id: str, csr_pem: str) -> bytes:
     """Returns the text that a member signs with its old key to get a certificate for the new key in
     ``csr_pem``.
     """

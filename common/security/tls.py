@@ -233,7 +233,7 @@ class TLSIdentity:
         """
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
-        show_certificate(context, self.cert_pem, self.key_pem)
+        load_certificate(context, self.cert_pem, self.key_pem)
         return context
 
 
@@ -246,7 +246,7 @@ def client_context(roots: Iterable[x509.Certificate]) -> ssl.SSLContext:
     return context
 
 
-def show_certificate(context: ssl.SSLContext, cert_pem: bytes, key_pem: bytes) -> None:
+def load_certificate(context: ssl.SSLContext, cert_pem: bytes, key_pem: bytes) -> None:
     """Loads a certificate and its key into a TLS context, so that the server or client presents it. The key is not
     written to a disk.
     """

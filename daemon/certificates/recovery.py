@@ -20,7 +20,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.join_token import digest_of
-from pyswarm.common.security.joining import RETURN_PATH, ReturnReply, ReturnRequest, to_prove
+from pyswarm.common.security.joining import RETURN_PATH, ReturnReply, ReturnRequest, return_proof_text
 from pyswarm.common.security.roots import issuer_among, key_id, root_ids, roots_in
 from pyswarm.common.security.tls import TLSIdentity, begins_s, expires_s
 from pyswarm.daemon.certificates.join_port import JoinPort, trusted_roots
@@ -107,7 +107,7 @@ def _signed_request(identity: TLSIdentity, csr_pem: str) -> ReturnRequest:
     key = load_pem_private_key(identity.key_pem, password=None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise FailedPrecondition("this node's key is not one of a swarm node")
-    proof = key.sign(to_prove(identity.cluster_id, csr_pem), ec.ECDSA(hashes.SHA256()))
+    proof = key.sign(return_proof_text(identity.cluster_id, csr_pem), ec.ECDSA(hashes.SHA256()))
     return ReturnRequest(identity.cert_pem.decode(), csr_pem, base64.b64encode(proof).decode())
 
 

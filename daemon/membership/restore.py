@@ -48,7 +48,7 @@ from pyswarm.daemon.state import Folders, Membership
 from pyswarm.manager.cluster.membership.rescue import RescueOrder
 from pyswarm.manager.consensus.raft import Keyring, RaftGeneration
 from pyswarm.manager.consensus.raft.entries import SnapshotInfo
-from pyswarm.manager.consensus.raft.saved import found_log
+from pyswarm.manager.consensus.raft.saved import create_log_from_state
 from pyswarm.manager.consensus.raft.types import Member
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.swarm_backups import backup_of_folder
@@ -289,7 +289,9 @@ def write_manager(
     try:
         folders.manager.mkdir(mode=0o700, parents=True, exist_ok=True)
         at = SnapshotInfo(head.index, head.term + _LATER_TERMS, (me,))
-        found_log(folders.raft, me, head.cluster_id, RaftGeneration(head.generation), at, backup.state, keys)
+        create_log_from_state(
+            folders.raft, me, head.cluster_id, RaftGeneration(head.generation), at, backup.state, keys
+        )
         write_durably(folders.rescue_order, msgspec.msgpack.encode(order))
         write_durably(folders.counted_in, b"")
         write_durably(folders.manager / "restored", b"")

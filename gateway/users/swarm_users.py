@@ -12,7 +12,7 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.nodes.public_addrs import public_addrs
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.origin import Origin
-from pyswarm.common.security.tls import show_certificate
+from pyswarm.common.security.tls import load_certificate
 from pyswarm.gateway.backend import Backend
 
 #: How long this host uses the same server certificate, which is much shorter than the certificate's lifetime.
@@ -76,7 +76,7 @@ class SwarmUsers:
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.verify_mode = ssl.CERT_REQUIRED
         context.load_verify_locations(cadata=made.ca.decode())
-        show_certificate(context, made.certificate, key_pem)
+        load_certificate(context, made.certificate, key_pem)
         return context
 
     def origin(self, certificate: bytes, name: str, source: str) -> Origin:

@@ -12,7 +12,7 @@
 allow.
 """
 
-from pyswarm.common.docker.volume_drivers import lies_elsewhere
+from pyswarm.common.docker.volume_drivers import is_off_host_disk
 from pyswarm.common.types.container import Mount, Privileges, SELinuxContext
 from pyswarm.common.types.service import TaskSpec
 from pyswarm.common.values.plain_options import PLAIN_OPTIONS
@@ -65,7 +65,7 @@ def _mounts_the_host(mount: Mount) -> bool:
     options = driver.options.get("o", "")
     # mount(2) ignores the type of a bind mount. What a template becomes is only known on the host.
     binds = "{{" in options or not _BINDING.isdisjoint(options.split(","))
-    return given and driver.name in ("", "local") and (binds or not lies_elsewhere(driver))
+    return given and driver.name in ("", "local") and (binds or not is_off_host_disk(driver))
 
 
 def _may_loosen_confinement(privileges: Privileges) -> bool:

@@ -17,7 +17,7 @@ from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.roots import certificates_in, extension_of, is_issued_by, key_id
-from pyswarm.common.security.tls import TLSIdentity, client_context, show_certificate
+from pyswarm.common.security.tls import TLSIdentity, client_context, load_certificate
 from pyswarm.common.text import one_line
 from pyswarm.common.types import ExternalCA
 
@@ -80,7 +80,7 @@ async def sign_externally(
     failure = Unavailable("no external CA is set for the swarm's root certificate")
     context = client_context([wanted.root])
     if identity is not None:
-        show_certificate(context, identity.cert_pem, identity.key_pem)
+        load_certificate(context, identity.cert_pem, identity.key_pem)
     limits = aiohttp.ClientTimeout(total=LIMIT_S)
     async with aiohttp.ClientSession(timeout=limits, trust_env=False) as session:
         for ca in cas:

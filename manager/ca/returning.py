@@ -28,7 +28,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition, NodeRemoved, PermissionDenied
 from pyswarm.common.security.credentials import credentials_of, is_locked, unlocked_credentials_of
-from pyswarm.common.security.joining import ReturnRequest, to_prove
+from pyswarm.common.security.joining import ReturnRequest, return_proof_text
 from pyswarm.common.security.roots import certificates_in, issuer_among, key_id, roots_in
 from pyswarm.common.security.tls import identity_of
 from pyswarm.common.types import Cluster, Node
@@ -59,7 +59,7 @@ def proven_certificate(cluster_id: str, request: ReturnRequest) -> x509.Certific
         if not isinstance(key, ec.EllipticCurvePublicKey):
             raise PermissionDenied("the certificate is not one of a swarm node")
         signature = base64.b64decode(request.proof, validate=True)
-        key.verify(signature, to_prove(cluster_id, request.csr_pem), ec.ECDSA(hashes.SHA256()))
+        key.verify(signature, return_proof_text(cluster_id, request.csr_pem), ec.ECDSA(hashes.SHA256()))
     except (ValueError, TypeError, binascii.Error, InvalidSignature, UnsupportedAlgorithm) as exc:
         raise PermissionDenied("the request does not prove that it comes from a member of this swarm") from exc
     return certificate

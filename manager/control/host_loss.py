@@ -8,7 +8,7 @@ from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.volume_data.backups.catalog import StoresRead
-from pyswarm.manager.volume_data.recovery.loss_wording import described, visible_part
+from pyswarm.manager.volume_data.recovery.loss_wording import visible_part, with_texts
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -36,7 +36,7 @@ class HostLossControl:
         else:
             await self._losses.refresh_paths()
             plans = list(await self._losses.recent())
-        return list_reply([described(view, visible_part(plan, view)) for plan in plans])
+        return list_reply([with_texts(view, visible_part(plan, view)) for plan in plans])
 
 
 def find_node_id(view: View, ref: str) -> str:

@@ -59,7 +59,7 @@ class RaftMembers(Protocol):
         """Returns whether this manager can reach the manager ``node_id``."""
         ...
 
-    def require_spare(self, node_id: str) -> None:
+    def require_removable(self, node_id: str) -> None:
         """Raises FailedPrecondition if the other managers would have no quorum without the manager ``node_id``."""
         ...
 
@@ -189,7 +189,7 @@ class NodeHandlers:
         if self._managers is None or spec.role is NodeRole.MANAGER or node.spec.role is not NodeRole.MANAGER:
             return ""
         require_version(node, version)
-        self._managers.require_spare(node.id)
+        self._managers.require_removable(node.id)
         leader = self._raft.leader
         if leader is not None and leader.node_id == node.id:
             await self._managers.remove(node.id)
@@ -280,7 +280,7 @@ class NodeHandlers:
         lost = _is_manager(node) and node.status.is_away
         if not (force and lost) or self._managers is None:
             return ""
-        self._managers.require_spare(node.id)
+        self._managers.require_removable(node.id)
         await self._managers.remove(node.id)
         return node.id
 

@@ -24,7 +24,7 @@ from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.notify.delivery import deliver, order_for
-from pyswarm.manager.monitoring.notify.loop import change, stored_in
+from pyswarm.manager.monitoring.notify.loop import stored_in, update_notifications
 from pyswarm.manager.monitoring.notify.protocol import DeliveryOrder
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -73,7 +73,7 @@ class NotifyControl:
                 raise FailedPrecondition(f"the swarm has {MAX_TARGETS} targets, which is the limit: remove one")
             return replace(stored, targets=tuple(sorted([*others, new], key=lambda target: target.name)))
 
-        await change(self._store, added)
+        await update_notifications(self._store, added)
         return pb.Empty()
 
     @handles(calls.REMOVE_NOTIFIER)
@@ -90,7 +90,7 @@ class NotifyControl:
             left = left.without_queued(target.name, stored.queued_for(target.name))
             return left if left.receivers else replace(left, alerts=())
 
-        await change(self._store, removed)
+        await update_notifications(self._store, removed)
         return pb.Empty()
 
     @handles(calls.TEST_NOTIFIER)
@@ -103,7 +103,7 @@ class NotifyControl:
         outcome = await deliver(order_for(target, [test], self._store.view, self._node_id))
         if outcome.error:
             raise FailedPrecondition(f"cannot deliver to {target.name}: {outcome.error}")
-        await change(self._store, lambda stored: stored.with_result(target, "", now))
+        await update_notifications(self._store, lambda stored: stored.with_result(target, "", now))
         return pb.Empty()
 
     @handles(calls.SILENCE_NOTIFIERS)
@@ -127,7 +127,7 @@ class NotifyControl:
                 return replace(stored, silent_until=until, reboot_silences=())
             return replace(stored, silent_until=until)
 
-        await change(self._store, silenced)
+        await update_notifications(self._store, silenced)
         return pb.Empty()
 
 

@@ -21,7 +21,7 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups import copy, records, redundancy
 from pyswarm.manager.volume_data.operations import move, steps
 from pyswarm.manager.volume_data.operations.port_moves import move_port_hosts
-from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
 from pyswarm.manager.volume_data.operations.targets import best_target, require_movable
 
 MOVING, COPYING = "moving volumes", "copying backups"
@@ -53,15 +53,15 @@ def begin(tx: Transaction, node: Node) -> Operation:
     return steps.begin(tx, spec, Drain(node_id=node.id), MOVING)
 
 
-def next_step(view: View, op: Operation) -> Run | Wait:
+def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the step that begins the next move or copy, or that drains the node at the end. Waits while the last
     move or copy runs, or another operation is in the way.
     """
     drain = steps.data_of(op, Drain)
     if (last := view.operations.get(drain.move_id)) is not None and not last.state.ended:
-        return Wait(f"the {steps.title(last)}")
+        return WaitForChange(f"the {steps.title(last)}")
     if (other := _blocking_operation(view, drain.node_id)) is not None:
-        return Wait(f"the {steps.title(other)}")
+        return WaitForChange(f"the {steps.title(other)}")
     return Run((), lambda tx, _results: _begin_next_part(tx, op, drain))
 
 

@@ -315,7 +315,7 @@ def joins(release: Release, cluster: Release) -> bool:
     return release[0] == cluster[0] and 0 <= release[1] - cluster[1] <= 1
 
 
-def why_without(plan: EtcdPlan, releases: Mapping[str, Release], node_id: str) -> str:
+def why_no_member(plan: EtcdPlan, releases: Mapping[str, Release], node_id: str) -> str:
     """Returns a message for users if a manager runs no etcd member because its etcd is too new for the present
     members. Returns an empty string in all other cases.
     """

@@ -373,7 +373,7 @@ class RouteSocket:
             if held := attrs.get(_IFA_LOCAL) or attrs.get(_IFA_ADDRESS):
                 yield index, addr_text(held), prefix_length
 
-    def give_up_waiting(self, addrs: Collection[str]) -> None:
+    def drop_packets_awaiting_arp(self, addrs: Collection[str]) -> None:
         """Makes the kernel drop the packets that are queued until ARP resolves one of ``addrs``. TCP does not
         retransmit a packet while it is queued, and the connection would fail when ARP gives up.
         """

@@ -197,7 +197,7 @@ class Namespace:
             if conntrack.count():
                 conntrack.delete(FlowSearch(lambda flow: plan.is_stale(flow, want, want)))
             with _route() as route:
-                route.give_up_waiting(want)
+                route.drop_packets_awaiting_arp(want)
 
 
 def _addresses() -> set[str]:

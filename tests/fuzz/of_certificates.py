@@ -21,7 +21,7 @@ from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import PermissionDenied, PyswarmError
 from pyswarm.common.security import join_token, tls
 from pyswarm.common.security.csr import new_key_and_request
-from pyswarm.common.security.joining import ReturnRequest, RootReply, to_prove
+from pyswarm.common.security.joining import ReturnRequest, RootReply, return_proof_text
 from pyswarm.common.security.roots import certificates_in, id_of_key, roots_in
 from pyswarm.common.types import Cluster, JoinTokens, Node, NodeRole
 from pyswarm.daemon.certificates.join_port import JoinPort, cluster_in, trusted_roots
@@ -100,7 +100,7 @@ def proved(request: ReturnRequest, key_pem: bytes) -> ReturnRequest:
     """The request with the signature of this key."""
     key = load_pem_private_key(key_pem, password=None)
     assert isinstance(key, ec.EllipticCurvePrivateKey)
-    proof = key.sign(to_prove("c", request.csr_pem), ec.ECDSA(hashes.SHA256()))
+    proof = key.sign(return_proof_text("c", request.csr_pem), ec.ECDSA(hashes.SHA256()))
     return replace(request, proof=base64.b64encode(proof).decode())
 
 

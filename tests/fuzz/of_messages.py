@@ -97,11 +97,11 @@ def read_log(data: bytes) -> None:
 
 def take_image(data: bytes) -> None:
     """What a node says of an image that it sends."""
-    content = image_content.content_configured(IMAGE)
+    content = image_content.content_from_configuration(IMAGE)
     for read in (
         lambda: described(data, content.key),
         lambda: configured(content, data),
-        lambda: image_content.content_configured(data),
+        lambda: image_content.content_from_configuration(data),
     ):
         try:
             read()
@@ -124,6 +124,6 @@ TARGETS: dict[str, Target] = {
     "etcd-value": Target(take_map, objects(*MAP), (), form="json"),
     "log": Target(read_log, lambda: [log_frames.frame(1, b"2026-05-01T00:00:00.000000000Z a line\n") * 3]),
     "image": Target(
-        take_image, lambda: [IMAGE, image_content.content_configured(IMAGE).text], form="json", share=2
+        take_image, lambda: [IMAGE, image_content.content_from_configuration(IMAGE).text], form="json", share=2
     ),
 }

@@ -26,8 +26,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "anybody-returns",
         "whoever asks for a member's new certificate has its old key",
         "proven_certificate",
-        "        key.verify(signature, to_prove(cluster_id, request.csr_pem), ec.ECDSA(hashes.SHA256()))\n",
-        "",
+        "key.verify(signature, return_proof_text(cluster_id, request.csr_pem), ec.ECDSA(hashes.SHA256()))",
+        "pass",
         f"{_RETURNING}::test_only_the_owner_of_the_old_key_can_ask",
     ),
     safeguard(

@@ -116,7 +116,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "nobody-asked-before-leading",
         "a leader that cannot ask nodes yet has the request repeated",
-        "QueryBroker.more_listen",
+        "QueryBroker.wait_for_new_listener",
         "            self._streams.require_leading()\n            now_s",
         "            now_s",
         f"{_CHOICE}::test_a_leader_that_cannot_ask_nodes_yet_does_not_say_that_none_has_the_image",

@@ -46,7 +46,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "quorum-given-away",
         "a manager is not taken out when the others are no majority",
-        "ManagerGroup.require_spare",
+        "ManagerGroup.require_removable",
         "raise FailedPrecondition(QUORUM_LOSS)",
         "return",
         GROUP,

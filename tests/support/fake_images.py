@@ -14,7 +14,7 @@ from pyswarm.agent.engine import EngineError, LocalImage
 from pyswarm.agent.engine.archives import SavedLayer, parts_of
 from pyswarm.agent.engine.imagestore import DiskSpace
 from pyswarm.common.docker.architecture import architecture
-from pyswarm.common.docker.image_content import ImageContent, content_configured
+from pyswarm.common.docker.image_content import ImageContent, content_from_configuration
 from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
 
 
@@ -70,7 +70,7 @@ class FakeImageStore:
     def add(self, name: str, *layers: bytes, **config: Any) -> str:
         """Adds an image; returns the key of its content."""
         self.images[name] = a_configuration(*layers, **config), list(layers)
-        return content_configured(self.images[name][0]).key
+        return content_from_configuration(self.images[name][0]).key
 
     def rebuild(self, name: str, *layers: bytes) -> str:
         """Adds an image, and leaves the one that had the name dangling; returns the key of the new content."""
@@ -87,7 +87,9 @@ class FakeImageStore:
     def _content(self, configuration: bytes) -> ImageContent:
         shown = json.loads(configuration)
         shown["config"] = {name: value for name, value in shown["config"].items() if name not in self.unknown}
-        return self._assumed.get(digest_of(configuration)) or content_configured(json.dumps(shown).encode())
+        return self._assumed.get(digest_of(configuration)) or content_from_configuration(
+            json.dumps(shown).encode()
+        )
 
     def key(self, name: str) -> str:
         """Returns the key of the named image's content, or an empty string if there is no such image."""
@@ -168,7 +170,7 @@ class FakeImageStore:
         own = {digest_of(layer): layer for _, present in self.images.values() for layer in present}
         came = {digest_of(layer): layer for path, layer in found.items() if path.endswith("layer.tar")}
         configuration = found[manifest["Config"]]
-        layers = [(own | came)[digest] for digest in content_configured(configuration).layers]
+        layers = [(own | came)[digest] for digest in content_from_configuration(configuration).layers]
         self.loaded += came
         assert manifest["RepoTags"] == ([name] if name else None)
         self.put(name, configuration, layers)

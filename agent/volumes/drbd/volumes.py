@@ -243,8 +243,9 @@ class SynchronousVolumes(Replicas):
         Raises VolumeInUse if the resource cannot be taken down.
         """
         async with AsyncExitStack() as stack:
-            for loop in self._named(name) if self._store.is_replicated(name) else ():
-                await stack.enter_async_context(loop.released())
+            if self._store.is_replicated(name):
+                for loop in self._named(name):
+                    await stack.enter_async_context(loop.released())
             yield
 
     # --- leaving the swarm ---

@@ -5,7 +5,7 @@ from typing import Any
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.commands.node.loss_plan import fetch_plan, is_complete, plan_lines
 from pyswarm.cli.deploy.waiting.watch import wait_until_settled
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
@@ -55,7 +55,7 @@ def _plan(client: Client, ref: str, **query: str) -> Any:
     """Fetches the failover plan for a node. Retries while no leader answers, as the lost node may have been the
     leader.
     """
-    return asked_again(lambda: fetch_plan(client, ref, **query), lambda text: note(f"manager: {text}"))
+    return read_with_retries(lambda: fetch_plan(client, ref, **query), lambda text: note(f"manager: {text}"))
 
 
 def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> tuple[Any, Any]:

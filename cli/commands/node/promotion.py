@@ -6,7 +6,7 @@ import time
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import warn
 from pyswarm.common.command_lines import quoted_command
@@ -31,7 +31,7 @@ def wait_until_manager(client: Client, before: Node, ref: str, timeout_s: float 
         return
     deadline_s = time.monotonic() + timeout_s
     while True:
-        node = asked_again(lambda: client.one("nodes", before["ID"]), lambda _text: None)
+        node = read_with_retries(lambda: client.one("nodes", before["ID"]), lambda _text: None)
         if "ManagerStatus" in node:
             return
         if node["Spec"]["Role"] != "manager":

@@ -121,7 +121,7 @@ def copy_into(
         raise CliError(f"no such file or directory: {source}")
 
     def copy(task_client: Client, task: RunningTask) -> None:
-        is_folder, mounts = files.there(task_client, task), files.tmpfs_mounts(task_client, task)
+        is_folder, mounts = files.folder_check_in(task_client, task), files.tmpfs_mounts(task_client, task)
         # This is checked first, as the engine would report a directory on a tmpfs as missing.
         mounts.check_write(files.resolved(task_client, task, target))
         if source == "-":

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.stack_objects import check_filled, filters_of
+from pyswarm.cli.api.stack_objects import check_stack_name_not_empty, filters_of
 from pyswarm.cli.commands.service.table import list_services, print_services
 from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
@@ -43,7 +43,7 @@ def ps(
     **shown: Any,
 ) -> None:
     """List the tasks in the stack."""
-    check_filled(stack)
+    check_stack_name_not_empty(stack)
     tasks = client.listed("tasks", filters_of(stack, parse_filters(filters)))
     if not tasks:
         raise CliError(f"nothing found in stack: {stack}")
@@ -58,7 +58,7 @@ def ps(
 @pass_client
 def services(client: Client, stack: str, filters: tuple[str, ...], form: str | None, quiet: bool) -> None:
     """List the services in the stack."""
-    check_filled(stack)
+    check_stack_name_not_empty(stack)
     found = list_services(client, filters_of(stack, parse_filters(filters)), quiet)
     if not found:
         click.echo(escaped(f"Nothing found in stack: {stack}"), err=True)

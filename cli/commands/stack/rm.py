@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
-from pyswarm.cli.api.stack_objects import check_filled, listed, remove, remove_services
+from pyswarm.cli.api.outages import read_with_retries
+from pyswarm.cli.api.stack_objects import check_stack_name_not_empty, listed, remove, remove_services
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.output import fail_with
 from pyswarm.cli.tasks.states import has_ended
@@ -33,7 +33,7 @@ _REPORT_S = 15.0
 def rm(client: Client, stacks: tuple[str, ...], detach: bool | None) -> None:
     """Remove one or more stacks."""
     for stack in stacks:
-        check_filled(stack)
+        check_stack_name_not_empty(stack)
     fail_with([error for stack in stacks for error in remove_stack(client, stack, wait=detach is False)])
 
 
@@ -91,6 +91,6 @@ def wait_for_tasks(client: Client, stack: str, timeout_s: float | None, service_
 
     until = None if timeout_s is None else time.monotonic() + timeout_s
     while until is None or time.monotonic() < until:
-        if asked_again(have_ended, tell):
+        if read_with_retries(have_ended, tell):
             return
         time.sleep(_POLL_S)

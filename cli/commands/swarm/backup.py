@@ -116,10 +116,10 @@ def _decrypted(content: bytes, name: str, passphrase_file: str | None) -> bytes:
     """
     if not content.startswith(ENCRYPTED_MAGIC):
         return content
-    from pyswarm.common.security.encrypted_backup import decrypt_backup, lock_of
+    from pyswarm.common.security.encrypted_backup import decrypt_backup, encryption_header_of
 
     try:
-        lock = lock_of(content, name)
+        lock = encryption_header_of(content, name)
         passphrase = _passphrase_in(passphrase_file)
         if lock is not None and not passphrase:
             made_on = datetime.fromtimestamp(lock.made_at_s, UTC)

@@ -7,7 +7,7 @@ from urllib.parse import quote
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.project_data.requests import ask_until_begun, operation
 from pyswarm.cli.deploy.project_data.restore import show_replaced, show_stop, wait_until_restarted
@@ -52,7 +52,7 @@ def restore_unsent(client: Client, refs: tuple[str, ...], force: bool) -> None:
     copies = [part["Unsent"] for part in plan["Parts"]]
     backup_ids = [_back_up(client, ref) for ref in copies]
     (operation_id,) = ask_until_begun(client, _ROUTE, {"Copies": copies, "Backups": backup_ids})["Operations"]
-    time = follow(client, asked_again(lambda: operation(client, operation_id), note))["Result"]
+    time = follow(client, read_with_retries(lambda: operation(client, operation_id), note))["Result"]
     if project:
         show_replaced(project, time)
     else:

@@ -6,7 +6,7 @@ The same files always give the same result, so that deploying them again changes
 import re
 from typing import Any, NamedTuple
 
-from pyswarm.cli.api.stack_objects import check_filled
+from pyswarm.cli.api.stack_objects import check_stack_name_not_empty
 from pyswarm.cli.composefile.convert.container import container
 from pyswarm.cli.composefile.convert.domains import check_domains, domain_labels
 from pyswarm.cli.composefile.convert.host import apply_plain_options, dependencies, engine_network, host_options
@@ -92,7 +92,7 @@ def stack_of(name: str, config: Config) -> Stack:
 
 def check_name(name: str) -> None:
     """Raises CliError for a stack name that cannot be the beginning of service names."""
-    check_filled(name)
+    check_stack_name_not_empty(name)
     if not _SERVICE_NAME.fullmatch(name) or len(name) >= MAX_SERVICE_NAME_CHARS:
         raise CliError(
             f'invalid stack name: "{name}": letters, digits, - and _ are allowed, but not at either end, '

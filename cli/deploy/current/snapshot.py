@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.node_names import node_display_name
-from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.api.stack_objects import filters_of
 from pyswarm.cli.shared.output import natural, note
 from pyswarm.cli.shared.units import parse_time
@@ -107,7 +107,7 @@ def poll_snapshot(client: Client, stack: str) -> ProjectSnapshot:
     """Returns a snapshot of the stack, and retries for some time while no manager answers. So a command that waits
     outlasts an election.
     """
-    return asked_again(lambda: take_snapshot(client, stack), lambda text: note(f"manager: {text}"))
+    return read_with_retries(lambda: take_snapshot(client, stack), lambda text: note(f"manager: {text}"))
 
 
 def _run_of(obj: Task | JobStatus) -> int:

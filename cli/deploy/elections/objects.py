@@ -10,7 +10,7 @@ from http import HTTPStatus
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.resend import ChangeRequest, ResendCheck, Stored
+from pyswarm.cli.api.resend import AlreadyStored, ChangeRequest, ResendCheck
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule
@@ -41,8 +41,8 @@ class ObjectRemoval(_ObjectCheck):
     object.
     """
 
-    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Stored | None:
-        return Stored() if was_resent and refusal.status == HTTPStatus.NOT_FOUND else None
+    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> AlreadyStored | None:
+        return AlreadyStored() if was_resent and refusal.status == HTTPStatus.NOT_FOUND else None
 
 
 class Creation(_ObjectCheck):
@@ -52,7 +52,7 @@ class Creation(_ObjectCheck):
     have the whole spec.
     """
 
-    def before_resend(self) -> Stored | None:
+    def before_resend(self) -> AlreadyStored | None:
         kind, sent = self._change.path.split("/")[1], self._change.body
         for found in self._client.listed(kind, {"name": [sent["Name"]]}):
             spec = found.get("Spec", found)
@@ -63,7 +63,7 @@ class Creation(_ObjectCheck):
             else:
                 is_ours = (sent.get("Labels") or {}).items() <= (spec.get("Labels") or {}).items()
             if is_ours:
-                return Stored({key: found[key] for key in ("ID", "Id") if key in found})
+                return AlreadyStored({key: found[key] for key in ("ID", "Id") if key in found})
         return None
 
 
@@ -79,14 +79,14 @@ class ServiceUpdate(_ObjectCheck):
         self._runs_job = is_job(mode_of(change.body)) and not has_schedule(change.body)
         self._run_before = _run_of(self._read_object()) if self._runs_job else 0
 
-    def before_resend(self) -> Stored | None:
+    def before_resend(self) -> AlreadyStored | None:
         if not self._runs_job:
             return None
         job = self._read_object()
         is_stored = _run_of(job) != self._run_before and _is_same(self._client, job["Spec"], self._change.body)
-        return Stored({}) if is_stored else None
+        return AlreadyStored({}) if is_stored else None
 
-    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Stored | ChangeRequest | None:
+    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> AlreadyStored | ChangeRequest | None:
         if refusal.code != UpdateOutOfSequence.code:
             return None
         if self._runs_job:
@@ -94,7 +94,7 @@ class ServiceUpdate(_ObjectCheck):
         service, sent = self._read_object(), self._change.body
         has_spec = was_resent and any(_is_same(self._client, stored, sent) for stored in _specs_given(service))
         if has_spec and (_is_rolled_back(service) or not self._lacks_new_build()):
-            return Stored({})
+            return AlreadyStored({})
         # When a client is silent, as during an election, the leader gives services the deployment's new secrets
         # and configs itself. That change shows in no value of the spec, and this update undoes nothing of it.
         previous = service.get("PreviousSpec")
@@ -135,9 +135,9 @@ class BaselineUpdate(_ObjectCheck):
     what was sent. The baseline records which files were sent to the volume.
     """
 
-    def before_resend(self) -> Stored | None:
+    def before_resend(self) -> AlreadyStored | None:
         content = self._client.get(self._change.path).get("Content", "")
-        return Stored() if base64.b64decode(content) == self._change.body else None
+        return AlreadyStored() if base64.b64decode(content) == self._change.body else None
 
 
 def _run_of(job: Any) -> int:

@@ -8,7 +8,7 @@ from typing import Any
 from urllib.parse import unquote
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.resend import ChangeRequest, ResendCheck, Stored
+from pyswarm.cli.api.resend import AlreadyStored, ChangeRequest, ResendCheck
 from pyswarm.cli.shared.output import warn
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.volumes.names import on_host, split_ref
@@ -48,7 +48,7 @@ class ProjectBackup(_OperationCheck):
     host.
     """
 
-    def before_resend(self) -> Stored | None:
+    def before_resend(self) -> AlreadyStored | None:
         is_for_deployment = bool((self._change.body or {}).get("IsForDeployment"))
         operation_ids = []
         for operation in self._begun_since("backup"):
@@ -59,7 +59,7 @@ class ProjectBackup(_OperationCheck):
         if not operation_ids:
             return None
         warn(None, ["cannot tell whether the backup leaves a volume out: 'pyswarm backup ls' shows what it has"])
-        return Stored({"Operations": operation_ids})
+        return AlreadyStored({"Operations": operation_ids})
 
     def after_resend(self, answer: Any) -> Any:
         # The backup that this one has to wait for may be that of the first attempt.
@@ -72,10 +72,10 @@ class ProjectRestore(_OperationCheck):
     data again, and set the restored data aside.
     """
 
-    def before_resend(self) -> Stored | None:
+    def before_resend(self) -> AlreadyStored | None:
         for operation in self._begun_since("project-restore"):
             if operation["Name"] == self._name:
-                return Stored({"Operations": [operation["ID"]]})
+                return AlreadyStored({"Operations": [operation["ID"]]})
         return None
 
 
@@ -84,11 +84,13 @@ class ArchiveUpload(_OperationCheck):
     client's archive.
     """
 
-    def before_resend(self) -> Stored | None:
+    def before_resend(self) -> AlreadyStored | None:
         operation = self._begun_on_volume(self._verb)
         if operation is None:
             return None
-        return Stored({**operation, "NodeID": dict(self._change.query).get("node") or self._node_of(operation)})
+        return AlreadyStored(
+            {**operation, "NodeID": dict(self._change.query).get("node") or self._node_of(operation)}
+        )
 
     def _node_of(self, operation: Any) -> str:
         for volume in self._client.get("/pyswarm/volumes")["Volumes"]:
@@ -102,6 +104,6 @@ class VolumeUpdate(_OperationCheck):
     twice does no harm, but the client must wait for the operation of the first attempt.
     """
 
-    def before_resend(self) -> Stored | None:
+    def before_resend(self) -> AlreadyStored | None:
         operation = self._begun_on_volume("conversion", "growth", "standby-change")
-        return None if operation is None else Stored({"Operation": operation})
+        return None if operation is None else AlreadyStored({"Operation": operation})

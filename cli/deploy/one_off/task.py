@@ -9,7 +9,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import write_bytes
 from pyswarm.cli.tasks.container.terminal import raw_terminal, relay
@@ -69,7 +69,7 @@ def _wait_for(client: Client, name: str, is_reached: Callable[[str], bool]) -> T
     """
     shown_error = ""
     while True:
-        tasks = asked_again(lambda: client.listed("tasks", {"service": [name]}), _say)
+        tasks = read_with_retries(lambda: client.listed("tasks", {"service": [name]}), _say)
         if tasks:
             task = min(tasks, key=lambda found: found["CreatedAt"])
             status = task["Status"]

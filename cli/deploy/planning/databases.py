@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.docker.databases import second_writers
+from pyswarm.common.docker.databases import shared_database_warnings
 from pyswarm.common.types import ServiceSpec
 
 if TYPE_CHECKING:
@@ -22,5 +22,5 @@ def require_one_writer(specs: Iterable[Mapping[str, Any]], deployed: Mapping[str
     for spec in specs:
         present = deployed.get(spec["Name"])
         before = msgspec.convert(present["Spec"], ServiceSpec) if present is not None else None
-        for refusal in second_writers(msgspec.convert(spec, ServiceSpec), before):
+        for refusal in shared_database_warnings(msgspec.convert(spec, ServiceSpec), before):
             raise CliError(refusal)

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.deploy.current.snapshot import take_snapshot
 from pyswarm.cli.deploy.project_data.requests import ask, operation
 from pyswarm.cli.deploy.waiting.watch import wait_until_up
@@ -117,7 +117,7 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
         backup_ids = [part["BackupID"] for part in plan.parts if part.get("BackupID")]
         body = {"Backups": backup_ids, "Replaced": plan.replaced, "StayStopped": stay_stopped}
         (operation_id,) = ask(client, plan.project, "restore", body)["Operations"]
-    time = follow(client, asked_again(lambda: operation(client, operation_id), note))["Result"]
+    time = follow(client, read_with_retries(lambda: operation(client, operation_id), note))["Result"]
     # The replaced data of a host that is gone stays there, where no restore finds it.
     if plan.running_id or not all(part.get("NewHost") for part in plan.parts):
         show_replaced(plan.project, time)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.deploy.current.dependencies import dependencies_of, with_dependencies
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, poll_snapshot, snapshot_of, take_snapshot
 from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth
@@ -58,7 +58,7 @@ def wait_until_up(
 
     def poll() -> ProjectSnapshot:
         asked_s = time.monotonic()
-        found = asked_again(lambda: take_snapshot(client, stack), lambda text: display.set("manager", text))
+        found = read_with_retries(lambda: take_snapshot(client, stack), lambda text: display.set("manager", text))
         if (waited_s := time.monotonic() - asked_s) >= _OUTAGE_S:
             health.note_outage(waited_s)
         return found
@@ -99,7 +99,7 @@ def wait_until_settled(client: Client, names: list[str]) -> list[str]:
     display.is_terminal &= len(names) < shutil.get_terminal_size().lines - 1
 
     def poll() -> ProjectSnapshot:
-        return asked_again(lambda: snapshot_of(client, {}), lambda text: display.set("manager", text))
+        return read_with_retries(lambda: snapshot_of(client, {}), lambda text: display.set("manager", text))
 
     try:
         snapshot = poll()

@@ -363,7 +363,7 @@ def _stat(client: Client, task: RunningTask, path: str) -> Any:
     return json.loads(base64.b64decode(headers[_STAT_HEADER]))
 
 
-def there(client: Client, task: RunningTask) -> Callable[[str], bool | None]:
+def folder_check_in(client: Client, task: RunningTask) -> Callable[[str], bool | None]:
     """Returns a function that says whether a path in the task's container is a directory. That function follows
     symbolic links, and returns None for a path that does not exist.
     """

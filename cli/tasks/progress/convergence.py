@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.specs.domains import warn_if_unavailable
 from pyswarm.cli.specs.schedule import is_scheduled, schedule_status
@@ -128,7 +128,7 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
     since = settled_since = 0.0
     done = False
     while True:
-        service, tasks, nodes = asked_again(
+        service, tasks, nodes = read_with_retries(
             lambda: _poll(client, service_id), lambda text: display.set("manager", text)
         )
         if is_scheduled(service):

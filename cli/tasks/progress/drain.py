@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.shared.units import parse_time
@@ -88,7 +88,7 @@ def follow_drain(client: Client, node_id: str, name: str, before: Sequence[Task]
         return _progress(client, list(drained.values()), remaining)
 
     fewest, progressed_at_s = math.inf, time.monotonic()
-    while not (progress := asked_again(poll, lambda text: display.set("manager", text))).is_final:
+    while not (progress := read_with_retries(poll, lambda text: display.set("manager", text))).is_final:
         display.set(f"draining {name}", _summary(progress, len(drained)))
         display.set("waiting", awaited := min(progress.awaited)[1])
         if len(progress.awaited) < fewest:

@@ -5,7 +5,7 @@ import time
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.output import emit, truncated_id, warn
 from pyswarm.cli.tasks.progress.convergence import Display
@@ -48,7 +48,7 @@ def wait_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
                 display.set(title, described(operation))
                 shown, shown_s = phase, time.monotonic()
             time.sleep(_POLL_S)
-            operation = asked_again(lambda: client.get(path), lambda text: display.set("manager", text))
+            operation = read_with_retries(lambda: client.get(path), lambda text: display.set("manager", text))
     except KeyboardInterrupt:
         display.say("Operation continuing in background.")
         display.say(

@@ -19,7 +19,7 @@ from pyswarm.common.docker.labels import MOVED_IN_LABEL, STACK_LABEL
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.docker.secrets_configs import file_uses, key_of
-from pyswarm.common.docker.volume_drivers import lies_elsewhere
+from pyswarm.common.docker.volume_drivers import is_off_host_disk
 from pyswarm.common.errors import NotFound, PermissionDenied
 from pyswarm.common.types import (
     Config,
@@ -353,7 +353,7 @@ def _permissions_for_remote_access(spec: TaskSpec) -> dict[str, str]:
         return {"network-host": f"the log driver {driver.name}"}
     for mount in spec.container_spec.mounts:
         volume = mount.volume_options.driver_config if mount.volume_options is not None else None
-        if volume is None or not lies_elsewhere(volume):
+        if volume is None or not is_off_host_disk(volume):
             continue
         if volume.name not in ("", "local") or volume.options.get("type") != "tmpfs":
             return {"network-host": "a volume on another machine"}

@@ -59,7 +59,7 @@ class ManagerGroup:
         """Returns whether this manager has a stream to the given manager. It always counts itself as reachable."""
         return node_id == self._raft.node_id or self._is_connected(node_id)
 
-    def require_spare(self, node_id: str) -> None:
+    def require_removable(self, node_id: str) -> None:
         """Raises FailedPrecondition, with Docker's message, if the manager is the last one or its removal would
         leave no reachable majority.
         """
@@ -148,7 +148,7 @@ class RoleReconciler:
         """Removes a demoted or deleted manager from Raft if the quorum allows it. A failure is only logged."""
         try:
             async with asyncio.timeout(CHANGE_TIMEOUT_S):
-                self._group.require_spare(node_id)
+                self._group.require_removable(node_id)
                 await self._group.remove(node_id)
         except (PyswarmError, TimeoutError) as exc:
             log.warning("a demoted manager cannot be removed from the quorum yet", node=node_id, reason=str(exc))

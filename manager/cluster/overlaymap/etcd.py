@@ -30,7 +30,7 @@ from pyswarm.overlay.etcd.controller import (
     decode_plan,
     encode_plan,
 )
-from pyswarm.overlay.etcd.plan import EtcdStep, Settled, why_without
+from pyswarm.overlay.etcd.plan import EtcdStep, Settled, why_no_member
 from pyswarm.overlay.etcd.server import Release, release_of
 from pyswarm.overlay.etcd.writer import EtcdWriter
 
@@ -121,7 +121,7 @@ class EtcdManagement:
         is_manager = node is not None and node.manager_status is not None and not is_locked(node.description)
         relays = self._relays(plan, node_id)
         endpoints = (*plan.client_endpoints, *relays) if is_manager else relays or plan.client_endpoints
-        return endpoints, told, why_without(plan, self._releases, node_id)
+        return endpoints, told, why_no_member(plan, self._releases, node_id)
 
     def _relays(self, plan: EtcdPlan, node_id: str) -> tuple[str, ...]:
         """Returns the addresses of the managers through which a node reads the overlay map.

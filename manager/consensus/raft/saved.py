@@ -61,7 +61,7 @@ def read_log(folder: Path, given: UnlockKeys | None = None) -> SavedLog:
         storage.close()
 
 
-def found_log(
+def create_log_from_state(
     folder: Path,
     me: Member,
     cluster_id: str,

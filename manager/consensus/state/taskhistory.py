@@ -49,6 +49,6 @@ def given_up(task: Task, at: datetime, why: str) -> Task:
     return replace(task, status=replace(task.status, timestamp=at, state=TaskState.ORPHANED, message=why))
 
 
-def noted(task: Task, event: TaskEvent) -> Task:
+def with_history_event(task: Task, event: TaskEvent) -> Task:
     """Returns the task with ``event`` appended to its history. Only the newest ``MAX_EVENTS`` events are kept."""
     return replace(task, history=(*task.history, event)[-MAX_EVENTS:])

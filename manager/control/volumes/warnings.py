@@ -4,10 +4,10 @@ silently.
 
 from collections.abc import Collection, Iterator
 
-from pyswarm.common.docker.databases import second_writers
+from pyswarm.common.docker.databases import shared_database_warnings
 from pyswarm.common.docker.image_volumes import added_volumes, clean_path, keeps_image_volumes, mounted_paths
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, PROJECT_LABEL
-from pyswarm.common.docker.volume_drivers import lies_elsewhere
+from pyswarm.common.docker.volume_drivers import is_off_host_disk
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import excerpt
@@ -41,7 +41,7 @@ class VolumeWarnings:
         """Returns the warnings about the volumes of a service that was just created, or updated from ``former``.
         An update that only scales the service does not repeat earlier warnings.
         """
-        writers = list(second_writers(service.spec, former.spec if former is not None else None))
+        writers = list(shared_database_warnings(service.spec, former.spec if former is not None else None))
         if service.spec.mode.is_job or (former is not None and _is_scaled(former, service)):
             return writers
         view, left_behind = self._store.view, list[str]()
@@ -148,4 +148,4 @@ def _is_scaled(former: Service, service: Service) -> bool:
 def _is_anonymous(mount: Mount) -> bool:
     """Returns whether a volume mount is anonymous: each task gets a new, empty directory on its host."""
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
-    return not mount.source and not lies_elsewhere(driver) and not (driver and driver.options.get("device"))
+    return not mount.source and not is_off_host_disk(driver) and not (driver and driver.options.get("device"))

@@ -23,7 +23,7 @@ EventSubject = Service | Node | Network | Secret | Config | Operation | Backup
 Action = Literal["create", "update", "remove"]
 
 
-def described(old: Stored | None, new: Stored | None, now_ns: int) -> ClusterEvent | None:
+def event_for_change(old: Stored | None, new: Stored | None, now_ns: int) -> ClusterEvent | None:
     """Returns the event for the creation, update or removal of a stored object, or None if the change makes no
     event.
 

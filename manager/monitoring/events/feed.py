@@ -26,7 +26,7 @@ from pyswarm.manager.access.users import require_caller, sees_event
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View, Watch
 from pyswarm.manager.consensus.state.entry import Stored
-from pyswarm.manager.monitoring.events.changes import EventSubject, described, leader_changed, task_changed
+from pyswarm.manager.monitoring.events.changes import EventSubject, event_for_change, leader_changed, task_changed
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import events_pb2 as pb
 from pyswarm.proto.v1 import events_pb2_grpc
@@ -99,7 +99,7 @@ class EventFeed:
                 self._changed(object_id, old, new)
 
     def _changed(self, object_id: str, old: Stored | None, new: Stored | None) -> None:
-        event = described(old, new, self._now_ns())
+        event = event_for_change(old, new, self._now_ns())
         if new is None:
             self._known.pop(object_id, None)
         elif isinstance(new, EventSubject):

@@ -56,7 +56,7 @@ def stored_in(view: View) -> Notifications:
     return view.cluster.notifications if view.cluster is not None else Notifications()
 
 
-async def change(store: Store, changed: Callable[[Notifications], Notifications]) -> None:
+async def update_notifications(store: Store, changed: Callable[[Notifications], Notifications]) -> None:
     """Replaces the swarm's stored notification state with what ``changed`` returns for it. Raises what
     ``Store.update`` raises.
     """
@@ -152,7 +152,7 @@ class Notifier:
         def decided(stored: Notifications) -> Notifications:
             return alerts.decide(timers, stored, status, self._store.view, now_s).without_old_losses(status.time)
 
-        await change(self._store, decided)
+        await update_notifications(self._store, decided)
         self._start_sending()
 
     async def _watch_quorum(self) -> None:
@@ -219,7 +219,9 @@ class Notifier:
             queued = alerts.deliverable(unsent, self._listed_ids)
         if not local and not queued:
             if attempts.finished and self._raft.is_leader:
-                await change(self._store, lambda stored: stored.without_queued(target.name, attempts.finished))
+                await update_notifications(
+                    self._store, lambda stored: stored.without_queued(target.name, attempts.finished)
+                )
             return
         if queued:
             await self._raft.read_barrier()
@@ -252,7 +254,7 @@ class Notifier:
             return stored
 
         if self._raft.is_leader:
-            await change(self._store, recorded)
+            await update_notifications(self._store, recorded)
 
     def _attempts_of(self, target: NotifyTarget) -> _Attempts:
         return self._attempts.setdefault((target.name, target.url), _Attempts())

@@ -40,8 +40,8 @@ FOLLOW_S = 4.0
 #: For how long after the end of its stream a node is assumed to be restarting, unless it is marked as down
 #: earlier.
 RESTART_S = 60.0
-#: How often ``more_listen`` checks for new streams. It polls so that, after an election, callers learn of hundreds
-#: of returning nodes in batches.
+#: How often ``wait_for_new_listener`` checks for new streams. It polls so that, after an election, callers learn
+#: of hundreds of returning nodes in batches.
 _POLL_INTERVAL_S = 0.1
 _MAX_ERROR_CHARS = 300
 _HEARD_OF = (NodeState.READY, NodeState.DISCONNECTED)
@@ -165,7 +165,7 @@ class QueryBroker:
                 awaited.append(node)
         return awaited
 
-    async def more_listen(self, known: Set[str]) -> bool:
+    async def wait_for_new_listener(self, known: Set[str]) -> bool:
         """Waits until a node outside ``known`` listens for queries, and returns True. Returns False once no such
         node is expected any more.
         """

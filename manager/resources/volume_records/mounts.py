@@ -21,7 +21,7 @@ from pyswarm.common.docker.name_templates import expand_names
 from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, is_within, source_of
 from pyswarm.common.docker.templates import TemplateValues, has_template
-from pyswarm.common.docker.volume_drivers import lies_elsewhere
+from pyswarm.common.docker.volume_drivers import is_off_host_disk
 from pyswarm.common.ids import ID_LENGTH, base36
 from pyswarm.common.types import Service, ServiceExtras, ServiceSpec, Task, VolumeClaim, VolumeSpec
 from pyswarm.common.types.container import Mount
@@ -127,7 +127,7 @@ def holds_data(mount: Mount) -> bool:
     if mount.type != "volume" or not mount.source:
         return False
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
-    if lies_elsewhere(driver):
+    if is_off_host_disk(driver):
         return False
     return not (has_template(mount.source) and _is_fleeting(_fields_in(mount.source)))
 

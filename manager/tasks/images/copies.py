@@ -177,7 +177,7 @@ class ImageCopies:
             copies = await search.ask(managers + workers if few else managers)
             if not copies and not few:
                 copies = await search.ask(workers)
-            if is_decided(copies, managers, typed_at) or not await search.more_listen():
+            if is_decided(copies, managers, typed_at) or not await search.wait_for_new_listener():
                 break
         problem = "" if copies else search.incomplete()
         managers += [node.id for node in self._queries.awaited(set(managers)) if node.id == typed_at]
@@ -217,7 +217,7 @@ class ImageCopies:
             if key and not any(copy.key == key for copy in copies):
                 copies += await search.ask(managers + workers, key)
             found = any(key in ("", copy.key) for copy in copies)
-            if found or not await search.more_listen(managers_only=not key):
+            if found or not await search.wait_for_new_listener(managers_only=not key):
                 break
         # Otherwise a task would fail, or run another build, because the host with its image restarts.
         if not found and (hosts := search.awaited(key)):
@@ -261,14 +261,14 @@ class _Search:
         managers = [node.id for node in found if node.manager_status is not None]
         return managers, [node.id for node in found if node.manager_status is None]
 
-    async def more_listen(self, *, managers_only: bool = False) -> bool:
+    async def wait_for_new_listener(self, *, managers_only: bool = False) -> bool:
         """Waits until another node can be queried than at the last call of ``listening``, and returns True.
 
         Returns False once no such node is expected to connect.
         """
         nodes = self._store.view.nodes.values()
         left_out = {node.id for node in nodes if node.manager_status is None} if managers_only else set()
-        return await self._queries.more_listen(self._listeners | left_out)
+        return await self._queries.wait_for_new_listener(self._listeners | left_out)
 
     def awaited(self, key: str) -> list[str]:
         """Returns the names of the nodes that have not answered yet, but still may. Without a ``key``, only

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from typing import Protocol
 
-from pyswarm.common.docker.image_content import ImageContent, configuration_for, content_described
+from pyswarm.common.docker.image_content import ImageContent, configuration_for, content_from_text
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
@@ -195,7 +195,7 @@ def described(text: bytes, key: str) -> ImageContent:
     ``key``.
     """
     try:
-        content = content_described(text)
+        content = content_from_text(text)
     except ValueError as exc:
         raise InvalidArgument(f"the image's description cannot be read: {exc}") from exc
     if content.key != key:

@@ -20,7 +20,7 @@ from pyswarm.common.types import (
     TaskStatus,
 )
 from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction, View
-from pyswarm.manager.consensus.state.taskhistory import HELD, MADE, RELEASED, STOPPED, given_up, noted
+from pyswarm.manager.consensus.state.taskhistory import HELD, MADE, RELEASED, STOPPED, given_up, with_history_event
 from pyswarm.manager.resources.fileversions.following import followed
 from pyswarm.manager.resources.fileversions.present import with_newest
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
@@ -157,7 +157,7 @@ def _change_task(tx: Transaction, action: TaskAction) -> None:
         tx.update(replace(task, domain_port=action.port, domain_target=action.target))
     elif isinstance(action, WaitFor):
         if not task.waiting_for:
-            task = noted(task, TaskEvent(at=tx.now, event=HELD, why=action.text))
+            task = with_history_event(task, TaskEvent(at=tx.now, event=HELD, why=action.text))
         tx.update(replace(task, waiting_for=action.text))
     else:
         tx.update(_with_desired_state(tx, task, action))
@@ -170,9 +170,11 @@ def _with_desired_state(tx: Transaction, task: Task, action: ChangeTask) -> Task
     """
     stop_reason = action.stop_reason or task.stop_reason
     if action.desired.rank <= TaskState.COMPLETE.rank:
-        task = noted(task, TaskEvent(at=tx.now, event=RELEASED, why=HELD_NO_MORE, detail=action.detail))
+        task = with_history_event(
+            task, TaskEvent(at=tx.now, event=RELEASED, why=HELD_NO_MORE, detail=action.detail)
+        )
     elif stop_reason != task.stop_reason:
-        task = noted(task, TaskEvent(at=tx.now, event=STOPPED, why=stop_reason, detail=action.detail))
+        task = with_history_event(task, TaskEvent(at=tx.now, event=STOPPED, why=stop_reason, detail=action.detail))
     if action.grace_ns is not None:
         task = replace(task, stop_grace_ns=action.grace_ns)
     return replace(task, desired_state=action.desired, stop_reason=stop_reason, waiting_for="")
@@ -215,7 +217,11 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
     )
     if service.pull_auth.value:
         task = replace(task, pull_auth=RegistryAuth(value=service.pull_auth.value))
-    return noted(task, TaskEvent(at=tx.now, event=HELD, why=action.held_for)) if action.held_for else task
+    return (
+        with_history_event(task, TaskEvent(at=tx.now, event=HELD, why=action.held_for))
+        if action.held_for
+        else task
+    )
 
 
 def _made_because(service: Service, action: CreateTask) -> str:

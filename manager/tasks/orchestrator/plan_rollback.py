@@ -140,7 +140,7 @@ def updated(service: Service, spec: ServiceSpec, *, on_trial: bool) -> Service:
     rollback.
     """
     present, changed = service.spec, replaced_spec(service, spec)
-    if is_aside(spec, present) and (is_active(service) or is_halted(service)):
+    if only_scales_or_relabels(spec, present) and (is_active(service) or is_halted(service)):
         changed = replace(changed, spec_version=service.spec_version, update_status=service.update_status)
     before = service.previous_spec
     if before is None or not on_trial or not _wants_same_tasks(spec, present):
@@ -159,7 +159,7 @@ def updated(service: Service, spec: ServiceSpec, *, on_trial: bool) -> Service:
     )
 
 
-def is_aside(spec: ServiceSpec, present: ServiceSpec) -> bool:
+def only_scales_or_relabels(spec: ServiceSpec, present: ServiceSpec) -> bool:
     """Returns whether ``spec`` differs from the ``present`` spec, but only in its scale or its labels."""
     return spec != present and replace(spec, labels=present.labels, mode=present.mode) == present
 

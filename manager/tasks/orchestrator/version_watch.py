@@ -14,7 +14,7 @@ from pyswarm.common.types import Service, ServiceSpec, Task, TaskState, timestam
 from pyswarm.manager.resources.fileversions.following import newer_versions, only_brings_versions
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
-from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, UPDATING, is_aside
+from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, UPDATING, only_scales_or_relabels
 from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext
 
 WATCH_S: Final = 60.0
@@ -50,7 +50,9 @@ def continues_watch(service: Service, spec: ServiceSpec, tasks: Iterable[Task], 
     That is so if a task is still in its first minute, and ``spec`` at most scales or relabels the service. Such a
     change must not replace the previous spec, which has the versions for a rollback.
     """
-    return (spec == service.spec or is_aside(spec, service.spec)) and is_watched(service, tasks, now)
+    return (spec == service.spec or only_scales_or_relabels(spec, service.spec)) and is_watched(
+        service, tasks, now
+    )
 
 
 def crashed(planning: PlanContext, task: Task) -> bool:

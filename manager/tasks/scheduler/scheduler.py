@@ -15,7 +15,7 @@ from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.task import TaskEvent
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.consensus.state.loop import Slices
-from pyswarm.manager.consensus.state.taskhistory import MAX_EVENTS, PLACED, STOPPED, noted
+from pyswarm.manager.consensus.state.taskhistory import MAX_EVENTS, PLACED, STOPPED, with_history_event
 from pyswarm.manager.resources.allocator.transports import transports_of
 from pyswarm.manager.resources.volume_records import VolumeIndex, has_data_elsewhere, keep
 from pyswarm.manager.resources.volume_records.copies import remedies
@@ -312,5 +312,5 @@ def _stop_for(tx: Transaction, task: Task, cause: Task, reason: str) -> None:
 
     The orchestrator then fills the slot again.
     """
-    task = noted(task, TaskEvent(at=tx.now, event=STOPPED, why=reason, detail=cause.name))
+    task = with_history_event(task, TaskEvent(at=tx.now, event=STOPPED, why=reason, detail=cause.name))
     tx.update(replace(task, desired_state=TaskState.SHUTDOWN, stop_reason=reason))

@@ -42,7 +42,7 @@ from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import defaults, records, sets
 from pyswarm.manager.volume_data.backupstores import choose_repository, grant
 from pyswarm.manager.volume_data.operations import steps
-from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
 from pyswarm.proto import jobs as actions
 
 MAX_BACKUPS_PER_VOLUME = 1000
@@ -244,7 +244,7 @@ def _labels_of_set(members: Sequence[dict[str, str]]) -> dict[str, str]:
     return stacks_label(stack for labels in members for stack in stacks_in(labels) or {NO_STACK})
 
 
-def next_step(view: View, op: Operation) -> Run | Wait:
+def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the next step of a backup operation: it chooses the repositories, has the volumes' node write to
     them, and then waits for the backup store.
     """
@@ -254,7 +254,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
             (), lambda tx, _results: _with_repositories(tx.view, op, data)
         )
     if op.is_committed:
-        return Wait("the backup store")  # the catalog ends the operation
+        return WaitForChange("the backup store")  # the catalog ends the operation
 
     def access(member: _Data) -> RepositoryGrant:
         return grant(view, member.repository, data.node_id, RepositoryAccess.APPEND, op.id)

@@ -14,7 +14,7 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backupstores import grant
 from pyswarm.manager.volume_data.operations import steps
-from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
 from pyswarm.proto import jobs as actions
 
 _MAX_PATH_CHARS = 4096
@@ -46,7 +46,7 @@ def _require_path(path: str) -> None:
         raise InvalidArgument(f'invalid path "{excerpt(path)}": give one from the top of the volume, without ".."')
 
 
-def next_step(view: View, op: Operation) -> Run | Wait:
+def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the job that sends the archive, or waits while the volume's backups are pruned. A complete download
     also counts as a verification of the backup.
     """

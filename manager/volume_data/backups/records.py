@@ -15,7 +15,7 @@ from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.path_stacks import STACKS_LABEL
-from pyswarm.manager.volume_data.operations.steps import Wait, completed, data_of, unfinished
+from pyswarm.manager.volume_data.operations.steps import WaitForChange, completed, data_of, unfinished
 
 #: The kinds of operations that use repositories of backups.
 KINDS = ("backup", "restore", "replacement", "verification", "download", "pruning", "copy")
@@ -203,8 +203,8 @@ def repositories_of(operations: Iterable[Operation]) -> list[Repository]:
     return [member.repository for user in users for member in (user, *user.others)]
 
 
-def wait_for_pruning(view: View, op: Operation) -> Wait | None:
-    """Returns a ``Wait`` if the operation must not use its repositories yet, and else None.
+def wait_for_pruning(view: View, op: Operation) -> WaitForChange | None:
+    """Returns a ``WaitForChange`` if the operation must not use its repositories yet, and else None.
 
     Pruning moves data within a repository, so other operations on the volume's backups wait for it. It starts only
     while none of them runs (``schedule.due_prunings``). A backup also waits while a copy creates a repository, as
@@ -212,9 +212,9 @@ def wait_for_pruning(view: View, op: Operation) -> Wait | None:
     """
     uids, running = uids_of([op]), unfinished(view)
     if uids & uids_of(other for other in running if other.spec.kind == PRUNE):
-        return Wait("the deletion of old backups")
+        return WaitForChange("the deletion of old backups")
     is_created = op.spec.kind == BACKUP and uids & uids_of(other for other in running if other.step == CREATING)
-    return Wait("a copy of earlier backups") if is_created else None
+    return WaitForChange("a copy of earlier backups") if is_created else None
 
 
 def awaiting_records(view: View) -> dict[Place, list[str]]:

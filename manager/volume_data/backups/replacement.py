@@ -42,7 +42,7 @@ from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.path_targets import making_room
 from pyswarm.manager.volume_data.operations.replicas import replica_order
-from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait, advanced, result_of
+from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange, advanced, result_of
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.jobs import JobKind
@@ -153,12 +153,12 @@ def _is_rescue(op: Operation, lost: Volume) -> bool:
     return op.spec.kind in (records.RESTORE, "failover")
 
 
-def next_step(view: View, op: Operation) -> Run | Wait:
+def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the next step of a replacement, or what it waits for."""
     if op.spec.parent and op.step in (STAGED, CHECKED, STARTING):
         parent = view.operations.get(op.spec.parent)
         if parent is not None and parent.state is OperationState.RUNNING:
-            return Wait("the other volumes")
+            return WaitForChange("the other volumes")
         ended = steps.completed(op, op.result) if op.step == STARTING else steps.aborted(op, "")
         return Run((), lambda _tx, _results: ended)
     decide = {
@@ -223,7 +223,7 @@ def _prepare(view: View, op: Operation, data: _Data, volume: Volume) -> Run:
     return Run([_order(data, actions.PREPARE_REPLACEMENT)], lambda _tx, _results: following)
 
 
-def _restore(view: View, op: Operation, data: _Data, volume: Volume) -> Run | Wait:
+def _restore(view: View, op: Operation, data: _Data, volume: Volume) -> Run | WaitForChange:
     order = RestoreOrder(volume=data.swap.incoming, settings=volume.settings, labels=volume.spec.labels)
     job = restore.job(view, op, data.node_id, order, data.backup or data.sender)
     following = advanced(op, STOPPING) if _restores_after_stop(data.swap) else _staged(op, data)
@@ -248,12 +248,12 @@ def _check_swap(_view: View, op: Operation, data: _Data, _volume_before: Volume)
     return Run([_order(data, actions.CHECK_REPLACEMENT)], then)
 
 
-def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | Wait:
+def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | WaitForChange:
     """Returns the job that swaps the volume with its new data, which is retried after an error. Waits while the
     node is down.
     """
     if data.node_id in view.nodes and is_gone(view, data.node_id):
-        return Wait(f"{view.nodes.display_name(data.node_id)}, which is down")
+        return WaitForChange(f"{view.nodes.display_name(data.node_id)}, which is down")
 
     def retry(reason: str) -> Operation:
         if data.swap_attempts + 1 >= MAX_SWAP_ATTEMPTS:
@@ -397,7 +397,7 @@ def _why_not_started(task: Task) -> str:
     return "" if task.status.err.startswith(HELD) else task.status.err
 
 
-def _await_tasks(view: View, op: Operation, _data: _Data, volume: Volume) -> Run | Wait:
+def _await_tasks(view: View, op: Operation, _data: _Data, volume: Volume) -> Run | WaitForChange:
     """Waits until the volume's tasks run, and then completes the operation. A task that cannot start only causes a
     warning.
     """
@@ -414,7 +414,7 @@ def _await_tasks(view: View, op: Operation, _data: _Data, volume: Volume) -> Run
         obstacle = "its node is down" if is_gone(view, volume.node_id) else next(filter(None, reasons), "")
         name = f"{claim.service_name}.{wanted[0].slot_name}"
         if not obstacle:
-            return Wait(f"task {name}")
+            return WaitForChange(f"task {name}")
         warnings.append(
             f"{name} does not run yet: {obstacle}; see {quoted_command('pyswarm service why', claim.service_name)}"
         )

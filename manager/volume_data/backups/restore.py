@@ -32,7 +32,7 @@ from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.path_targets import making_room, note_inner_copies
 from pyswarm.manager.volume_data.operations.restorability import require_paths
-from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
 from pyswarm.proto import jobs as actions
 
 _SETTING_ASIDE, _RESTORING = "renaming data that was given up", "restoring"
@@ -104,7 +104,7 @@ def begin_recovery(tx: Transaction, lost: Volume, backup_id: str, node_id: str) 
     return begin(tx, backup, lost.spec, lost.settings, node, replaces=lost.id)
 
 
-def next_step(view: View, op: Operation) -> Run | Wait:
+def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the job that restores the volume. If the node still has outdated or given-up data of that name, a
     job that renames this data comes first.
     """

@@ -15,7 +15,7 @@ from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.volume_data.backups import damage, records
 from pyswarm.manager.volume_data.backupstores import grant
 from pyswarm.manager.volume_data.operations import steps
-from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
 from pyswarm.proto import jobs as actions
 
 _MAX_FINDING_CHARS = 300
@@ -66,7 +66,7 @@ def begin_in_background(tx: Transaction, check: damage.BackupCheck, leader_id: s
     return steps.begin(tx, spec, data, "reading")
 
 
-def next_step(view: View, op: Operation) -> Run | Wait:
+def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the job that reads the next copy of the backup, or a part of its repository, and stores what it
     finds. Waits while the volume's backups are pruned.
     """

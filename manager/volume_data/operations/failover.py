@@ -37,7 +37,7 @@ from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_go
 from pyswarm.manager.volume_data.operations import move, steps, switchover
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.replicas import age_s, promote_order, promoted
-from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
 from pyswarm.proto import jobs as actions
 
@@ -159,7 +159,7 @@ def _begin_on_own_host(tx: Transaction, volume: Volume) -> Operation:
     return tx.view.operations.find(op.id)
 
 
-def next_step(view: View, op: Operation) -> Run | Wait:
+def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the job that promotes the next standby, once the synchronous standbys have taken over. After the
     last promotion, all promoted volumes change their node together.
     """

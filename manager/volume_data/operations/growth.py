@@ -11,7 +11,7 @@ from pyswarm.common.types.sync_status import Condition
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations import steps
-from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
 from pyswarm.manager.volume_data.operations.switchover import is_working, status_of
 
 KIND = "growth"
@@ -32,7 +32,7 @@ def begin(tx: Transaction, volume: Volume) -> Operation:
     return tx.view.operations.find(op.id)
 
 
-def next_step(view: View, op: Operation) -> Run | Wait:
+def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Completes the operation once the primary has reported the new size, and waits until then. Raises
     FailedPrecondition if the volume cannot grow now.
     """
@@ -45,7 +45,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     if not is_working(view, volume) or (status.condition is Condition.CURRENT and status.detail):
         why = status.detail or f"its state is {status.condition.value}"
         raise FailedPrecondition(f"{why}; the size stays set, and the volume grows once that is resolved")
-    return Wait("the resynchronization" if status.condition is Condition.RESYNCHRONIZING else "its hosts")
+    return WaitForChange("the resynchronization" if status.condition is Condition.RESYNCHRONIZING else "its hosts")
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:

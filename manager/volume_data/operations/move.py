@@ -36,7 +36,7 @@ from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.volume_data.operations import replicas, steps, switchover
 from pyswarm.manager.volume_data.operations.path_targets import making_room, note_inner_copies
 from pyswarm.manager.volume_data.operations.restorability import recorded_inside
-from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait, advanced, result_of
+from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange, advanced, result_of
 from pyswarm.manager.volume_data.operations.targets import (
     require_movable,
     require_open,
@@ -122,7 +122,7 @@ def _as_asked(volume: Volume) -> MovedVolume:
     return MovedVolume(name=volume.spec.name, labels=labels, mount_point=volume.mount_point)
 
 
-def next_step(view: View, op: Operation) -> Run | Wait:
+def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the next step of a move, or what it waits for."""
     decide = {
         CATCHING_UP: _catch_up,
@@ -167,7 +167,7 @@ def _source(view: View, move: VolumeMove, name: str) -> Volume:
     return volume
 
 
-def _catch_up(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
+def _catch_up(view: View, op: Operation, move: VolumeMove) -> Run | WaitForChange:
     def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
         if move.volumes:
             return advanced(op, MEASURING)
@@ -193,7 +193,7 @@ def _demote(_view: View, op: Operation, move: VolumeMove) -> Run:
     return Run((), then)
 
 
-def _await_promotion(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
+def _await_promotion(view: View, op: Operation, move: VolumeMove) -> Run | WaitForChange:
     ids = [volume_id(move.source_id, name) for name in move.synchronous]
     wait = switchover.wait_until_switched(view, ids)
     if wait is None:
@@ -342,7 +342,7 @@ def _switch(tx: Transaction, volume: Volume, target_id: str, epoch: int) -> None
     move_record(tx, volume, moved)
 
 
-def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
+def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | WaitForChange:
     """Waits until the group's tasks have started on the target, after which the source may be removed. A task that
     cannot start only causes a warning.
     """
@@ -364,7 +364,7 @@ def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
             else next(filter(None, map(_why_not_started, tasks)), "")
         )
         if not obstacle:
-            return Wait(f"task {name}")
+            return WaitForChange(f"task {name}")
         warnings.append(
             f"{name} does not run yet: {obstacle}; see "
             f"{quoted_command('pyswarm service why', tasks[0].service_name)}"

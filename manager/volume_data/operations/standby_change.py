@@ -18,7 +18,7 @@ from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
 from pyswarm.manager.volume_data.operations import steps
-from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
 
 KIND = "standby-change"
 _PASSING = (Condition.PENDING, Condition.RESYNCHRONIZING, Condition.CURRENT, Condition.FAILING_OVER)
@@ -60,7 +60,7 @@ def undo(tx: Transaction, op: Operation) -> None:
         tx.update(replace(volume, settings=settings))
 
 
-def next_step(view: View, op: Operation) -> Run | Wait:
+def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Completes the operation once the standby is current, or once the volume has given it up, and waits until
     then. Raises FailedPrecondition if the hosts are stuck.
     """
@@ -81,10 +81,10 @@ def next_step(view: View, op: Operation) -> Run | Wait:
         what = f"its state is {condition.value}{detail}" if is_stuck else f"{hostname} is down"
         raise FailedPrecondition(f"{what}; the setting stays, and 'pyswarm status' says what to do")
     if status is not None and condition is Condition.RESYNCHRONIZING:
-        return Wait(f"the copy: {human_bytes(status.out_of_sync_bytes)} left to send")
+        return WaitForChange(f"the copy: {human_bytes(status.out_of_sync_bytes)} left to send")
     if status is not None and condition is Condition.PENDING and status.detail:
-        return Wait(status.detail)
-    return Wait("its hosts")
+        return WaitForChange(status.detail)
+    return WaitForChange("its hosts")
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:

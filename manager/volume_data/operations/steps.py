@@ -1,8 +1,8 @@
 """The building blocks of all long operations, and the changes of their stored state. Pure.
 
-The leader asks an operation's ``Kind`` for the next step, which is a ``Run`` or a ``Wait``. A ``Run`` gives nodes
-their ``Order``, and then stores the operation at its next step. A failed or cancelled operation is *aborting*
-until its nodes have cleaned up.
+The leader asks an operation's ``Kind`` for the next step, which is a ``Run`` or a ``WaitForChange``. A ``Run``
+gives nodes their ``Order``, and then stores the operation at its next step. A failed or cancelled operation is
+*aborting* until its nodes have cleaned up.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -64,7 +64,7 @@ class Run(NamedTuple):
     on_error: Callable[[str], Operation] | None = None
 
 
-class Wait(NamedTuple):
+class WaitForChange(NamedTuple):
     """The answer of an operation that can do nothing until something changes. ``why`` completes the words "waiting
     for".
     """
@@ -77,7 +77,7 @@ class Kind(Protocol):
     operation, after some retries if the error is retryable.
     """
 
-    def next_step(self, view: View, op: Operation) -> Run | Wait:
+    def next_step(self, view: View, op: Operation) -> Run | WaitForChange:
         """Returns the operation's next step, or what it waits for. The loop stops the tasks of the volumes in
         ``op.stops`` before it runs a step.
         """

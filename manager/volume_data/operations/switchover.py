@@ -18,7 +18,7 @@ from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.copies import has_current_standby, volume_ref
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
-from pyswarm.manager.volume_data.operations.steps import Wait, running_on
+from pyswarm.manager.volume_data.operations.steps import WaitForChange, running_on
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.manager.volume_data.roles.nodes import standby_id, why_incapable, why_no_room
 
@@ -85,7 +85,9 @@ def aim_at(tx: Transaction, volumes: Iterable[Volume], target_id: str) -> None:
         _store(tx, volume, replace(state_of(volume), move_target_id=target_id))
 
 
-def wait_until_current(view: View, volumes: Iterable[Volume], target_id: str, since: datetime) -> Wait | None:
+def wait_until_current(
+    view: View, volumes: Iterable[Volume], target_id: str, since: datetime
+) -> WaitForChange | None:
     """Returns what to wait for until the node ``target_id`` has a current standby of each volume, and None once it
     has. Raises FailedPrecondition if it will not get them. A standby's error from before ``since`` is ignored.
     """
@@ -101,8 +103,10 @@ def wait_until_current(view: View, volumes: Iterable[Volume], target_id: str, si
         if is_there and status.condition is Condition.STANDBY_ERROR and (status.since or since) >= since:
             raise FailedPrecondition(_standby_error(view, volume))
         if is_there and status.condition is Condition.RESYNCHRONIZING:
-            return Wait(f"the copy of {volume.spec.name}: {human_bytes(status.out_of_sync_bytes)} left to send")
-        return Wait(f"the standby of {volume.spec.name} to connect")
+            return WaitForChange(
+                f"the copy of {volume.spec.name}: {human_bytes(status.out_of_sync_bytes)} left to send"
+            )
+        return WaitForChange(f"the standby of {volume.spec.name} to connect")
     return None
 
 
@@ -111,7 +115,7 @@ def request(tx: Transaction, volume: Volume, intent: Intent) -> None:
     _store(tx, volume, decisions.requested(state_of(volume), intent))
 
 
-def wait_until_switched(view: View, volume_ids: Iterable[str]) -> Wait | None:
+def wait_until_switched(view: View, volume_ids: Iterable[str]) -> WaitForChange | None:
     """Returns what to wait for until the synchronous standbys have taken over these volumes, and None once the
     volumes have left their node. Raises FailedPrecondition if they will stay.
     """
@@ -120,15 +124,17 @@ def wait_until_switched(view: View, volume_ids: Iterable[str]) -> Wait | None:
         if is_gone(view, standby_id(volume)):
             raise FailedPrecondition(f"{standby} is down")
         if state.intent is Intent.FORCE:
-            return Wait(f"{standby} to take over")
+            return WaitForChange(f"{standby} to take over")
         if state.intent not in (Intent.DEMOTE, Intent.TAKE_OVER) or not has_current_standby(volume):
             raise FailedPrecondition(
                 f"the standby of volume {volume.spec.name} on {standby} lacks writes or has no complete copy, so "
                 f"the volume stays on {hostname_of(view, volume)}: see 'pyswarm status'"
             )
         if state.intent is Intent.DEMOTE:
-            return Wait(f"{hostname_of(view, volume)} to unmount {volume.spec.name}, which no container may use")
-        return Wait(f"{standby} to take over")
+            return WaitForChange(
+                f"{hostname_of(view, volume)} to unmount {volume.spec.name}, which no container may use"
+            )
+        return WaitForChange(f"{standby} to take over")
     return None
 
 

@@ -32,7 +32,7 @@ from pyswarm.manager.tasks.orchestrator.schedule import resumed
 from pyswarm.manager.volume_data.backups import replacement
 from pyswarm.manager.volume_data.backups.replacement_plan import ReplacementPlan
 from pyswarm.manager.volume_data.operations import steps
-from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
 from pyswarm.manager.volume_data.projects import data
 
 KIND = "project-restore"
@@ -163,7 +163,7 @@ def running_for(view: View, project: str) -> Operation | None:
     return steps.running_on(view, f"project {project}")
 
 
-def next_step(view: View, op: Operation) -> Run | Wait:
+def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the next step of a project's restore, or what it waits for. Each step only changes the store, as the
     replacements of the volumes give nodes their jobs.
     """
@@ -174,7 +174,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     failed = [part for part in parts if part.state is not OperationState.RUNNING]
     if op.step == _SWAPPING:
         if waited := [part for part in parts if part not in failed and part.step != replacement.STARTING]:
-            return Wait(f"the {steps.title(waited[0])}")
+            return WaitForChange(f"the {steps.title(waited[0])}")
         return _change(lambda tx: _swapped(tx, op, state, parts))
     if failed:
         return _change(lambda tx: _give_up(tx, op, state, _error_of(failed[0])))
@@ -182,7 +182,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
         return _stop(view, op, state)
     awaited = replacement.STAGED if op.step == _RESTORING else replacement.CHECKED
     if waited := [part for part in parts if part.step != awaited]:
-        return Wait(f"the {steps.title(waited[0])}")
+        return WaitForChange(f"the {steps.title(waited[0])}")
     if op.step == _RESTORING:
         # A cancellation from here on would leave the services stopped.
         return _change(lambda _tx: steps.advanced(op, _STOPPING, is_committed=True))
@@ -207,14 +207,14 @@ def _running_parts(view: View, state: _State) -> Iterator[Operation]:
     return (part for part in parts if part is not None and part.state is OperationState.RUNNING)
 
 
-def _stop(view: View, op: Operation, state: _State) -> Run | Wait:
+def _stop(view: View, op: Operation, state: _State) -> Run | WaitForChange:
     """Returns the step that stops the next services, or waits for their tasks to end. As in ``compose stop``, a
     service stops once the services that depend on it have ended. When all have stopped, the replacements continue.
     """
     services = data.services_of(view, op.spec.name)
     for service in services:
         if service.stopped is not None and _has_tasks(view, service):
-            return Wait(f"service {service.spec.name} to stop")
+            return WaitForChange(f"service {service.spec.name} to stop")
     unstopped = (service for service in services if service.stopped is None)
     running = [service for service in unstopped if _is_restarted(service) or _has_tasks(view, service)]
     if not running:

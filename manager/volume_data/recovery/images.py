@@ -17,7 +17,7 @@ from pyswarm.common.backupstores.rest import ServedRepository
 from pyswarm.common.backupstores.restic import Restic
 from pyswarm.common.backupstores.swarm_backups import kept_since
 from pyswarm.common.docker.image import with_tag
-from pyswarm.common.docker.image_content import content_configured
+from pyswarm.common.docker.image_content import content_from_configuration
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.system.programs import ISOLATED, require_program
@@ -147,7 +147,7 @@ class StoredImages:
             if snapshot is None:
                 return None
             configuration = await _run(repository, "dump", "--no-lock", snapshot.id, f"/{_CONFIGURATION}")
-            layers = content_configured(configuration).layers
+            layers = content_from_configuration(configuration).layers
             for digest in self._layer_cache.lacking(layers):
                 async with self._layer_cache.adding(digest) as layer:
                     write = partial(self._layer_cache.write, layer, needed=layers)

@@ -75,7 +75,7 @@ def _visible_domains(plan: HostLossPlan, view: View) -> tuple[str, ...]:
     return tuple(name for name in plan.domains if name in served)
 
 
-def described(view: View, plan: HostLossPlan) -> HostLossPlan:
+def with_texts(view: View, plan: HostLossPlan) -> HostLossPlan:
     """Returns the plan with its ``summary``, its ``token`` and the ``text`` of each service filled in."""
     services = tuple(replace(service, text=_service_text(plan, service)) for service in plan.services)
     return replace(plan, services=services, summary=_host_summary(view, plan), token=token_of(plan))

@@ -31,7 +31,7 @@ from pyswarm.manager.volume_data.backups import records, restore
 from pyswarm.manager.volume_data.operations import failover, steps
 from pyswarm.manager.volume_data.operations.path_targets import making_room
 from pyswarm.manager.volume_data.operations.port_moves import set_port_host
-from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.operations.steps import Order, Run, WaitForChange
 from pyswarm.manager.volume_data.recovery.caches import start_empty
 
 KIND = "node-failover"
@@ -156,7 +156,7 @@ def _service_names(view: View, plan: HostLossPlan) -> list[str]:
     return sorted(names & {service.spec.name for service in view.services.values() if service.stopped is None})
 
 
-def next_step(view: View, op: Operation) -> Run | Wait:
+def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the next step of a node's failover: giving up the node's tasks without data, a change for the first
     group that needs one, waiting for a running part, or ending the operation.
     """
@@ -170,7 +170,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
         if (step := _step_of(view, op, state, group, may_restore=may_restore)) is not None:
             return step
     if running:
-        return Wait(f"the {steps.title(running[0])}")
+        return WaitForChange(f"the {steps.title(running[0])}")
     errors = list(state.errors[:_MAX_NAMED])
     if len(state.errors) > _MAX_NAMED:
         errors.append(f"and {len(state.errors) - _MAX_NAMED} more")

@@ -19,7 +19,7 @@ from pyswarm.agent.engine.pulls import PullTimeouts
 from pyswarm.agent.images import received
 from pyswarm.agent.logs.notifier import LogNotifier
 from pyswarm.agent.logs.subscription import MAX_ENDED, Subscription
-from pyswarm.common.docker.image_content import content_configured
+from pyswarm.common.docker.image_content import content_from_configuration
 from pyswarm.common.types import RegistryAuth
 from pyswarm.proto.v1 import logs_pb2 as pb
 
@@ -69,7 +69,7 @@ async def client(tmp_path: Path) -> AsyncIterator[EngineClient]:
 
 
 async def test_an_image_name_for_each_release_does_not_fill_the_memory(client: EngineClient) -> None:
-    local, content = LocalImages(client), content_configured(a_configuration(b"layer"))
+    local, content = LocalImages(client), content_from_configuration(a_configuration(b"layer"))
     images = EngineImages(client, PullTimeouts(), local)
     for release in range(MAX_REMEMBERED_IMAGES + 5):
         await images.ensure(f"shop:{release}", RegistryAuth(), None)

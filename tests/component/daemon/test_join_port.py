@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.security.joining import RootReply
-from pyswarm.common.security.tls import manager_name, show_certificate
+from pyswarm.common.security.tls import load_certificate, manager_name
 from pyswarm.daemon.certificates import join_port
 from pyswarm.daemon.certificates.join_failures import explain_failure
 from pyswarm.daemon.certificates.join_port import JoinPort
@@ -74,7 +74,7 @@ def server_context(begins_in: timedelta, name: str) -> tuple[ssl.SSLContext, x50
     pem = serialization.Encoding.PEM
     key_pem = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    show_certificate(context, certificate.public_bytes(pem), key_pem)
+    load_certificate(context, certificate.public_bytes(pem), key_pem)
     return context, certificate
 
 

@@ -34,7 +34,7 @@ from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.security import joining
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.join_token import new_join_token
-from pyswarm.common.security.joining import CertificateRequest, ReturnRequest, to_prove
+from pyswarm.common.security.joining import CertificateRequest, ReturnRequest, return_proof_text
 from pyswarm.common.security.tls import CHANNEL_OPTIONS, TLSIdentity, client_context, manager_name
 from pyswarm.common.types import NodeDescription
 from pyswarm.gateway import app as gateway
@@ -205,7 +205,7 @@ async def test_hosts_without_a_valid_certificate_get_one_only_by_a_token_or_thei
     def returns(identity: TLSIdentity, key_pem: bytes) -> ReturnRequest:
         key = load_pem_private_key(key_pem, password=None)
         assert isinstance(key, ec.EllipticCurvePrivateKey)
-        proof = key.sign(to_prove(manager.cluster.id, csr_pem), ec.ECDSA(hashes.SHA256()))
+        proof = key.sign(return_proof_text(manager.cluster.id, csr_pem), ec.ECDSA(hashes.SHA256()))
         return ReturnRequest(identity.cert_pem.decode(), csr_pem, b64encode(proof).decode())
 
     stranger = Pki(manager.cluster.id).identity("worker", member.node_id)

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from pyswarm.common.docker.databases import database_at, second_writers
+from pyswarm.common.docker.databases import database_at, shared_database_warnings
 from pyswarm.common.types import (
     ContainerSpec,
     Driver,
@@ -70,10 +70,10 @@ def test_data_directories(path: str, database: str) -> None:
     ],
 )
 def test_replicas_are_second_writers_only_on_one_data_directory(service: ServiceSpec, is_shared: bool) -> None:
-    assert bool(list(second_writers(service, None))) == is_shared
+    assert bool(list(shared_database_warnings(service, None))) == is_shared
 
 
 def test_only_what_is_newly_shared_counts() -> None:
-    assert not list(second_writers(spec(), spec()))
-    assert list(second_writers(spec(), spec(ServiceMode())))
-    assert list(second_writers(spec(), spec(source="other")))
+    assert not list(shared_database_warnings(spec(), spec()))
+    assert list(shared_database_warnings(spec(), spec(ServiceMode())))
+    assert list(shared_database_warnings(spec(), spec(source="other")))

@@ -26,7 +26,7 @@ from pyswarm.overlay.etcd.plan import (
     decode_plan,
     encode_plan,
     next_step,
-    why_without,
+    why_no_member,
 )
 
 A, B, C, D = (EtcdMember(n, f"10.0.0.{i}", i) for i, n in enumerate("abcd", start=1))
@@ -210,10 +210,10 @@ def test_a_manager_whose_etcd_has_another_release_joins_only_if_it_can(
 
 def test_a_manager_is_told_why_it_has_no_etcd() -> None:
     releases = {"a": (3, 4), "b": (3, 6), "c": (3, 5), "d": (3, 4)}
-    assert "its etcd 3.6 cannot be in one cluster with their 3.4" in why_without(plan_of(A, C), releases, "b")
+    assert "its etcd 3.6 cannot be in one cluster with their 3.4" in why_no_member(plan_of(A, C), releases, "b")
     for node_id in "acd":
-        assert not why_without(plan_of(A, C), releases, node_id)
-    assert not why_without(plan_of(A), {}, "b")
+        assert not why_no_member(plan_of(A, C), releases, node_id)
+    assert not why_no_member(plan_of(A), {}, "b")
 
 
 def test_each_manager_of_the_plan_gets_its_etcd_configuration() -> None:

@@ -61,10 +61,10 @@ def test_a_manager_is_removed_only_if_the_others_keep_a_majority(
     store, _ = local_store(VirtualClock())
     group, _ = group_of(store, managers, away)
     if not text:
-        group.require_spare(spared)
+        group.require_removable(spared)
         return
     with pytest.raises(FailedPrecondition) as caught:
-        group.require_spare(spared)
+        group.require_removable(spared)
     assert str(caught.value) == text
 
 

@@ -216,7 +216,7 @@ class _HandingOverSeat:
     def is_reachable(self, node_id: str) -> bool:
         return True
 
-    def require_spare(self, node_id: str) -> None:
+    def require_removable(self, node_id: str) -> None:
         pass
 
     def no_leader(self) -> str:

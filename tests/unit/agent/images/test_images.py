@@ -24,9 +24,9 @@ from pyswarm.common.docker.architecture import architecture
 from pyswarm.common.docker.image import name_in_store
 from pyswarm.common.docker.image_content import (
     configuration_for,
-    content_configured,
-    content_described,
-    content_shown,
+    content_from_configuration,
+    content_from_inspect,
+    content_from_text,
 )
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.types import ImageCopy, ImageFilter, ImageInfo
@@ -46,12 +46,12 @@ def test_an_image_is_the_same_whatever_engines_say_of_it() -> None:
         "Config": {"Hostname": "", "Env": ["PATH=/bin"], "Cmd": ["sh"], "Labels": {}, "Tty": False},
         "RootFS": {"Type": "layers", "Layers": [digest_of(BASE), digest_of(TOP)]},
     }
-    content = content_configured(configuration)
-    assert content_shown(shown) == content == content_described(content.text)
+    content = content_from_configuration(configuration)
+    assert content_from_inspect(shown) == content == content_from_text(content.text)
     imported_again = a_configuration(BASE, TOP, created="2027-01-01T00:00:00Z", Env=["PATH=/bin"], Cmd=["sh"])
-    assert content_configured(imported_again).key == content.key
+    assert content_from_configuration(imported_again).key == content.key
     others = (a_configuration(TOP, BASE, Cmd=["sh"]), a_configuration(BASE, TOP, Cmd=["sh"], User="0"))
-    assert content.key not in {content_configured(other).key for other in others}
+    assert content.key not in {content_from_configuration(other).key for other in others}
 
 
 def test_an_image_with_a_registrys_digest_gets_a_tag_elsewhere() -> None:
@@ -71,14 +71,14 @@ def test_an_image_for_other_processors_is_refused() -> None:
 def test_a_configuration_that_engines_would_read_otherwise_is_not_passed_on() -> None:
     """Engines take keys in any case, and join what is there twice."""
     good = a_configuration(BASE, Cmd=["sh"])
-    content = content_configured(good)
+    content = content_from_configuration(good)
     evil = '{"Cmd": ["evil"]}'
     others = f'"config": {evil}, "Config": {evil}, "Rootf\u017f": 1, "history": [{{"created_by": "x"}}]'
     text = f"{{{others}, {good.decode()[1:]}"
     made = json.loads(configuration_for(content, text.encode()))
     assert "evil" not in str(made)
     assert made.keys() == {"architecture", "os", "created", "config", "rootfs", "history"}
-    assert content_configured(json.dumps(made).encode()) == content
+    assert content_from_configuration(json.dumps(made).encode()) == content
 
 
 @pytest.mark.parametrize(
@@ -95,9 +95,9 @@ def test_a_configuration_that_engines_would_read_otherwise_is_not_passed_on() ->
 )
 def test_what_describes_no_image_is_refused(text: bytes) -> None:
     with pytest.raises(ValueError):  # noqa: PT011 - its kinds are many
-        content_described(text)
+        content_from_text(text)
     with pytest.raises(ValueError):  # noqa: PT011
-        content_configured(text)
+        content_from_configuration(text)
 
 
 def picked(archive: bytes, layers: tuple[bytes, ...], wanted: set[str], folder: Path) -> dict[str, bytes]:
@@ -144,10 +144,10 @@ def test_compressed_layers_are_passed_on_uncompressed(tmp_path: Path, compress: 
     ],
 )
 def test_an_image_is_passed_on_as_its_engine_shows_it(tmp_path: Path, parts: dict[str, Any]) -> None:
-    shown = content_configured(a_configuration(BASE, Cmd=["sh"]))
+    shown = content_from_configuration(a_configuration(BASE, Cmd=["sh"]))
     file = json.dumps(json.loads(a_configuration(BASE)) | parts).encode()
     found = picked(saved(file, [BASE]), (BASE,), set(), tmp_path)
-    assert content_configured(configuration_for(shown, found["configuration"])) == shown
+    assert content_from_configuration(configuration_for(shown, found["configuration"])) == shown
 
 
 async def test_an_archive_for_an_engine_lacks_what_the_engine_has() -> None:

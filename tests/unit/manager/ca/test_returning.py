@@ -14,7 +14,7 @@ from support.pki import Pki
 from pyswarm.common.errors import FailedPrecondition, NodeRemoved, PermissionDenied
 from pyswarm.common.security.credentials import credentials_in, with_credentials
 from pyswarm.common.security.csr import new_key_and_request
-from pyswarm.common.security.joining import ReturnRequest, to_prove
+from pyswarm.common.security.joining import ReturnRequest, return_proof_text
 from pyswarm.common.security.roots import roots_in
 from pyswarm.common.security.tls import TLSIdentity, locked_name
 from pyswarm.common.types import Cluster, Node, NodeDescription
@@ -143,11 +143,11 @@ def test_only_the_owner_of_the_old_key_can_ask() -> None:
         proof = base64.b64encode(key_of(identity).sign(signed, ec.ECDSA(hashes.SHA256()))).decode()
         return ReturnRequest(swarm.identity.cert_pem.decode(), csr, proof)
 
-    genuine = request(swarm.identity, to_prove("c1", csr))
+    genuine = request(swarm.identity, return_proof_text("c1", csr))
     assert proven_certificate("c1", genuine) == roots_in(swarm.identity.cert_pem)[0]
     for wrong in (
-        request(swarm.pki.identity("worker", "w1"), to_prove("c1", csr)),
-        request(swarm.identity, to_prove("c2", csr)),
+        request(swarm.pki.identity("worker", "w1"), return_proof_text("c1", csr)),
+        request(swarm.identity, return_proof_text("c2", csr)),
         replace(genuine, csr_pem=new_key_and_request()[1].decode()),
         replace(genuine, proof="?"),
         replace(genuine, certificate_pem="x"),

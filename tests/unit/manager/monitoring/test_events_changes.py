@@ -33,7 +33,7 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.gateway.streams.event_filter import EventFilter
-from pyswarm.manager.monitoring.events.changes import described, leader_changed
+from pyswarm.manager.monitoring.events.changes import event_for_change, leader_changed
 
 NOW_NS = 1_700_000_100_000_000_000
 CREATED, UPDATED = timestamp(1_700_000_000.5), timestamp(1_700_000_001.25)
@@ -68,13 +68,13 @@ def a_node(state: NodeState = NodeState.READY, manager: bool = False, **spec: An
 
 
 def changes(old: Any, new: Any) -> dict[str, str] | None:
-    event = described(old, new, NOW_NS)
+    event = event_for_change(old, new, NOW_NS)
     return None if event is None else event.attributes
 
 
 def test_creating_and_removing_objects_makes_events() -> None:
     service = a_service()
-    created = described(None, service, NOW_NS)
+    created = event_for_change(None, service, NOW_NS)
     assert created == ClusterEvent(
         type="service",
         action="create",
@@ -83,7 +83,7 @@ def test_creating_and_removing_objects_makes_events() -> None:
         attributes={"name": "web"},
         labels={"tier": "front"},
     )
-    removed = described(service, None, NOW_NS)
+    removed = event_for_change(service, None, NOW_NS)
     assert removed is not None
     assert (removed.action, removed.time_ns) == ("remove", NOW_NS)
     for obj, kind in (
@@ -91,14 +91,14 @@ def test_creating_and_removing_objects_makes_events() -> None:
         (Network(id="x", spec=NetworkSpec(name="web")), "network"),
         (Config(id="x", spec=ConfigSpec(name="web", data=b"text")), "config"),
     ):
-        event = described(None, obj, NOW_NS)
+        event = event_for_change(None, obj, NOW_NS)
         assert event is not None
         assert (event.type, event.attributes["name"]) == (kind, "h1" if kind == "node" else "web")
 
 
 def test_events_of_a_secret_contain_no_payload() -> None:
     secret = Secret(id="x", spec=SecretSpec(name="key", data=b"hush", labels={"a": "b"}))
-    event = described(None, secret, NOW_NS)
+    event = event_for_change(None, secret, NOW_NS)
     assert event is not None
     assert event.attributes == {"name": "key"}
     assert "hush" not in repr(event)
@@ -140,7 +140,7 @@ def test_events_of_a_secret_contain_no_payload() -> None:
 def test_events_of_updates_have_the_attributes_that_docker_gives_them(
     old: Any, new: Any, attributes: dict[str, str]
 ) -> None:
-    event = described(old, new, NOW_NS)
+    event = event_for_change(old, new, NOW_NS)
     assert event is not None
     assert (event.action, event.time_ns) == ("update", 1_700_000_001_250_000_000)
     assert event.attributes == {"name": "web" if event.type == "service" else "h1", **attributes}
@@ -158,7 +158,7 @@ def test_events_of_updates_have_the_attributes_that_docker_gives_them(
     ],
 )
 def test_changes_that_make_no_event(old: Any, new: Any) -> None:
-    assert described(old, new, NOW_NS) is None
+    assert event_for_change(old, new, NOW_NS) is None
 
 
 def test_a_change_of_the_leader_makes_an_event() -> None:

@@ -16,7 +16,7 @@ from pyswarm.common.security.own_certificate import read_own_certificate
 from pyswarm.common.types import Domain, Endpoint, Secret, SecretSpec, timestamp
 from pyswarm.common.types.domain_certificate import CertifiedKey, HttpsKeys
 from pyswarm.manager.control.replies import encoded
-from pyswarm.manager.monitoring.events.changes import described
+from pyswarm.manager.monitoring.events.changes import event_for_change
 from pyswarm.manager.resources.domains import local_ca
 from pyswarm.manager.resources.domains.served import served_pem
 
@@ -133,4 +133,4 @@ async def test_keys_survive_a_snapshot_and_reach_no_client(swarm: CertificateSwa
     restored.restore(swarm.store.snapshot()(), swarm.store.view.index)
     assert (restored.view.domain_certificates.get(NAME), restored.view.cluster) == (record, cluster)
     assert b"PRIVATE KEY" not in encoded(cluster) + repr((record, cluster.https_keys)).encode()
-    assert described(None, record, 0) is None
+    assert event_for_change(None, record, 0) is None

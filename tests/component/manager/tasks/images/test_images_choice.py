@@ -23,14 +23,14 @@ from pyswarm.manager.tasks.images.copies import SETTLE_S, ImageCopies
 async def interrupt(hosts: Hosts, name: str, monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
     """Ends a host's stream, which is then expected back for long. Returns what is set when the leader waits."""
     queries, waits = hosts.cluster.managers[0].queries, asyncio.Event()
-    more_listen = queries.more_listen
+    wait_for_new_listener = queries.wait_for_new_listener
 
     async def noticed(known: set[str]) -> bool:
         waits.set()
-        return await more_listen(known)
+        return await wait_for_new_listener(known)
 
     monkeypatch.setattr(broker, "RETURN_S", 600.0)
-    monkeypatch.setattr(queries, "more_listen", noticed)
+    monkeypatch.setattr(queries, "wait_for_new_listener", noticed)
     hosts[name].disconnect()
     await eventually(lambda: hosts[name].identity.node_id not in queries.listening(), "the node listens no more")
     return waits

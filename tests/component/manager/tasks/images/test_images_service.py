@@ -15,7 +15,7 @@ from support.image_hosts import APP, BASE, OTHER, REFUSED, TOP, running
 from support.managers import eventually
 
 from pyswarm.agent.engine import EngineError, NoSuchImage
-from pyswarm.common.docker.image_content import content_configured
+from pyswarm.common.docker.image_content import content_from_configuration
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.types import ImageCopy
 from pyswarm.manager.tasks.images import LayerCacheLimits
@@ -60,7 +60,7 @@ async def test_what_may_pass_does_not_end_a_task(tmp_path: Path) -> None:
 async def test_a_node_sends_only_what_it_was_asked_for(tmp_path: Path) -> None:
     async with running(tmp_path, workers=1) as hosts:
         worker, supply = hosts["w1"].identity.node_id, hosts.cluster.managers[0].supply
-        wanted, other = (content_configured(a_configuration(layer)) for layer in (BASE, OTHER))
+        wanted, other = (content_from_configuration(a_configuration(layer)) for layer in (BASE, OTHER))
         layer = wanted.layers[0]
 
         async def refusal(node_id: str, *messages: pb.GivenData) -> str:

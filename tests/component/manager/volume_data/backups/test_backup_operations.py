@@ -16,7 +16,7 @@ from pyswarm.common.types import ContainerSpec, Mount, Task, TaskSpec, Volume, V
 from pyswarm.common.types.backup import BackupResult, Snapshot
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
-from pyswarm.manager.monitoring.events.changes import described
+from pyswarm.manager.monitoring.events.changes import event_for_change
 from pyswarm.manager.resources.volume_records import VolumeIndex, volume_id
 from pyswarm.manager.volume_data.backups import create, records, restore
 from pyswarm.manager.volume_data.backups.loop import BackupLoop
@@ -69,7 +69,7 @@ async def test_a_node_cannot_pass_off_an_earlier_backup_as_a_new_one(world: Worl
     assert collectors.get_sample_value("pyswarm_volume_backup_age_seconds", labels)
 
     removed = msgspec.structs.replace(backup, is_removed=True)
-    events = [described(old, new, 0) for old, new in ((None, backup), (backup, removed), (removed, None))]
+    events = [event_for_change(old, new, 0) for old, new in ((None, backup), (backup, removed), (removed, None))]
     assert [event and (event.type, event.action) for event in events] == [
         ("backup", "create"),
         ("backup", "remove"),

@@ -7,7 +7,7 @@ from support.virtual_clock import VirtualClock
 
 from pyswarm.common.types import Task, TaskEvent, timestamp
 from pyswarm.manager.consensus.state import Store
-from pyswarm.manager.consensus.state.taskhistory import MADE, MAX_EVENTS, PLACED, STOPPED, noted
+from pyswarm.manager.consensus.state.taskhistory import MADE, MAX_EVENTS, PLACED, STOPPED, with_history_event
 
 AT = timestamp(1_700_000_000.0)
 
@@ -33,7 +33,7 @@ async def test_an_updated_task_keeps_the_objects_of_its_earlier_history() -> Non
     await add(store, Task(id="t", history=(made(),)))
     before = store.view.tasks.find("t").history
     for change in (
-        lambda t: noted(t, TaskEvent(at=AT, event=PLACED, detail="h1")),
+        lambda t: with_history_event(t, TaskEvent(at=AT, event=PLACED, detail="h1")),
         lambda t: replace(t, reason="x"),
     ):
         await store.update(lambda tx, change=change: tx.update(change(tx.view.tasks.find("t"))))  # type: ignore[misc]
@@ -49,5 +49,5 @@ async def test_an_updated_task_keeps_the_objects_of_its_earlier_history() -> Non
 def test_only_the_newest_events_are_kept() -> None:
     task = Task(id="t")
     for number in range(MAX_EVENTS + 3):
-        task = noted(task, TaskEvent(event=STOPPED, why=str(number)))
+        task = with_history_event(task, TaskEvent(event=STOPPED, why=str(number)))
     assert [e.why for e in task.history] == [str(n) for n in range(3, MAX_EVENTS + 3)]

@@ -9,7 +9,7 @@ from pyswarm.common.types.status import Severity
 from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.types.synchronous import Roles, Stage, Synchronous
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.manager.monitoring.events.changes import described
+from pyswarm.manager.monitoring.events.changes import event_for_change
 from pyswarm.manager.monitoring.status.nodes import NoLeader
 from pyswarm.manager.monitoring.status.synchronous import service_notes
 from pyswarm.manager.volume_data.roles.decisions import Doubt
@@ -58,8 +58,8 @@ def test_writes_may_wait_if_the_standby_was_lost_with_the_quorum() -> None:
 
 
 def test_a_new_condition_is_an_event_and_progress_is_none() -> None:
-    assert described(data(Condition.RESYNCHRONIZING, 2), data(Condition.RESYNCHRONIZING, 1), 0) is None
-    event = described(data(Condition.RESYNCHRONIZING), data(Condition.CURRENT), 0)
+    assert event_for_change(data(Condition.RESYNCHRONIZING, 2), data(Condition.RESYNCHRONIZING, 1), 0) is None
+    event = event_for_change(data(Condition.RESYNCHRONIZING), data(Condition.CURRENT), 0)
     assert event is not None
     assert (event.type, event.attributes) == (
         "standby",

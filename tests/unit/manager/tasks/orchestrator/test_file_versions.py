@@ -23,7 +23,7 @@ from pyswarm.common.types import (
     TaskSpec,
 )
 from pyswarm.manager.consensus.state import Store, Transaction
-from pyswarm.manager.monitoring.events.changes import described
+from pyswarm.manager.monitoring.events.changes import event_for_change
 from pyswarm.manager.resources.fileversions import following
 
 
@@ -139,13 +139,13 @@ async def test_a_version_needs_its_secret() -> None:
 
 
 def test_a_new_version_is_an_update_of_the_secret() -> None:
-    event = described(None, SECOND, 0)
+    event = event_for_change(None, SECOND, 0)
     assert event is not None
     assert (event.id, event.action, event.attributes) == ("s", "update", {"name": "tok"})
-    assert described(SECOND, None, 0) is None
-    assert described(SECOND, replace(SECOND, left=(LeftBy(service="web"),)), 0) is None
+    assert event_for_change(SECOND, None, 0) is None
+    assert event_for_change(SECOND, replace(SECOND, left=(LeftBy(service="web"),)), 0) is None
     emptied = replace(FIRST, number=0, spec=SecretSpec(name="tok"))
-    assert described(FIRST, emptied, 0) is None
-    removed = described(emptied, None, 0)
+    assert event_for_change(FIRST, emptied, 0) is None
+    removed = event_for_change(emptied, None, 0)
     assert removed is not None
     assert (removed.id, removed.action, removed.attributes) == ("s", "remove", {"name": "tok"})

@@ -23,7 +23,7 @@ from pyswarm.common.types.service import (
 from pyswarm.manager.access.users import view_for
 from pyswarm.manager.consensus.state import Stored, View
 from pyswarm.manager.volume_data.recovery.host_loss import HostLossFacts, LossPlanner
-from pyswarm.manager.volume_data.recovery.loss_wording import advice_for, described, service_advice, visible_part
+from pyswarm.manager.volume_data.recovery.loss_wording import advice_for, service_advice, visible_part, with_texts
 
 DB, WEB = service("db", "data"), service("web")
 DOWN = node("h1", is_down=True)
@@ -40,7 +40,7 @@ def swarm(*objects: Stored) -> View:
 
 def plan_of(*objects: Stored, facts: HostLossFacts = NOTHING) -> HostLossPlan:
     view = swarm(*objects)
-    return described(view, LossPlanner(view, NOW, facts).plan("h1"))
+    return with_texts(view, LossPlanner(view, NOW, facts).plan("h1"))
 
 
 def texts(*objects: Stored, facts: HostLossFacts = NOTHING) -> dict[str, str]:
@@ -306,6 +306,6 @@ def test_a_user_of_one_stack_learns_nothing_of_another() -> None:
     )
     limited = view_for(User(name="ann", stacks=("shop",)), view)
     whole = LossPlanner(view, NOW, HostLossFacts(domain_hosts={"bank.example": "h1"})).plan("h1")
-    plan = described(limited, visible_part(whole, limited))
+    plan = with_texts(limited, visible_part(whole, limited))
     assert [each.name for each in plan.blocked] == ["db"]
     assert [word for word in ("secret", "vault", "bank") if word in repr(plan)] == []

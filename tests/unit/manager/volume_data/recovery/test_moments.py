@@ -10,7 +10,7 @@ from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.manager.consensus.state import Stored, View
 from pyswarm.manager.volume_data.recovery.host_loss import LossPlanner
-from pyswarm.manager.volume_data.recovery.loss_wording import described, swarm_summary
+from pyswarm.manager.volume_data.recovery.loss_wording import swarm_summary, with_texts
 from pyswarm.manager.volume_data.recovery.placement import plan_recovery
 
 DB = service("db", "data", "wal")
@@ -32,7 +32,7 @@ def swarm(*objects: Stored, is_down: bool = True) -> View:
 
 
 def plan_of(view: View, *, is_consistent: bool = False) -> HostLossPlan:
-    return described(view, LossPlanner(view, NOW, is_consistent=is_consistent).plan("h1"))
+    return with_texts(view, LossPlanner(view, NOW, is_consistent=is_consistent).plan("h1"))
 
 
 def chosen(*objects: Stored, is_consistent: bool = False) -> tuple[str, bool]:

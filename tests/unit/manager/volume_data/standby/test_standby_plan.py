@@ -37,7 +37,7 @@ from pyswarm.common.types.replication import Replica, Replication
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.settings import with_options
 from pyswarm.manager.consensus.state import Stored, View
-from pyswarm.manager.monitoring.events.changes import described
+from pyswarm.manager.monitoring.events.changes import event_for_change
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
@@ -211,9 +211,9 @@ async def test_no_task_starts_on_a_volume_with_an_earlier_epoch() -> None:
 
 
 def test_events_tell_of_changes_but_not_of_each_round() -> None:
-    assert described(data(), data(copied_at=NOW), 0) is None
-    assert described(None, data(standby=0, standby_node_id=""), 0) is None
-    event = described(data(), replace(data(is_late=True), updated_at=NOW + timedelta(seconds=44.5)), 0)
+    assert event_for_change(data(), data(copied_at=NOW), 0) is None
+    assert event_for_change(None, data(standby=0, standby_node_id=""), 0) is None
+    event = event_for_change(data(), replace(data(is_late=True), updated_at=NOW + timedelta(seconds=44.5)), 0)
     assert event is not None
     assert (event.type, event.attributes["state"], event.attributes["age"]) == ("standby", "late", "65s")
 
