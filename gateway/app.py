@@ -160,7 +160,7 @@ async def _errors(request: web.Request, handler: Handler) -> web.StreamResponse:
     except web.HTTPException as exc:
         return error_response(exc.status, exc.text or exc.reason)
     except (ConnectionError, TimeoutError) as exc:
-        return error_response(503, f"the request could not be completed: {exc or type(exc).__name__}")
+        return error_response(503, f"the request could not be completed: {str(exc) or type(exc).__name__}")
     except Exception as exc:
         # The last resort: the error is logged, and users only see its type.
         log.exception("request failed", method=request.method, path=request.path)

@@ -302,3 +302,12 @@ async def test_containers_show_the_ids_that_their_networks_have_in_the_api(swarm
             path, _, sent = engine.seen[-1][1].partition("&filters=")
             assert path.endswith("/containers/json?all=1")
             assert list(json.loads(unquote(sent))["network"]) == [bridge_id, "bridge"]
+
+
+async def test_a_timeout_without_a_text_is_named(swarm: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def time_out(*_args: object) -> None:
+        raise TimeoutError
+
+    monkeypatch.setattr(swarm.rig.control, "get_network", time_out)
+    message = "the request could not be completed: TimeoutError"
+    assert await swarm("GET", "/networks/app") == (503, {"message": message})
