@@ -6,6 +6,7 @@ address, and the engine is told to use it; the engine still owns the container. 
 reservation, the gateway releases it at once, and the agent releases it in any case.
 """
 
+from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
@@ -14,6 +15,7 @@ from aiohttp import web
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment
 from pyswarm.common.types import ENGINE_NETWORKS
+from pyswarm.common.types.task import SHORT_ID_CHARS
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json.fields import decode_json
 from pyswarm.gateway.engine_networks import cluster_network_id, local_networks
@@ -35,13 +37,14 @@ async def _cluster_network_ref(backend: Backend, ref: str) -> str:
     engine's own network or unknown.
 
     A worker cannot look networks up. It returns an unknown ``ref`` unchanged, and learns whether the network
-    exists when it reserves an address.
+    exists when it reserves an address. The same holds for a ``ref`` that is shorter than a short ID, because a
+    name such as ``db`` may begin the ID of an engine's network by chance.
     """
     control = await control_if_any(backend)
     if await find_network(backend, ref, control) is not None:
         return cluster_id_of_bridge(await local_networks(backend), ref) or ref
     for local in await local_networks(backend):
-        if local["Name"] == ref or local["Id"].startswith(ref):
+        if local["Name"] == ref or (len(ref) >= SHORT_ID_CHARS and local["Id"].startswith(ref)):
             if not cluster_network_id(local):
                 return ""
             return cluster_id_of_bridge([local], ref) or ref
@@ -127,17 +130,20 @@ async def create_container(request: web.Request) -> web.StreamResponse:
     first = mode if mode in cluster_refs or len(endpoints) > 1 else next(iter(cluster_refs))
     settings = {name: _object(endpoints, name, "endpoint config") for name in endpoints}
     creation = _ContainerCreation(backend, f"?{request.rel_url.raw_query_string}", request[ASKED])
+    attachment = None
     if first in cluster_refs:
         options = _options(cluster_refs[first], settings.get(first, {}), request.query.get("name", ""), raw, host)
         try:
             attachment = await backend.node.attach(options)
         except NotFound:
-            return await backend.forward(request, body)
+            del cluster_refs[first]
+            if not cluster_refs or request[ASKED] < _SEVERAL_API:
+                return await backend.forward(request, body)
+    if attachment is not None:
         own = _with_reserved_addrs(settings.get(first, {}), attachment, raw.get("MacAddress"))
         host = {**host, "NetworkMode": attachment.network, "Dns": list(attachment.nameservers)}
         new = {**raw, "HostConfig": host, "NetworkingConfig": {"EndpointsConfig": {attachment.network: own}}}
     else:
-        attachment = None
         own_endpoints = {first: settings[first]} if first in settings else {}
         new = {**raw, "NetworkingConfig": {"EndpointsConfig": own_endpoints}}
     others = {name: settings[name] for name in settings if name != first}
@@ -186,8 +192,11 @@ class _ContainerCreation:
                 await ask(engine, "POST", f"/networks/{attachment.egress}/connect", {"Container": container_id})
             for name, settings in others.items():
                 wanted = {"Container": container_id, "EndpointConfig": settings}
+                further_attachment = None
                 if name in cluster_refs:
-                    further_attachment = await _attach(self._backend, cluster_refs[name], wanted)
+                    with suppress(NotFound):  # the engine may know the network
+                        further_attachment = await _attach(self._backend, cluster_refs[name], wanted)
+                if further_attachment is not None:
                     await _connect(self._backend, further_attachment, wanted, self._asked)
                 else:
                     path = f"/networks/{quote(name, safe='')}/connect"

@@ -5,6 +5,7 @@ from typing import Any
 from urllib.parse import quote, unquote
 
 import pytest
+from msgspec.structs import replace
 from support.requests import SPEC, Api
 
 
@@ -311,3 +312,35 @@ async def test_a_timeout_without_a_text_is_named(swarm: Api, monkeypatch: pytest
     monkeypatch.setattr(swarm.rig.control, "get_network", time_out)
     message = "the request could not be completed: TimeoutError"
     assert await swarm("GET", "/networks/app") == (503, {"message": message})
+
+
+async def worker_with_engine_network(api: Api, cluster_network: str) -> None:
+    """Makes the node a worker with one attachable network, and an engine's network whose ID begins with ``db``."""
+    api.rig.node.become("manager")
+    await api("POST", "/networks/create", {"Name": cluster_network, "Driver": "overlay", "Attachable": True})
+    api.rig.node.state = replace(api.rig.node.state, role="worker")
+    api.rig.backend._access.forget()
+    api.rig.engine.networks.append({**bridge("mine"), "Id": "db".ljust(64, "0")})
+
+
+async def test_a_worker_prefers_a_cluster_networks_name_to_a_short_prefix_of_an_id(api: Api) -> None:
+    await worker_with_engine_network(api, "db")
+    for ref in ("db", "db0", "db0000000000", "mine"):
+        assert (await api("POST", "/containers/create", {"Image": "x", "HostConfig": {"NetworkMode": ref}}))[
+            0
+        ] == 201
+    assert [options.network for options in api.rig.node.attached] == ["db"]
+
+
+@pytest.mark.parametrize("first", ["db", "app"])
+async def test_a_worker_takes_a_short_prefix_of_an_id_beside_a_cluster_network(api: Api, first: str) -> None:
+    await worker_with_engine_network(api, "app")
+    api.rig.engine.newest_api = "1.44"
+    await api("GET", "/info")
+    config = {
+        "Image": "x",
+        "HostConfig": {"NetworkMode": first},
+        "NetworkingConfig": {"EndpointsConfig": {"db": {}, "app": {}}},
+    }
+    assert (await api("POST", "/v1.44/containers/create", config))[0] == 201
+    assert [options.network for options in api.rig.node.attached] == ["app"]
