@@ -19,7 +19,7 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 async def _asked(request: web.Request) -> pb.BaselineRequest:
     version = request.query.get("version", "0")
-    if not is_number(version) or int(version) >= 2**64:
+    if not is_number(version) or len(version) > 20 or int(version) >= 2**64:
         raise InvalidArgument("invalid version of the baseline")
     return pb.BaselineRequest(name=request.match_info["name"], version=int(version), content=await request.read())
 

@@ -19,7 +19,7 @@ async def forward_port(request: web.Request) -> web.StreamResponse:
     a port, only checks that the caller could connect.
     """
     port = request.query.get("port")
-    if port is not None and not (is_number(port) and 0 < int(port) < 1 << 16):
+    if port is not None and not (is_number(port) and len(port) <= 5 and 0 < int(port) < 1 << 16):
         raise InvalidArgument(f'invalid port "{excerpt(port)}": it must be between 1 and 65535')
     # The node would take a body for data of the connection.
     if request.body_exists:
