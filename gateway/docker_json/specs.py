@@ -52,9 +52,9 @@ def service_spec(raw: Any, present: ServiceSpec | None = None) -> ServiceSpec:
     if not isinstance(raw, dict):
         raise InvalidArgument("invalid service spec: it must be an object")
     raw = _networks_in_template(raw)
-    for name in ("UpdateConfig", "RollbackConfig"):
-        if isinstance(raw.get(name), dict):
-            raw = {**raw, name: _update_config(raw[name])}
+    for name, value in list(raw.items()):
+        if name.lower() in ("updateconfig", "rollbackconfig") and isinstance(value, dict):
+            raw = {**raw, name: _update_config(value)}
     template = raw.get("TaskTemplate")
     if isinstance(template, dict) and isinstance(template.get("RestartPolicy"), dict):
         policy = {k: v for k, v in template["RestartPolicy"].items() if not (k == "Condition" and v == "")}

@@ -401,3 +401,9 @@ def test_a_template_driver_without_a_name_counts_as_none(
     read: Callable[[Any], SecretSpec | ConfigSpec], fields: dict[str, Any], driver: Driver | None
 ) -> None:
     assert read({"Name": "x", "Data": "eA==", **fields}).templating == driver
+
+
+@pytest.mark.parametrize("name", ["UpdateConfig", "RollbackConfig"])
+def test_an_update_config_means_the_same_in_any_case(name: str) -> None:
+    config = {"Delay": 5, "Order": ""}
+    assert specs.service_spec(with_field(name.lower(), config)) == specs.service_spec(with_field(name, config))
