@@ -127,7 +127,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> D
         rival_mac=await asyncio.to_thread(rival_mac, addr),
         conntrack=conntrack_usage(),
         certificate_left_s=_certificate_left_s(folders) if membership else 1e9,
-        taken_ports={} if membership else dict(_taken_ports()),
+        taken_ports={} if membership else dict(_taken_ports(_configured_port(options))),
         listeners=listeners_in(output_of("ss", "-H", "-lntup")),
         metrics_addr=options.metrics_addr,
         own_pids=tuple(pid for name in _CHILDREN if (pid := _pid(folders.run / f"{name}.pid"))),
@@ -340,11 +340,11 @@ async def _pool_error(options: DaemonOptions) -> str:
     return ""
 
 
-def _taken_ports() -> Iterator[tuple[str, str]]:
+def _taken_ports(manager_port: int) -> Iterator[tuple[str, str]]:
     """Yields each port that this host needs and something else holds, and what it is needed for."""
     # The devices of an earlier membership are removed or reused when the host joins a swarm.
     own_device = any(Path("/sys/class/net").glob("psw*"))
-    needed = [("tcp", number, purpose) for number, purpose in preflight.manager_ports(2377)]
+    needed = [("tcp", number, purpose) for number, purpose in preflight.manager_ports(manager_port)]
     if not own_device:
         needed.append(("udp", 4789, "VXLAN"))
     for protocol, number, purpose in needed:
