@@ -157,12 +157,19 @@ class Mirror:
         self._services: dict[str, ServiceEntry] = {}
         self._synced: Synced | None = None
         self.complete = False
-        self.invalid_total = 0
+        #: The type and name of each entry whose present value cannot be decoded.
+        self._invalid: set[tuple[type, object]] = set()
+
+    @property
+    def invalid_total(self) -> int:
+        """The number of keys whose present value cannot be decoded."""
+        return len(self._invalid)
 
     def load(self, entries: Iterable[tuple[bytes, bytes]]) -> None:
         """Replaces the whole copy with these keys and values from etcd."""
         self._nodes, self._networks, self._endpoints, self._services = {}, {}, {}, {}
         self._synced, self.complete = None, False
+        self._invalid.clear()
         for key, value in entries:
             self.apply(key, value)
 
@@ -199,11 +206,12 @@ class Mirror:
         Returns whether ``entries`` has changed.
         """
         entry: V | None = None
+        self._invalid.discard((kind, name))
         if value is not None:
             try:
                 entry = msgspec.json.decode(value.removeprefix(_ENCRYPTED), type=kind)
             except UNREADABLE_DATA:
-                self.invalid_total += 1
+                self._invalid.add((kind, name))
         if isinstance(entry, ServiceEntry) and entry.domains and entry.domains[-1] == _NOT_FOR_0_3:
             entry = replace(entry, domains=entry.domains[:-1])
         if isinstance(entry, ServiceEntry) and entry.restricted_ports is not msgspec.UNSET:

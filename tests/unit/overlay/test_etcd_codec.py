@@ -176,3 +176,16 @@ def test_the_release_of_etcd_is_read_from_its_version() -> None:
     assert release_of("etcd Version: 3.5.16\nGit SHA: GitNotFound\nGo Version: go1.24.4\n") == (3, 5)
     assert release_of("3.10.0-alpha.1") == (3, 10)
     assert release_of("") is release_of("flag provided but not defined: -version 1.2.3") is None
+
+
+def test_only_the_values_that_are_invalid_now_are_counted() -> None:
+    mirror = Mirror(KEYS)
+    keys = [KEYS.root + name for name in (b"nodes/a", b"nodes/b", b"services/a")]
+    for key in keys * 2:
+        mirror.apply(key, b"not json")
+    assert mirror.invalid_total == 3
+    mirror.apply(keys[0], b'{"node_id":"a","hostname":"h1","underlay_addr":"10.0.0.1"}')
+    mirror.apply(keys[1], None)
+    assert mirror.invalid_total == 1
+    mirror.load([])
+    assert mirror.invalid_total == 0
