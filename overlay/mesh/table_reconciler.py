@@ -20,6 +20,7 @@ class TableReconciler:
 
     def __init__(self, name: str, family: str = "ip") -> None:
         self._name = name
+        self._family = family
         self._ref = f"{family} {name}"
         self._loaded: NftTable | None = None
         #: The table as it was loaded when it was last listed, and the text of each object in that listing.
@@ -57,13 +58,15 @@ class TableReconciler:
         Returns 1 if something was changed, and 0 otherwise. Raises OverlayError.
         """
         with Nft() as nft:
-            listing = self._listed(nft)
             loaded, self._loaded = self._loaded, None
             self.damage = []
             if want is None:
-                if listing is not None:
+                # A failure to list this table would not prove that the table is gone.
+                exists = (self._family, self._name) in nft.tables()
+                if exists:
                     nft.run(f"delete table {self._ref}")
-                return int(listing is not None)
+                return int(exists)
+            listing = self._listed(nft)
             if loaded is not None:
                 want = tables.renumbered(want, loaded)
                 self.damage = self._compare(nft, loaded, listing)
