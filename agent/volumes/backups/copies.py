@@ -20,6 +20,7 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.system.programs import ProgramFailed, output_of, started
 from pyswarm.common.text import excerpt
 from pyswarm.common.types.backup import Survey
+from pyswarm.common.volumes.settings import MIB
 
 #: Runs work that takes disk space, and ends it if the disk fills up.
 Guard = Callable[[Callable[[], Coroutine[Any, Any, None]]], Awaitable[None]]
@@ -174,9 +175,12 @@ async def devices_in(directory: Path) -> list[Path]:
     """Returns the device files below a directory, which no restore could create. Raises FailedPrecondition if
     there are too many.
     """
-    found = await _find_paths(directory, "-type", "b,c")
+    output = await output_of(["find", directory, "-type", "b,c", "-print0"])
+    found = [Path(os.fsdecode(name)) for name in output.split(b"\0") if name]
     if len(found) > _MAX_DEVICES:
         raise FailedPrecondition(f"the volume has more than {_MAX_DEVICES} device files; remove them")
+    if len(output) >= MIB:  # output_of has dropped the beginning of the list
+        raise FailedPrecondition("the paths of the volume's device files exceed 1 MiB; remove these files")
     return found
 
 
@@ -184,14 +188,11 @@ async def require_no_subvolumes(snapshot: Path) -> None:
     """Raises FailedPrecondition if a btrfs snapshot lacks data, because a container has made a nested subvolume,
     which a snapshot leaves empty.
     """
-    if found := await _find_paths(snapshot, "-type", "d", "-inum", _NESTED_SUBVOLUME_INODE):
+    first = await output_of(
+        ["find", snapshot, "-type", "d", "-inum", _NESTED_SUBVOLUME_INODE, "-printf", "%P", "-quit"]
+    )
+    if first:
         raise FailedPrecondition(
-            f'"{excerpt(str(found[0].relative_to(snapshot)))}" in the volume is a btrfs subvolume, '
+            f'"{excerpt(os.fsdecode(first))}" in the volume is a btrfs subvolume, '
             "which a snapshot leaves empty; replace it by a directory"
         )
-
-
-async def _find_paths(directory: Path, *tests: str) -> list[Path]:
-    """Returns the paths in a directory's tree that match these tests of ``find``."""
-    output = await output_of(["find", directory, *tests, "-print0"])
-    return [Path(os.fsdecode(name)) for name in output.split(b"\0") if name]
