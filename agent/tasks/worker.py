@@ -422,6 +422,10 @@ class Worker:
     def acknowledged(self, batch: Sequence[tuple[str, TaskReport]]) -> None:
         """Marks the tasks' statuses as reported in the database, because the leader has accepted these reports. A
         task whose status has changed since is skipped.
+
+        At present every task is skipped, because ``TaskDriver.report`` holds a copy of the status. So a restarted
+        agent sends each status that it has observed again, and the leader ignores what it already knows. Only this
+        resend restores details, such as a task's health, that the managers have lost within one state.
         """
         for task_id, report in batch:
             manager = self._managers.get(task_id)
