@@ -26,7 +26,7 @@ def conflict_problems(view: View, refused: Mapping[str, Sequence[RefusedHost]]) 
             name=name,
             title=f"Another host claims to be node {name}",
             cause=(
-                f"The host at {node.status.addr} is connected as this node. The swarm has refused {others}, "
+                f"The swarm takes the host at {node.status.addr} for this node. It has refused {others}, "
                 "which presented the same identity, as happens after cloning a disk."
             ),
             remedy=(

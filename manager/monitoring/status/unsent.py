@@ -62,7 +62,8 @@ def _problem(view: View, node: Node, unsent: UnsentSet, waiting: Sequence[Unsent
             f"{abridged(sorted(continued), MAX_NAMED)} may lack"
         ),
         cause="After a failover, the service has continued on another host from an older copy of the data. "
-        "Any later writes are only on this host, and nothing merges them into the present data.",
+        f"Whatever was written on {node.display_name} after that copy is only there, and nothing merges it into "
+        "the present data.",
         remedy=f"{way_back} Once you no longer need the data on {node.display_name}, "
         f"{_removal_advice(view, node, waiting)}.",
         commands=commands,

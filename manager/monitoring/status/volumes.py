@@ -235,7 +235,7 @@ def _standby_problem(view: View, node: Node, volume: Volume, now: datetime) -> P
         name=on_host(node.display_name, name),
         title=title,
         since=state.copied_at,
-        cause=f"The volume was not copied to a standby: {cause}. {risk}",
+        cause=f"The latest data of the volume has not reached a standby: {cause}. {risk}",
         remedy="Make sure that another node is up, meets the service's constraints, and has space for the copy.",
         commands=(command_line("pyswarm volume inspect", on_host(view.nodes.ref_of(node.id), name)),),
     )

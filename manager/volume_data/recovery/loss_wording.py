@@ -258,7 +258,7 @@ def _waiting_services_sentence(plans: Sequence[HostLossPlan]) -> str:
     if not names:
         return ""
     waiting = abridged(sorted(names), _MAX_NAMED)
-    return f"Data of {waiting} is on a host that is down: bring that host back or fail it over first."
+    return f"Data of {waiting} is on a host that is down: recover that data first."
 
 
 def swarm_summary(plans: Sequence[HostLossPlan]) -> str:

@@ -260,7 +260,7 @@ def test_the_status_ends_with_what_is_at_stake_and_stays_healthy() -> None:
 
 def test_the_status_promises_nothing_while_data_is_on_a_lost_host() -> None:
     status = status_in(swarm(DOWN, *running(DB, "h1"), volume("data", DB, standby="h2")))
-    assert status.host_loss == "Data of db is on a host that is down: bring that host back or fail it over first."
+    assert status.host_loss == "Data of db is on a host that is down: recover that data first."
     assert status_in(swarm(DOWN, *running(WEB, "h1"))).host_loss == "Can lose any one more host."
 
 
