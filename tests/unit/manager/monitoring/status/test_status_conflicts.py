@@ -21,6 +21,6 @@ def test_a_refused_host_is_named_for_as_long_as_it_reports() -> None:
         conflicts.report(node_id, "192.0.2.9", "copy")
     (problem,) = status_of(original, refused_hosts=conflicts.refused()).problems
     assert problem.title == "Another host claims to be node h2"
-    assert "The swarm has refused copy at 192.0.2.9, which presented the same identity" in problem.cause
+    assert "It has refused copy at 192.0.2.9, which presented the same identity" in problem.cause
     clock.now_s += REPORT_LASTS_S
     assert not conflicts.refused()
