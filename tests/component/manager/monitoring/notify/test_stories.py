@@ -209,7 +209,9 @@ def test_a_delivery_that_the_store_cannot_record_is_not_repeated(admin: Admin) -
     admin.user.cut_off(world.host("h1"), 80)
     admin.broken.clear()
 
-    with mock.patch("pyswarm.manager.monitoring.notify.loop.change", side_effect=Unavailable("the disk is full")):
+    with mock.patch(
+        "pyswarm.manager.monitoring.notify.loop.update_notifications", side_effect=Unavailable("the disk is full")
+    ):
         assert admin.titles(300) == ["ERROR: Node h1 is down"]
     assert admin.titles(300) == []
     assert world.store.view.cluster.notifications.queue == ()
