@@ -266,10 +266,15 @@ class IncomingSnapshot:
         self._unsynced = 0
         try:
             self._fd = disk.create(path)
-            if self._encryptor is not None:
-                disk.write(self._fd, self._encryptor.head, 0)
         except OSError as exc:
             raise storage_error(exc, path) from exc
+        if self._encryptor is not None:
+            try:
+                disk.write(self._fd, self._encryptor.head, 0)
+            except OSError as exc:
+                self.close()
+                disk.unlink(path)
+                raise storage_error(exc, path) from exc
 
     def add(self, offset: int, data: bytes) -> None:
         """Appends a chunk if ``offset`` is the next expected offset. Any other chunk is ignored, and the leader

@@ -150,3 +150,24 @@ def test_an_open_reader_outlives_its_snapshot(tmp_path: Path) -> None:
     store.adopt(newer)
     assert reader.read(0, reader.size).endswith(b"old")
     reader.close()
+
+
+def test_a_transfer_that_cannot_begin_on_a_full_disk_leaves_no_file_open(tmp_path: Path) -> None:
+    written: list[int] = []
+    closed: list[int] = []
+
+    class FullDisk(Disk):
+        def write(self, fd: int, data: bytes, offset: int) -> None:
+            written.append(fd)
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+        def close(self, fd: int) -> None:
+            closed.append(fd)
+            super().close(fd)
+
+    store_in(tmp_path)  # The keys are written while the disk has room.
+    store = store_in(tmp_path, FullDisk())
+    closed.clear()
+    with pytest.raises(StorageFullError):
+        store.receive(10, 3, 1000)
+    assert (closed, files_in(tmp_path)) == (written, [])
