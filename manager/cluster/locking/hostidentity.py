@@ -79,7 +79,7 @@ class HostIdentity:
             self._use_from_memory(keys.decrypted(self._encrypted.read_bytes(), _PURPOSE))
         except (OSError, PyswarmError, WrongKeyError) as exc:
             raise FailedPrecondition(
-                f"cannot read this manager's certificate in {self._encrypted}: {exc or 'it has another key'}"
+                f"cannot read this manager's certificate in {self._encrypted}: {str(exc) or 'it has another key'}"
             ) from exc
 
     def _use_from_memory(self, content: bytes) -> None:

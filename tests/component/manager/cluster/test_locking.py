@@ -12,7 +12,7 @@ from support.readable import content_of, readable
 from support.state_objects import add
 
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.errors import InvalidArgument, SwarmLocked, WrongUnlockKey
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, SwarmLocked, WrongUnlockKey
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import TLSIdentity
@@ -221,3 +221,14 @@ async def test_the_keys_for_https_are_locked_and_unlocked_with_the_rest(host: Ho
     host.daemon.unlock(unlock_key_text(FIRST))
     async with host.manager() as store:
         assert await store.update(ensure_keys) == keys
+
+
+async def test_a_certificate_that_cannot_be_decrypted_is_refused_with_a_reason(host: Host) -> None:
+    async with host.manager() as store:
+        await host.set_unlock_key(store, FIRST)
+    files = HostIdentity(host.folders.certs, host.folders.run, host.folders.manager)
+    files.lock()
+    encrypted = host.folders.manager / "identity"
+    encrypted.write_bytes(bytes(encrypted.stat().st_size))
+    with pytest.raises(FailedPrecondition, match=r"identity: it has another key$"):
+        files.unlock(host.daemon.keyring())
