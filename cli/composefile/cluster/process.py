@@ -65,6 +65,6 @@ def _check_supported(name: str, service: Config) -> None:
         if _SECCOMP_FILE.match(option):
             text = "a seccomp profile is not supported in a swarm: set seccomp-profile in the engines' daemon.json"
             raise InvalidValue(text, "services", name, "security_opt", str(index))
-    if unsupported := service.get("storage_opt", {}).keys() - {"size"}:
-        option = next(iter(unsupported))
-        raise InvalidValue("not supported in a swarm: only size is", "services", name, "storage_opt", option)
+    for option in service.get("storage_opt", {}):
+        if option != "size":
+            raise InvalidValue("not supported in a swarm: only size is", "services", name, "storage_opt", option)

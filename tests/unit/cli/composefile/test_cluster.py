@@ -274,6 +274,11 @@ def test_what_the_policy_forbids_names_the_command_that_allows_it() -> None:
         ("devices: [vendor.com/gpu=all]", "", '2: services.web.devices.0: "vendor.com/gpu=all" is not'),
         ("security_opt: ['seccomp:own.json']", "", "2: services.web.security_opt.0: a seccomp profile"),
         ("storage_opt: {inodes: 5}", "", "2: services.web.storage_opt.inodes: not supported"),
+        (
+            "storage_opt: {size: 1G, a: 1, b: 1, c: 1, d: 1, e: 1, f: 1, g: 1, h: 1, i: 1, z: 1}",
+            "",
+            "2: services.web.storage_opt.a: not supported",
+        ),
         ("platform: windows/amd64", "", '2: services.web.platform: "windows/amd64" is not'),
         ("memswap_limit: 1g", "", "2: services.web.memswap_limit: needs a mem_limit"),
         ("blkio_config: {device_read_bps: [{rate: 1}]}", "", "2: services.web.blkio_config.device_read_bps: each"),
