@@ -46,7 +46,7 @@ def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> l
     known = recorded_volumes(view.volumes.values(), task)
     is_misplaced = any(path in known and path not in added_volumes(task.spec) for path in new)
     unrecorded = [(path, name) for path, name in new.items() if path not in known]
-    new = dict(unrecorded[: MAX_VOLUMES_OF_SLOT - len(known)])
+    new = dict(unrecorded[: max(MAX_VOLUMES_OF_SLOT - len(known), 0)])
     if not new:
         # The task must not go on writing to a volume that its successor will not get, as happens after a restore.
         wanted = [other for other in view.tasks.by_slot(task.service_id, task.slot_key) if _is_active(other)]

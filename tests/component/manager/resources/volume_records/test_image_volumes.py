@@ -18,6 +18,7 @@ from pyswarm.common.types.volume import ImageMount
 from pyswarm.manager.consensus.state import Transaction, entry
 from pyswarm.manager.resources.volume_records import release_service, volume_id
 from pyswarm.manager.resources.volume_records.image_mounts import with_former_mount
+from pyswarm.manager.resources.volume_records.image_volumes import MAX_VOLUMES_OF_SLOT, record_written
 from pyswarm.manager.tasks.dispatcher.statuses import StatusReport, StatusWriter
 
 SETTLE_S = 8.0
@@ -171,3 +172,18 @@ def test_the_stored_encoding_has_not_changed() -> None:
     volume, golden = Volume(id="v", spec=VolumeSpec(name="n", image_mount=mount)), GOLDEN.read_text().strip()
     assert (bytes(entry.encode_object(volume)).hex(), format_of(volume)) == (golden, 4)
     assert entry.decode_object(entry.kind_of(volume), msgspec.Raw(bytes.fromhex(golden))) == volume
+
+
+async def test_a_slot_that_is_over_the_limit_gets_no_further_records(swarm: Swarm) -> None:
+    (task,) = swarm.running(await create(swarm, spec_of()))
+
+    def add_records(tx: Transaction) -> None:
+        for number in range(MAX_VOLUMES_OF_SLOT + 1):
+            mount = ImageMount(service_name=task.service_name, slot=task.slot, target=f"/old{number}")
+            spec = VolumeSpec(name=f"old{number}", labels={STACK_LABEL: "p"}, image_mount=mount)
+            tx.create(Volume(id=volume_id(task.node_id, spec.name), spec=spec, node_id=task.node_id))
+
+    await swarm.store.update(add_records)
+    written = {path: new_name(task, path) for path in ("/a", "/b", "/c")}
+    await swarm.store.update(lambda tx: record_written(tx, tx.view.tasks.find(task.id), written))
+    assert len(swarm.store.view.volumes) == MAX_VOLUMES_OF_SLOT + 1
