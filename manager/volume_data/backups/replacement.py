@@ -337,7 +337,7 @@ def _forget_obstacles(tx: Transaction, volume: Volume) -> None:
     scheduler reports again whatever still holds them up.
     """
     for claim in volume.claims:
-        for task in list(tx.view.tasks.by_slot(claim.service_id, claim.slot)):
+        for task in list(tx.view.tasks.by_slot(claim.service_id, claim.slot or volume.node_id)):
             if task.is_wanted and not task.is_placed and task.status.err:
                 tx.update(replace(task, status=replace(task.status, err="")))
 

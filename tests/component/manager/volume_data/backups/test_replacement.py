@@ -13,13 +13,13 @@ from support.managers import eventually
 
 from pyswarm.agent.volumes.jobs import Job
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.types import Volume, VolumeSpec
+from pyswarm.common.types import Task, TaskState, TaskStatus, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.replacement import FormerData
 from pyswarm.common.types.replication import Replication
-from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.types.volume import VolumeClaim, VolumeSettings
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.volume_data.backups import replacement
 from pyswarm.manager.volume_data.backups.replacement_plan import ReplacementPlan
@@ -139,3 +139,15 @@ async def test_the_former_node_of_a_volume_that_is_replaced_elsewhere_has_an_out
     assert (await world.swarm.ended(op)).state is OperationState.COMPLETED
     moved = world.store.view.volumes.find(volume_id(other.id, "data"))
     assert [(copy.node_id, copy.epoch) for copy in moved.outdated] == [(world.before.node_id, 3)]
+
+
+@pytest.mark.parametrize("slot", [1, 0], ids=["replicated", "global"])
+async def test_the_swap_clears_the_error_of_a_task_that_waited_for_the_data(world: World, slot: int) -> None:
+    status = TaskStatus(state=TaskState.PENDING, err="its volume is missing")
+    node_id = "" if slot else world.before.node_id
+    task = Task(id="t", service_id="s", slot=slot, node_id=node_id, desired_state=TaskState.RUNNING, status=status)
+    claim = VolumeClaim(service_id="s", service_name="db", slot=slot)
+    await world.store.update(lambda tx: tx.create(task))
+    await world.store.update(lambda tx: tx.update(replace(world.volume, claims=(claim,))))
+    await world.begin("replica.drop")
+    assert world.store.view.tasks.find(task.id).status.err == ""
