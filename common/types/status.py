@@ -19,8 +19,9 @@ class Severity(StrEnum):
 class Problem(Object, frozen=True, kw_only=True, omit_defaults=False):
     """One problem that ``pyswarm status`` shows: a root cause, what it affects, and what to do about it.
 
-    ``id`` stays the same while the problem lasts. ``kind`` and ``name`` identify what is broken. Only ``cause``,
-    ``detail`` and ``log`` may quote an application, as ``pyswarm support`` redacts just those.
+    ``id`` stays the same while the problem lasts. ``kind`` and ``name`` identify what is broken. An application's
+    output belongs in ``detail`` and ``log``, as ``pyswarm support`` blanks just those two fields. From the other
+    texts, such as ``cause``, it removes only known private values and patterns.
     """
 
     id: str

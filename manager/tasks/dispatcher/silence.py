@@ -106,6 +106,7 @@ class SilenceWatch:
                 await wait_at_most(self._changed, self._clock, tick_s)
                 self._changed.clear()
                 now_s = self._clock.monotonic()
+                # The time of the previous check and its commit counts too, as this process may be paused there.
                 late_s = now_s - last_s - tick_s
                 last_s = now_s
                 if late_s > LATE_TICK_S:
