@@ -130,14 +130,18 @@ def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
     affected: dict[str, list[str]] = {}
     broken: set[str] = set()
     imageless = missing_images(view, facts.missing_images)
+    own_ids: dict[str, str] = {}
     for health in facts.services:
         if root := causes.root_of(health):
             affected.setdefault(root, []).append(health.service.spec.name)
             broken.add(health.service.spec.name)
         elif problem := _own_problem(view, health, facts, imageless.get(health.service.id)):
             own.append(problem)
+            own_ids[f"service/{health.service.id}"] = problem.id
             if problem.severity is Severity.ERROR:
                 broken.add(health.service.spec.name)
+    # A dependency is blamed as ``service/ID``, but the problem of its lost image has another ID.
+    affected = {own_ids.get(root, root): names for root, names in affected.items()}
     found = [*causes.problems, *own, *certificate_problems(view, facts.now)]
     for problem in request_problems(view, facts.availability):
         found.append(problem)
@@ -360,7 +364,8 @@ class _RootCauses:
 
     def _root_of_failed_dependency(self, health: ServiceHealth, visited: frozenset[str]) -> str:
         """Looks for a service that is down and on which this service depends, directly or not. Returns the ID of
-        that service's root cause or own problem, or an empty string if no dependency is down.
+        that service's root cause, ``service/ID`` if the problem is its own, or an empty string if no dependency is
+        down.
         """
         seen, waiting = set(visited), [health]
         while waiting:

@@ -36,3 +36,9 @@ def test_an_image_that_another_may_stand_in_for_is_a_warning() -> None:
     web = with_image(service("web"), architecture="")
     status = status_of(web, running(web, image_key="k"), missing_images={"k"})
     assert (status.healthy, status.problems[0].commands) == (True, ("pyswarm service update --image app web",))
+
+
+def test_a_lost_build_lists_the_services_that_depend_on_its_service() -> None:
+    web, db = service("web", needs="db"), with_image(service("db"))
+    status = status_of(*crashing(web), *crashing(db, err="No such image: app"), missing_images={"k"})
+    assert [(problem.id, problem.affected) for problem in status.problems] == [("service/db/image", ("web",))]
