@@ -30,8 +30,8 @@ _TLS_FILE_FLAGS = ("tlscacert", "tlscert", "tlskey")
 
 def chosen_endpoint(flags: Mapping[str, Any]) -> DaemonEndpoint:
     """Returns the address and TLS files of the daemon that the command is to talk to. ``flags`` are the global
-    options of ``pyswarm``. Raises UsageError for conflicting flags, and CliError if the chosen context cannot be
-    loaded.
+    options of ``pyswarm``. Raises UsageError for conflicting flags, and CliError if the chosen Docker context
+    cannot be loaded.
     """
     name = chosen_context(flags)
     if name == DEFAULT_CONTEXT:
@@ -44,8 +44,11 @@ def chosen_endpoint(flags: Mapping[str, Any]) -> DaemonEndpoint:
 
 
 def chosen_context(flags: Mapping[str, Any]) -> str:
-    """Returns the name of the context that is in effect, without checking that it exists. The name is ``default``
-    if a host is named, or if this host's socket is used.
+    """Returns the name of the Docker context that the command is to use, without checking that it exists.
+    ``flags`` are the global options of ``pyswarm``.
+
+    The name is ``default`` if ``--host`` or a variable names a host and ``--context`` is not given, or if the
+    choice falls on this host's socket. Raises UsageError if both flags are given.
     """
     if flags.get("context"):
         if flags.get("host"):
@@ -64,8 +67,8 @@ def chosen_context(flags: Mapping[str, Any]) -> str:
 
 
 def default_endpoint(flags: Mapping[str, Any]) -> DaemonEndpoint:
-    """Returns the endpoint of the context ``default``: the host that ``--host`` or a variable names, or else this
-    host's socket.
+    """Returns the daemon's URL and TLS files for the Docker context ``default``. The URL is the one that
+    ``--host``, ``PYSWARM_HOST`` or ``DOCKER_HOST`` names, or else that of pyswarmd's socket on this host.
     """
     url = _named_host(flags) or DEFAULT_HOST
     if "://" not in url and "/" not in url:

@@ -65,8 +65,9 @@ class Client:
     because a plain Docker Engine would make the change in its own swarm. Most commands have read something by
     then; otherwise the client sends a ping first.
 
-    With a context, a read that fails is sent to another manager. A change is sent once, unless the command has
-    called ``resend_with``.
+    If the daemon was chosen through a Docker context that knows several managers, a read is sent to another
+    manager when the current one is unreachable or cannot serve. A change is sent once, unless the command has
+    turned on retries with ``resend_with``.
     """
 
     def __init__(self, host: DaemonHost | str, timeout_s: float = _TIMEOUT_S) -> None:
@@ -84,8 +85,9 @@ class Client:
         self._resender: Resender | None = None
 
     def resend_with(self, check_of: CheckOf) -> None:
-        """Makes this client retry the requests that an election or a restart leaves without an answer.
-        ``check_of`` supplies, for each change, the check that finds out whether an earlier attempt was stored.
+        """Makes this client retry the requests that get no answer while the managers elect a leader or the daemon
+        restarts. For each request that changes something, ``check_of`` supplies the object that finds out whether
+        a previous attempt has already taken effect, or None if there is no way to tell.
         """
         if self._resender is None:
             self._resender = Resender(check_of, has_answered=self._verified_socket is not None)
@@ -134,8 +136,9 @@ class Client:
         """Sends a request, and returns the answer's decoded JSON, or None if the answer has no body.
 
         A ``body`` of bytes is sent unchanged, and any other as JSON. With ``newest_api``, the request names no API
-        version, which selects the engine's newest. Raises NoDaemon, NotPyswarm and DaemonError. The DaemonError is
-        an Unsupported if the swarm's release is too old for the request.
+        version, which selects the Docker Engine's newest. Failures raise CliError: for example NoDaemon if the
+        connection fails, NotPyswarm if another server answers, and DaemonError for an error status. The
+        DaemonError is an Unsupported if the swarm's release is too old for the request.
         """
         pairs = list(query.items() if isinstance(query, dict) else query or ())
         prefix = "" if newest_api else f"/v{API_VERSION}"
@@ -186,16 +189,20 @@ class Client:
         return value
 
     def _read(self, ask: Callable[[], T]) -> T:
-        """Calls ``ask``, which must only read, and returns its result. A failed call is repeated on another
-        manager if a context is used, and during an outage if ``resend_with`` was called.
+        """Calls ``ask``, which must only read, and returns its result.
+
+        If the current manager is unreachable or cannot serve, the call is repeated on another manager that the
+        Docker context knows. If ``resend_with`` has turned on retries, it is also repeated during a leader
+        election or a restart of the daemon.
         """
         if self._resender is None:
             return self._read_from_any_manager(ask)
         return self._resender.read(lambda: self._read_from_any_manager(ask))
 
     def _read_from_any_manager(self, ask: Callable[[], T]) -> T:
-        """Calls ``ask``, which must only read, and returns its result. If the current manager of a context is
-        unreachable or cannot serve, the client switches to another manager and calls ``ask`` again.
+        """Calls ``ask``, which must only read, and returns its result. If the current manager is unreachable,
+        locked, without a leader or no longer a manager, the client switches to another manager that the Docker
+        context knows and calls ``ask`` again, up to ``_MAX_FAILOVERS`` times.
         """
         if self.host.failover is None:
             return ask()
@@ -212,8 +219,8 @@ class Client:
             failovers += 1
 
     def fail_over(self) -> bool:
-        """Tries to switch to another manager of the context, after the last request has failed. Returns whether a
-        different manager is now in use.
+        """Tries to switch to another manager that the Docker context knows, after the last request has failed.
+        Returns whether a different manager is now in use.
         """
         return self._link is not None and self._link.fail_over()
 
@@ -221,8 +228,8 @@ class Client:
         """Pings the daemon, unless an answer on this connection has already shown that it is pyswarm. Raises
         NotPyswarm if another server answers.
 
-        The manager of a context is also pinged after ``_IDLE_S`` without an answer. A server that closes the
-        connection after each answer is pinged before every change.
+        If the client can switch between the managers of a Docker context, it also pings when the last answer is
+        older than ``_IDLE_S``. A server that closes the connection after each answer is pinged on every call.
         """
         is_idle = self.host.failover is not None and time.monotonic() - self._answered_at_s > _IDLE_S
         if self._verified_socket is None or self._connection.sock is not self._verified_socket or is_idle:
@@ -329,8 +336,8 @@ class Client:
         )
 
     def stream(self, path: str, query: dict[str, str] | list[tuple[str, str]]) -> HttpReply:
-        """Sends a ``GET`` whose answer may be endless, and returns the reply with its body unread. Raises the same
-        errors as ``request``.
+        """Sends a ``GET`` whose answer may be endless, and returns the reply with its body unread. Raises CliError
+        if the connection fails, or if the reply is an error or is not from pyswarm.
         """
         return self._read(lambda: self._stream(f"/v{API_VERSION}{path}?{urlencode(query)}"))
 
@@ -346,7 +353,8 @@ class Client:
         self, path: str, query: list[tuple[str, str]], headers: dict[str, str], write_body: WriteBody
     ) -> HttpReply:
         """Sends a ``POST`` with the tar archive that ``write_body`` produces, and returns the reply with its body
-        unread. Reading that body has no timeout. Raises the same errors as ``request``.
+        unread. Reading that body has no timeout. Raises CliError if the connection fails, or if the reply is an
+        error or is not from pyswarm.
         """
         self._verify_server()
         url, headers = f"/v{API_VERSION}{path}?{urlencode(query)}", {**headers, "Content-Type": _TAR}
@@ -367,7 +375,7 @@ class Client:
 
     def upload(self, path: str, query: dict[str, str], write_body: WriteBody) -> Any:
         """Sends a ``PUT`` with the tar archive that ``write_body`` produces, and returns the answer's decoded
-        JSON. Raises the same errors as ``request``.
+        JSON. Raises CliError if the connection fails, or if the reply is an error or is not from pyswarm.
         """
         self._verify_server()
         url = f"/v{API_VERSION}{path}?{urlencode(query)}"
@@ -378,8 +386,8 @@ class Client:
             raise self._connection_error(exc) from exc
 
     def head(self, path: str, query: dict[str, str]) -> dict[str, str]:
-        """Sends a ``HEAD`` request, and returns the answer's headers by their lower-case names. Raises the same
-        errors as ``request``.
+        """Sends a ``HEAD`` request, and returns the answer's headers by their lower-case names. Raises CliError if
+        the connection fails, or if the reply is an error or is not from pyswarm.
         """
         url = f"/v{API_VERSION}{path}" + (f"?{urlencode(query)}" if query else "")
 
@@ -392,7 +400,8 @@ class Client:
 
     def hijack(self, path: str, body: Any) -> tuple[HttpReply, SocketLike]:
         """Sends a ``POST`` that upgrades the connection to raw data in both directions. Returns the reply to read
-        from, and the socket to send on. Raises the same errors as ``request``.
+        from, and the socket to send on. Raises CliError if the connection fails, or if the server does not upgrade
+        it.
         """
         self._verify_server()
         headers = {"Content-Type": "application/json", "Connection": "Upgrade", "Upgrade": "tcp"}

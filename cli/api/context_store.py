@@ -1,7 +1,8 @@
-"""Reads and writes contexts in the Docker client's own files, so that ``pyswarm`` and ``docker`` share them.
+"""Reads and writes Docker contexts in the Docker client's own files, so that ``pyswarm`` and ``docker`` share
+them.
 
-The list of a context's managers is stored in its ``Metadata``, where Docker preserves fields that it does not
-know.
+The list of the managers of a context's swarm is stored in the context's ``Metadata``, where Docker preserves
+fields that it does not know.
 """
 
 import fcntl
@@ -32,11 +33,12 @@ _SWARM_KEY = "pyswarm"
 
 
 class StoredContext(NamedTuple):
-    """A context as it is stored on disk: its endpoint, its description, and what it has learned about its swarm.
+    """A Docker context as it is stored on disk: its endpoint (name, URL and TLS files), its description, and the
+    id and managers of its swarm as far as commands have learned them.
 
-    The endpoint has the context's name and its *own host*, the host with which the context was created. That host
+    The endpoint's URL is that of the context's *own host*, the host with which the context was created. That host
     stays in the file when pyswarm switches to another manager, because ``docker`` uses it too, and commands for
-    one engine must not go to another.
+    one Docker Engine must not go to another.
     """
 
     endpoint: DaemonEndpoint
@@ -44,7 +46,9 @@ class StoredContext(NamedTuple):
     swarm: KnownSwarm = KnownSwarm()
 
     def metadata(self) -> dict[str, Any]:
-        """Returns the ``Metadata`` field of the context's file: the description and the known managers."""
+        """Returns the ``Metadata`` field of the Docker context's file: the description and, once they are known,
+        the id and the managers of the context's swarm.
+        """
         found: dict[str, Any] = {"Description": self.description} if self.description else {}
         if self.swarm.id:
             found[_SWARM_KEY] = {
@@ -124,8 +128,9 @@ def create_context(context: StoredContext) -> None:
 
 
 def store_swarm(endpoint: DaemonEndpoint, swarm: KnownSwarm) -> None:
-    """Stores ``swarm`` as what the context of ``endpoint`` knows about its swarm. Does nothing if the context was
-    given another host in the meantime. Raises CliError if the file cannot be read or written.
+    """Writes ``swarm``, a swarm's id and managers, into the file of the Docker context that ``endpoint`` names.
+    Does nothing if the context's URL is no longer that of ``endpoint``. Raises CliError if the file cannot be read
+    or written.
     """
     from pyswarm.common.system.durable import write_durably
 
@@ -193,9 +198,9 @@ def _metadata(meta: dict[str, Any]) -> dict[str, Any]:
 
 
 def _known_swarm(stored: Any, own_url: str) -> KnownSwarm:
-    """Parses what a context has stored about its swarm. Returns an empty KnownSwarm if the data is unreadable, or
-    was stored for another host than ``own_url``. Unreadable managers are skipped, as the next command learns them
-    again.
+    """Parses the swarm's id and managers that pyswarm has stored in a Docker context's metadata. Returns an empty
+    KnownSwarm if the data is unreadable, or was stored when the context's URL was not ``own_url``. Unreadable
+    managers are skipped, as the next command learns them again.
     """
     match stored:
         case {
@@ -211,7 +216,7 @@ def _known_swarm(stored: Any, own_url: str) -> KnownSwarm:
 
 
 def _known_managers(entries: Any) -> tuple[KnownManager, ...]:
-    """Parses the managers that a context has stored, and skips the unreadable entries."""
+    """Parses the list of a swarm's managers in a Docker context's metadata, and skips the unreadable entries."""
     if not isinstance(entries, list):
         return ()
     managers = []

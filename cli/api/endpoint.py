@@ -1,4 +1,4 @@
-"""Types for the address of a daemon and for a swarm's known managers, and the paths of the files that store
+"""Types for the address of a daemon and for a swarm's known managers, and the paths of the files that store Docker
 contexts.
 """
 
@@ -24,7 +24,7 @@ class TlsFiles(NamedTuple):
 
 
 class DaemonEndpoint(NamedTuple):
-    """The URL of a daemon, its TLS files, and the name of the context from which they come."""
+    """The URL of a daemon, its TLS files, and the name of the Docker context from which they come."""
 
     url: str
     tls: TlsFiles | None = None
@@ -48,8 +48,8 @@ class KnownManager(NamedTuple):
 
 
 class KnownSwarm(NamedTuple):
-    """What a context has learned about its swarm: the swarm's id and its managers. All fields are empty until the
-    context is first used.
+    """What commands have learned about the swarm of a Docker context: the swarm's id, its managers, and the
+    manager that was last used. All fields are empty until the context is first used.
     """
 
     id: str = ""

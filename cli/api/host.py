@@ -62,11 +62,13 @@ class UnixTransport:
 
 
 class DaemonHost:
-    """The daemon that a command talks to: its endpoint, and the transport that all the command's clients share.
+    """The daemon that a command talks to: its endpoint (URL and TLS files), and the transport, which opens the
+    connections for all the command's API clients.
 
-    With ``any_manager``, a context stands for all managers of its swarm, and the transport switches between them.
-    A command passes its own ``transport`` if it names the host in its output itself; ``announce`` then prints
-    nothing. The constructor raises CliError for an invalid address or unusable TLS files.
+    With ``any_manager``, a Docker context that uses TLS or SSH stands for all managers of its swarm, and the
+    transport switches between them. A command passes its own ``transport`` if it names the host in its output
+    itself; ``announce`` then does not print which swarm is used. The constructor raises CliError for an invalid
+    address or unusable TLS files.
     """
 
     def __init__(
@@ -79,13 +81,15 @@ class DaemonHost:
 
     @property
     def endpoint(self) -> DaemonEndpoint:
-        """The endpoint, with the URL of the manager that is currently in use."""
+        """The daemon's URL, TLS files and Docker context. If the context has several managers, the URL is that of
+        the manager which is currently in use.
+        """
         return self._endpoint._replace(url=self.failover.url) if self.failover else self._endpoint
 
     @property
     def own_node_id(self) -> str:
-        """The node id of the host with which the context was created, if another manager is in use; otherwise
-        empty.
+        """The node id of the host with which the Docker context was created, if the command has switched to
+        another manager; otherwise empty.
         """
         return self.failover.own_node_id if self.failover else ""
 
@@ -93,16 +97,17 @@ class DaemonHost:
         return str(self.endpoint)
 
     def announce(self) -> None:
-        """Prints to stderr which remote swarm is used, at most once, because a forgotten context or variable may
-        have selected it. Prints nothing for a local daemon.
+        """Prints to stderr which remote swarm is used, at most once, because a forgotten Docker context or
+        environment variable may have selected it. Prints nothing for a local daemon, or if the command has
+        supplied its own transport.
         """
         if self.endpoint.is_remote and not self._is_named:
             self._is_named = True
             print(escaped(f"Using the swarm at {self}"), file=sys.stderr)
 
     def forget_swarm(self) -> None:
-        """Erases the managers that the context has stored. Call it after the context's own host has started a new
-        swarm.
+        """Erases the swarm's id and managers from the file of the Docker context in use. Call it after the host
+        with which the context was created has started a new swarm.
         """
         if self._endpoint.context != DEFAULT_CONTEXT:
             from pyswarm.cli.api.context_store import store_swarm
@@ -116,8 +121,8 @@ class DaemonHost:
 
 
 def _failover(endpoint: DaemonEndpoint) -> "Failover | None":
-    """Returns the transport that switches between a context's managers, or None unless the endpoint is a stored
-    context that uses TLS or SSH.
+    """Returns the transport that switches between the managers of a Docker context's swarm. Returns None unless
+    the endpoint comes from a stored context that uses TLS or SSH.
     """
     is_tls = endpoint.url.startswith("tcp://") and endpoint.tls is not None
     if endpoint.context == DEFAULT_CONTEXT or not (is_tls or endpoint.url.startswith("ssh://")):

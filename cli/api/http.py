@@ -43,7 +43,9 @@ class ConnectionFailed(OSError):
 
 
 class NoManager(ConnectionFailed):
-    """No manager of a context can be used. The exception's text is the complete message for the user."""
+    """No manager of a Docker context's swarm can be used. The exception's text is the complete message for the
+    user.
+    """
 
 
 class ReplyTooLarge(OSError):
@@ -260,7 +262,9 @@ class HttpReply:
         return length
 
     def _after_piece(self) -> None:
-        """Reads the line end that follows a chunk, or ends the reply if the body is not chunked."""
+        """Handles the end of a chunk, or of a body with a ``Content-Length``: reads the line end that follows the
+        chunk, or marks the reply as ended.
+        """
         if self._chunked:
             self._line()
         else:

@@ -1,11 +1,13 @@
-"""Sends the requests of a deployment again when an election or a restart has left them without an answer.
+"""Sends the API requests of a deployment again when a leader election or a restart of the daemon has left them
+without an answer.
 
-- A read is sent again until it is answered, for ``RETRY_TIMEOUT_S``.
-- A change whose outcome is unknown is sent again only if its kind has a ``ResendCheck``. The check reads the state
-  before each further attempt, and again if that attempt is refused, because the first attempt may have been stored
-  in between.
+- A read is sent again until it is answered, for up to ``RETRY_TIMEOUT_S``.
+- A change whose outcome is unknown is sent again only if its kind has a ``ResendCheck``, which finds out whether
+  the change was stored. The check reads the state before each further attempt, and again if that attempt is
+  refused, because the first attempt may have been stored in between.
 - A change without a check is sent again only after an error which says that nothing was changed.
-- Once the time is up, further requests fail at once until one is answered, so that cleaning up is quick.
+- Once ``RETRY_TIMEOUT_S`` is up, further requests are not retried until one is answered, so that cleaning up is
+  quick.
 """
 
 import time
@@ -39,33 +41,40 @@ class ChangeRequest(NamedTuple):
 
 
 class AlreadyStored(NamedTuple):
-    """A check's verdict that an earlier attempt of a change was stored. ``answer`` takes the place of the answer
-    that was lost.
+    """The finding that a request whose answer was lost has already taken effect in the swarm, and must not be sent
+    again. ``answer`` takes the place of the answer that was lost.
     """
 
     answer: Any = None
 
 
 class ResendCheck:
-    """Finds out whether a change whose answer was lost has been stored. An instance is created right before the
-    change's first attempt.
+    """Finds out whether a changing API request whose answer was lost has taken effect in the swarm. An instance is
+    created right before the request's first attempt.
 
-    This base class never reports a change as stored, so it suits changes that have the same result when they are
-    made twice.
+    This base class never reports that it has, so it suits requests that have the same result when they are made
+    twice.
     """
 
     def before_resend(self) -> AlreadyStored | None:
-        """Returns Stored if an earlier attempt was stored, or None to have the change sent again."""
+        """Returns AlreadyStored if a previous attempt of the request has taken effect, or None to have the request
+        sent again. This base class always returns None.
+        """
         return None
 
     def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> AlreadyStored | ChangeRequest | None:
-        """Decides what to do after the daemon has refused the change. Returns Stored if an earlier attempt has
-        caused the refusal, a change to send instead, or None if the refusal stands.
+        """Decides what to do after the daemon has refused the request. ``was_resent`` says whether a previous
+        attempt was left without an answer.
+
+        Returns AlreadyStored if a previous attempt has taken effect and so caused the refusal, a request to send
+        instead, or None if the refusal stands.
         """
         return self.before_resend() if was_resent else None
 
     def after_resend(self, answer: Any) -> Any:
-        """Takes the answer to a repeated attempt, and returns the answer that the caller is to get."""
+        """Takes the daemon's answer to a request that was sent again, and returns the answer that the caller is to
+        get. This base class returns it unchanged.
+        """
         return answer
 
 
@@ -74,8 +83,8 @@ CheckOf = Callable[[Any, ChangeRequest], ResendCheck | None]
 
 
 class _Outage:
-    """Records the failed attempts of one request: when they began, and whether an election or a restart is the
-    cause.
+    """Records the failed attempts of one request: when they began, whether a leader election or a restart of the
+    daemon is the cause, and the first error that left it open whether the request took effect.
     """
 
     def __init__(self) -> None:
@@ -86,8 +95,8 @@ class _Outage:
 
 
 class Resender:
-    """Retries the requests of one command during an election or a restart of the daemon. ``has_answered`` says
-    whether the daemon has ever answered this command.
+    """Retries the requests of one command during a leader election or a restart of the daemon. ``has_answered``
+    says whether the daemon has ever answered this command.
     """
 
     def __init__(self, check_of: CheckOf, *, has_answered: bool) -> None:
@@ -97,8 +106,8 @@ class Resender:
         self._is_outage_shown = False
 
     def read(self, ask: Callable[[], T]) -> T:
-        """Calls ``ask``, which must only read, and returns its result. Retries the call during an election or a
-        restart.
+        """Calls ``ask``, which must only read, and returns its result. Retries the call during a leader election
+        or a restart of the daemon, unless the caller is inside ``read_with_retries``, which retries by itself.
         """
         if outages.IS_ASKING_AGAIN.get():
             return ask()
@@ -116,8 +125,11 @@ class Resender:
     def change(
         self, change: ChangeRequest, send: Callable[[ChangeRequest], Any], check: ResendCheck | None
     ) -> Any:
-        """Sends a change with ``send``, and returns its answer. During an election or a restart the change is
-        retried, as far as ``check`` can ensure that it is not made twice.
+        """Sends the request ``change`` with ``send``, and returns its answer. The request is retried during a
+        leader election or a restart of the daemon.
+
+        ``check`` finds out whether an attempt without an answer has taken effect, so that the change is not made
+        twice. Without ``check``, the request is retried only after errors which say that nothing was changed.
         """
         outage = _Outage()
         try:
@@ -157,10 +169,12 @@ class Resender:
     def _verdict_after(
         self, failure: CliError, check: ResendCheck | None, outage: _Outage, *, may_amend: bool
     ) -> AlreadyStored | ChangeRequest | None:
-        """Decides how to go on after a failed attempt of a change, and sleeps first during an outage.
+        """Decides how to go on after an attempt to send a changing request has failed. Sleeps first if the cause
+        is temporary, such as a leader election.
 
-        Returns Stored if an earlier attempt was stored, a change to send instead, or None to send the same change
-        again. Raises ``failure`` if it is final.
+        Returns AlreadyStored if ``check`` finds that a previous attempt has taken effect, a request to send
+        instead (only with ``may_amend``), or None to send the same request again. Raises ``failure`` if it is
+        final.
         """
         if self._wait_after(failure, outage):
             return check.before_resend() if check is not None else None
@@ -174,8 +188,9 @@ class Resender:
         return verdict
 
     def _wait_after(self, error: CliError, outage: _Outage) -> bool:
-        """Returns whether the request is to be retried after this error, and if so first sleeps for a moment. Also
-        tells the user once that the manager does not answer.
+        """Returns whether the request is to be retried after this error, and if so first sleeps for a moment.
+        During a leader election or a restart of the daemon, also tells the user once that the manager does not
+        answer.
         """
         code = error.code if isinstance(error, DaemonError) else ""
         # A daemon that has never answered is more likely to be stopped than to be restarting.
@@ -197,7 +212,9 @@ class Resender:
         return True
 
     def _note_answer(self) -> None:
-        """Records that the daemon answers again, and tells the user if the outage was shown."""
+        """Records that the daemon answers again, and tells the user so if the user was told that it did not
+        answer.
+        """
         self._has_given_up = False
         if self._is_outage_shown:
             self._is_outage_shown = False

@@ -62,8 +62,8 @@ def destination_of(text: str) -> str:
 
 
 class SshHost:
-    """A remote host on which scripts are run as root over SSH. It also serves as the transport of ``client``, the
-    API client of the host's daemon. The methods raise CliError.
+    """A remote host on which scripts are run as root over SSH. It also opens the connections of its attribute
+    ``client``, the API client of the host's daemon. Failures to log in or to run a script raise CliError.
     """
 
     max_parallel = SshTransport.max_parallel
@@ -116,8 +116,8 @@ class SshHost:
         self._transport.close()
 
     def stop_sharing(self) -> None:
-        """Makes later commands log in again instead of reusing a shared SSH connection, so that they get the
-        user's new groups.
+        """Makes later commands log in again instead of reusing a shared connection (``ControlMaster``) from the
+        user's ssh configuration, so that they run with the Unix groups to which the user was just added.
         """
         self._transport.stop_sharing()
 

@@ -21,7 +21,9 @@ class StepFailed(CliError):
 
 
 def failed(step: str, exc: CliError) -> StepFailed:
-    """Returns the error which says, in Docker's form, that ``step`` has failed with ``exc``."""
+    """Returns an error with the message ``STEP: ERROR``, as Docker words it, for a ``step`` of a command that has
+    failed with ``exc``.
+    """
     return StepFailed(f"{step}: {exc.prefix}{exc}")
 
 
@@ -65,7 +67,9 @@ def remove_services(client: Client, services: list[Service]) -> list[str]:
 
 
 def _is_protected(service: Service) -> bool:
-    """Returns whether the service's domains require a login, or admit only certain addresses."""
+    """Returns whether the DNS domains under which the service is served require a login, or admit only certain
+    client addresses.
+    """
     extras = service.get("Endpoint", {}).get("Pyswarm", {})
     return "DomainAuthSecretID" in extras or bool(extras.get("DomainAllow"))
 

@@ -2,11 +2,11 @@
 
 No release has an error code for this. These are the answers of releases 0.1 and later:
 
-- A gateway that lacks the route, or the method for that route, answers 404 "page not found" without a code. Every
-  other 404 means that an object is missing.
-- A gateway that has the route answers ``failed_precondition`` if the leader lacks the call or cannot read the
-  spec, or if another manager or a node does not read the format that the request needs. Only the text tells these
-  answers from other failed preconditions, so the phrases below must not change in the daemon.
+- A gateway (the process that serves a host's HTTP API) that lacks the route, or the method for that route, answers
+  404 "page not found" without a code. Every other 404 means that an object is missing.
+- A gateway that has the route answers ``failed_precondition`` if the leader lacks the RPC or cannot read the
+  request's spec, or if another manager or a node is too old to read the data that the request would store. Only
+  the text tells these answers from other failed preconditions, so the phrases below must not change in the daemon.
 """
 
 from http import HTTPStatus
@@ -22,7 +22,9 @@ _PHRASES_OF_OLDER_RELEASES = (
 
 
 def is_unknown_route(status: int, message: str, code: str) -> bool:
-    """Returns whether the gateway that sent this error lacks the requested route."""
+    """Returns whether an error answer says that the daemon's HTTP API lacks the requested route: a 404 "page not
+    found" without an error code.
+    """
     return status == HTTPStatus.NOT_FOUND and message == "page not found" and not code
 
 

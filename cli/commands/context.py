@@ -152,8 +152,8 @@ def use(name: str) -> None:
 
 
 def known_swarm(client: Client) -> KnownSwarm:
-    """Asks the client's manager for the swarm's id and managers, and returns them in the form that a context for
-    this manager stores.
+    """Asks the client's manager for the swarm's id and managers, and returns them in the form in which a Docker
+    context for this manager stores them.
     """
     swarm_id, url = client.get("/swarm")["ID"], client.host.endpoint.url
     own = KnownManager(url, client.get("/info")["Swarm"]["NodeID"])
@@ -162,8 +162,8 @@ def known_swarm(client: Client) -> KnownSwarm:
 
 
 def switch_to(name: str) -> None:
-    """Selects a context for later commands, and prints a confirmation. Warns instead if a variable or Docker's
-    current context overrides the selection.
+    """Selects the Docker context ``name`` for later ``pyswarm`` commands, and prints a confirmation. Warns instead
+    if an environment variable or Docker's own current context overrides the selection.
     """
     _choose(name)
     current = chosen_context({})

@@ -1,4 +1,4 @@
-"""``pyswarm doctor``."""
+"""The command ``pyswarm doctor``, which diagnoses problems on this host."""
 
 import subprocess
 import sys
@@ -35,8 +35,8 @@ def doctor(managers: tuple[str, ...], config: str) -> None:
 
 
 def _run_dir() -> str:
-    """Returns the run directory of the daemon to examine: that of the chosen socket if it has a pid file, or else
-    the default. Raises CliError if the flags name a remote daemon.
+    """Returns the run directory of the daemon to examine: the directory of the chosen socket if it has pyswarmd's
+    pid file, or else ``/run/pyswarm``. Raises CliError if ``--host`` or ``--context`` names a remote daemon.
     """
     flags = click.get_current_context().find_root().params
     is_named = flags.get("host") or flags.get("context")

@@ -1,4 +1,6 @@
-"""``pyswarm domain``: the domains of services, and their certificates."""
+"""The commands of ``pyswarm domain``, for the DNS names under which services are served over HTTPS, and for their
+certificates.
+"""
 
 from datetime import UTC, datetime
 from typing import Any

@@ -1,4 +1,4 @@
-"""``pyswarm events``."""
+"""The command ``pyswarm events``, which shows the swarm's events or its audit trail."""
 
 import json
 import sys
@@ -65,8 +65,8 @@ def events(
 
 
 def follow_events(client: Client, query: dict[str, str]) -> Iterator[str]:
-    """Yields the daemon's events as lines of JSON. If the manager of a context fails, the stream continues on
-    another manager after the last event.
+    """Yields the daemon's events as lines of JSON. If the manager fails and the Docker context knows another one,
+    the stream continues there after the last event.
     """
     while True:
         reply, last = client.stream("/events", query), ""

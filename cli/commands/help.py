@@ -1,4 +1,4 @@
-"""``pyswarm help``."""
+"""The command ``pyswarm help``, which shows the help of any command."""
 
 import click
 

@@ -1,4 +1,6 @@
-"""``pyswarm notify``."""
+"""The commands of ``pyswarm notify``, which manage the URLs to which the swarm sends notifications of its
+problems.
+"""
 
 import math
 from collections.abc import Callable
@@ -71,7 +73,9 @@ def add_target(client: Client, name: str, url: str) -> None:
 
 
 def heartbeat_url(argument: str) -> str:
-    """Returns the validated heartbeat URL: the argument itself, or standard input for ``-``. Raises CliError."""
+    """Returns the validated heartbeat URL, which the leader calls regularly to show that it is alive. The URL is
+    the argument itself, or standard input for ``-``. Raises CliError if it is unreadable or invalid.
+    """
     return given_url(HEARTBEAT, argument)
 
 
@@ -86,8 +90,8 @@ def set_heartbeat(client: Client, url: str) -> None:
 
 
 def print_receivers(client: Client) -> None:
-    """Prints which targets are notified of problems, or that there are none. Prints nothing if the swarm's release
-    has no notifications.
+    """Prints the names of the notification targets (the URLs to which the swarm sends its problems), or that there
+    are none. Prints nothing if the swarm's release has no notifications.
     """
     if is_before(client, _FIRST_RELEASE):
         return
@@ -159,7 +163,7 @@ def silence(client: Client, duration_ns: int) -> None:
 
 
 def silence_reboot(client: Client, node_id: str, duration_s: int) -> None:
-    """Suppresses for ``duration_s`` the notifications of problems that a node's reboot causes. Managers of release
-    0.5 suppress those of all problems.
+    """Suppresses for ``duration_s`` the notifications of the problems that a node's reboot causes. Managers of
+    release 0.5 suppress all notifications for that time instead.
     """
     client.post(f"{_PATH}/silence", {"Seconds": duration_s}, reboot=node_id)

@@ -53,8 +53,9 @@ def status(client: Client, form: str | None, watch: bool) -> None:
 def _fetch(client: Client) -> Any:
     """Returns the swarm's status from the API.
 
-    If a context has fallen back to another manager over SSH, the suggested ``swarm init`` commands get ``-H`` with
-    that manager's URL. Otherwise the context would send them to its own host, which has not answered.
+    If the client has switched to another manager of a Docker context over SSH, the ``swarm init`` commands that
+    the status suggests get ``-H`` with that manager's URL. Otherwise they would go to the host with which the
+    context was created, which has not answered.
     """
     found, url = client.get(_PATH), client.host.endpoint.url
     if client.host.own_node_id and url.startswith("ssh://"):
@@ -112,8 +113,9 @@ def fitted(lines: list[str], columns: int, rows: int) -> list[str]:
 
 
 def status_lines(found: Any) -> list[str]:
-    """Returns the status as lines to print: the verdict, the swarm in numbers, a paragraph for each problem and
-    notice, and what the loss of a host would cost.
+    """Returns the output of ``pyswarm status`` as lines: whether the swarm is healthy, the numbers of nodes,
+    managers, services and tasks, a paragraph for each problem and each hint, and what the loss of a host would
+    cost.
     """
     problems, summary = found["Problems"], found["Summary"]
     errors = sum(problem["Severity"] == "error" for problem in problems)

@@ -1,4 +1,4 @@
-"""``pyswarm task``."""
+"""The command ``pyswarm task inspect``, which shows a task's details and history."""
 
 from __future__ import annotations
 

@@ -65,8 +65,8 @@ def add(client: Client, name: str, provider: str, secret: str, server: str) -> N
 
 
 def _wait_until_checked(client: Client, name: str) -> Any:
-    """Waits until the leader has checked a zone's records, and returns the zone. Raises CliError after a timeout,
-    or if the zone was removed.
+    """Waits until the leader has checked the records of the DNS zone ``name`` at its provider, and returns the
+    zone. Raises CliError after a timeout, or if the zone was removed.
     """
     deadline_s = time.monotonic() + _WAIT_S
     while time.monotonic() < deadline_s:

@@ -1,6 +1,7 @@
 """Handlers for the changes that the dashboard's page can make to services, nodes and volumes.
 
-The page never sends a spec: it could then change anything, and JavaScript would round large numbers in the spec.
+The page never sends an object's whole ``Spec``: it could then change anything, and JavaScript would round large
+numbers in the spec.
 """
 
 from __future__ import annotations
@@ -40,8 +41,8 @@ def restart(request: PageRequest) -> Any:
 
 
 def _update_service(request: PageRequest, update: Callable[[Client, Service], Any]) -> Any:
-    """Reads the service that the path names and calls ``update`` with it. Repeats both if the service was changed
-    in between.
+    """Reads the service that the request's URL path names, calls ``update`` with it, and returns the result.
+    Repeats both, a few times at most, if the service was changed in between.
     """
     with request.swarm.client() as client:
         return retry_on_conflict(lambda: update(client, client.one("services", request.params["ref"])))
@@ -75,8 +76,9 @@ def set_availability(request: PageRequest) -> None:
 
 
 def back_up(request: PageRequest) -> Any:
-    """Starts a backup of a volume, as ``volume backup`` does, and returns the operation. The volume's name is in
-    the query, because the name of a host path has slashes.
+    """Starts a backup of a volume or of a host path, as ``volume backup`` does, and returns the API's answer: the
+    long-running operation that makes the backup. The ``name`` is in the URL's query, because a host path has
+    slashes.
     """
     query = request.query
     name = query.pop("name", "")

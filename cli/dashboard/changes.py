@@ -39,11 +39,11 @@ class RecentEvents:
         self._thread.start()
 
     def since(self, number: int, timeout_s: float) -> dict[str, Any]:
-        """Returns the events from ``number`` on, and the ``Next`` number to ask for. Waits up to ``timeout_s`` if
-        there are none yet.
+        """Returns the swarm's ``Events`` from the sequence number ``number`` on, and the ``Next`` number to ask
+        for. Waits up to ``timeout_s`` if there are none yet.
 
-        If some of the events are no longer known, ``Missed`` tells the page to read everything again. A negative
-        ``number`` only asks for the next number.
+        If some of the events are no longer known, ``Missed`` is true, which tells the dashboard's page to read
+        everything again. A negative ``number`` only asks for the next number.
         """
         with self._changed:
             self._changed.wait_for(lambda: self._next != number, timeout_s)

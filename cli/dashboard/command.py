@@ -1,4 +1,4 @@
-"""``pyswarm dashboard``."""
+"""The command ``pyswarm dashboard``, which serves the swarm's web page on 127.0.0.1 and opens it in a browser."""
 
 import html
 import os
@@ -54,8 +54,8 @@ def _has_screen() -> bool:
 
 
 def _open_browser(url: str, private_directory: Path) -> None:
-    """Opens ``url`` in a browser, through a private file that redirects to it. The URL has the token, and other
-    users can read a browser's command line.
+    """Opens ``url`` in a browser, through a file in ``private_directory`` that redirects to it. The URL has the
+    dashboard's access token, and other users can read a browser's command line.
     """
     page = private_directory / "dashboard.html"
     page.write_text(f'<!doctype html><meta http-equiv="refresh" content="0;url={html.escape(url)}">')

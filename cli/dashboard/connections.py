@@ -19,8 +19,9 @@ _STREAM_WAIT_S = 3.0
 class ClientPool:
     """Lends API clients to the dashboard's handlers, for short requests and for streams.
 
-    The number of clients stays within the transport's limit, because over SSH each connection is a session.
-    Following the events takes one more connection.
+    The number of clients stays within the transport's ``max_parallel``, because over SSH each connection is a
+    session, and sshd limits the sessions. Following the swarm's events takes one more connection, outside this
+    pool.
     """
 
     def __init__(self, host: DaemonHost) -> None:

@@ -87,8 +87,9 @@ class _TaskNames:
         self._nodes = nodes
 
     def of(self, task_id: str, service_id: str, node_id: str) -> dict[str, str]:
-        """Returns the object that tells the page a task's name and node. Ids stand in for names that the swarm no
-        longer knows.
+        """Returns the JSON object that tells the dashboard's page a task's name and node: ``Task`` (the id),
+        ``Name`` (such as ``web.3``), ``Node`` (the node's name) and ``NodeID``. Ids stand in for names that the
+        swarm no longer knows.
         """
         slot = self._slots.get(task_id)
         if slot is None or node_id not in self._nodes:

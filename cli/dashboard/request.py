@@ -22,8 +22,9 @@ class SendStream(Protocol):
 
 @dataclass(frozen=True)
 class PageRequest:
-    """A request of the dashboard's page that has passed the server's checks, with what a handler needs to answer
-    it. ``params`` has the decoded values of the route's placeholders, and ``pairs`` is the query.
+    """A request of the dashboard's page whose origin and access token the server has checked, with what a handler
+    needs to answer it. ``params`` has the decoded values of the route's placeholders, and ``pairs`` is the URL's
+    query as pairs of name and value.
     """
 
     params: dict[str, str]
@@ -61,8 +62,8 @@ class PageRoute(NamedTuple):
     handler: Callable[[PageRequest], Any]
 
     def match(self, method: str, path: str) -> dict[str, str] | None:
-        """Returns the values of the route's placeholders in ``path``, or None if the request is not for this
-        route.
+        """Returns the values of the route's placeholders in ``path``. Returns None if the request is not for this
+        route, or if a decoded value has a slash or is ``.`` or ``..``.
         """
         found = method == self.method and re.fullmatch(re.sub(r"{(\w+)}", r"(?P<\1>[^/]+)", self.path), path)
         if not found:

@@ -1,4 +1,6 @@
-"""Reports the progress of a service's latest update or rollback to the dashboard's page, slot by slot."""
+"""Reports the progress of a service's latest update or rollback to the dashboard's page, with the old and the new
+task of each slot (a replica, such as ``web.3``).
+"""
 
 from __future__ import annotations
 
@@ -22,8 +24,9 @@ if TYPE_CHECKING:
 
 
 def rolling_update(request: PageRequest) -> Any:
-    """Returns a service's ``UpdateStatus`` as ``Status``, together with the old and new task of each slot. Returns
-    None if the service does not exist or has no update status.
+    """Returns the progress of a service's latest update: its ``UpdateStatus`` as ``Status``, the old and new task
+    of each replica as ``Slots``, and a description of what has changed as ``Change``. Returns None if the service
+    does not exist or has no update status.
     """
     service_id = request.params["id"]
     query = {"stale": "1"} if request.query.get("stale") else {}
@@ -40,9 +43,9 @@ def rolling_update(request: PageRequest) -> Any:
 
 
 def progress(tasks: list[Task], up_to_date: Set[str], started_at: str | None) -> dict[str, Any]:
-    """Returns the progress of an update: ``Slots`` has the ``Old`` and the ``New`` task of each slot, and
-    ``Change`` describes in words how their specs differ. ``up_to_date`` has the ids of the tasks with the current
-    spec.
+    """Returns the progress of a service's rolling update: ``Slots`` has the ``Old`` and the ``New`` task of each
+    slot (a replica, such as ``web.3``), and ``Change`` describes in words how their specs differ. ``up_to_date``
+    has the ids of the tasks with the service's current spec, and ``started_at`` is when the update began.
 
     A global service has a slot on each node. In a rollback, the new tasks are those of the restored spec.
     """
@@ -57,8 +60,11 @@ def progress(tasks: list[Task], up_to_date: Set[str], started_at: str | None) ->
 
 
 def _slot(tasks: list[Task], up_to_date: Set[str], started_at: str | None) -> dict[str, Any] | None:
-    """Returns the ``Old`` and the ``New`` task of one slot, given the slot's tasks from the oldest to the newest.
-    Returns None for a slot that the service no longer has, as on a drained node.
+    """Returns the ``Old`` and the ``New`` task of one slot (a replica, such as ``web.3``) in a rolling update,
+    given the slot's tasks from the oldest to the newest. ``up_to_date`` has the ids of the tasks with the
+    service's current spec, and ``started_at`` is when the update began.
+
+    Returns None if no task of the slot is meant to run and the new task has not failed, as on a drained node.
     """
     outdated = [task for task in tasks if task["ID"] not in up_to_date]
     old = _current(outdated)
@@ -89,8 +95,9 @@ def _current(tasks: list[Task]) -> Task | None:
 
 
 def _shown(task: Task, attempts: list[Task]) -> dict[str, Any]:
-    """Returns the fields of a task that the page shows. Until the task runs, its ``Error`` is its own or else the
-    last error of ``attempts``, so that a restarted task shows why its predecessor has failed.
+    """Returns the fields of a task that the dashboard's page shows. Unless the task is running, its ``Error`` is
+    its own or else the last error among ``attempts``, tasks of the same replica, so that a restarted task shows
+    why its predecessor has failed.
     """
     errors = [attempt["Status"]["Err"] for attempt in (*attempts, task) if attempt["Status"].get("Err")]
     return {

@@ -54,13 +54,17 @@ def _passed_on(method: str, template: str) -> PageRoute:
 
 
 def session(request: PageRequest) -> Any:
-    """Returns who the user is in the swarm, with the swarm's endpoint and its name for display."""
+    """Returns the user's identity in the swarm, as ``/pyswarm/whoami`` reports it, together with the daemon's URL
+    (``Endpoint``) and a name for the swarm (``Swarm``) to display.
+    """
     with request.swarm.client() as client:
         return {**client.get("/pyswarm/whoami"), "Endpoint": str(client.host), "Swarm": _swarm_name(client)}
 
 
 def _swarm_name(client: Client) -> str:
-    """Returns a name for the swarm that the user recognizes: the context's name, or else the host's."""
+    """Returns a name for the swarm that the user recognizes: ``context NAME`` if a Docker context is used, or else
+    ``host NAME``. Falls back to the socket's URL if the local host's name cannot be read.
+    """
     endpoint = client.host.endpoint
     if endpoint.context != DEFAULT_CONTEXT:
         return f"context {endpoint.context}"
@@ -73,8 +77,8 @@ def _swarm_name(client: Client) -> str:
 
 
 def changes(request: PageRequest) -> Any:
-    """Waits for the swarm's events from the number ``next`` in the query on, and returns them. Without ``next``,
-    returns only the number of the next event.
+    """Waits for the swarm's events from the sequence number ``next`` in the URL's query on, and returns them.
+    Without ``next``, returns no events, only the number of the next one.
     """
     try:
         number = int(request.query.get("next", "-1"))
@@ -84,7 +88,9 @@ def changes(request: PageRequest) -> Any:
 
 
 def tasks(request: PageRequest) -> Any:
-    """Lists tasks without their specs, networks and histories, which are most of their size."""
+    """Lists tasks without their network attachments and event histories, and with only the image and the resources
+    in their specs. The parts left out are most of a task's size.
+    """
     with request.swarm.client() as client:
         found = client.request("GET", "/tasks", request.pairs)
     for task in found:

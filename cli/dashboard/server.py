@@ -1,7 +1,7 @@
-"""The dashboard's HTTP server, and the guards that keep other users of this machine and other sites out.
+"""The dashboard's HTTP server, and the guards that keep other users of this machine and other websites out.
 
-The page has the token in its URL's fragment and sends it in a header. A cookie would also go to every other server
-on 127.0.0.1, as cookies ignore ports. The static files are public, so they need no token.
+The page has a random access token in its URL's fragment and sends it in a header. A cookie would also go to every
+other server on 127.0.0.1, as cookies ignore ports. The static files are public, so they need no token.
 """
 
 import json
@@ -82,7 +82,7 @@ class DashboardServer(ThreadingTCPServer):
 
     @property
     def url(self) -> str:
-        """The page's address, with the token."""
+        """The URL of the dashboard's page, with the access token in its fragment."""
         return f"http://127.0.0.1:{self.server_address[1]}/#token={self.token}"
 
     def verify_request(self, request: Any, client_address: Any) -> bool:

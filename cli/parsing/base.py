@@ -45,7 +45,8 @@ class _WithSwitchValues(click.Command):
         """Parses the arguments of the form ``--flag=BOOLEAN``, which click would reject. Returns the arguments for
         click, and the values of those flags by parameter name.
 
-        Arguments after ``--`` are left alone, as are those that belong to a container's own command line.
+        Arguments after ``--`` are left alone. So is everything from the first positional argument on, if the
+        command allows no options after it, as when the rest is a container's command line.
         """
         options = {opt: p for p in self.get_params(ctx) if isinstance(p, click.Option) for opt in p.opts}
         kept: list[str] = []
@@ -216,9 +217,9 @@ def pass_client(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def may_be_stale(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Decorates a listing command with the option ``--stale``, which shows the manager's own state instead of
-    asking the leader. If the command fails for lack of a leader, the error suggests that option. Place this
-    decorator below ``pass_client``.
+    """Decorates a listing command with the option ``--stale``, which shows the connected manager's own, possibly
+    outdated copy of the swarm's state instead of asking the leader. If the command fails for lack of a leader, the
+    error suggests that option. Place this decorator below ``pass_client``.
     """
 
     def run(client: Any, *args: Any, stale: bool, **kwargs: Any) -> Any:
@@ -287,8 +288,8 @@ def together(*options: Callable[[Function], Function]) -> Callable[[Function], F
 
 def refused(*options: str) -> Callable[[click.Command], click.Command]:
     """Returns a decorator that adds Docker's options which pyswarm does not support to a command, so that using
-    one fails with a clear error. ``p/publish`` has a short name and takes a value; ``autolock!`` is a flag without
-    a value.
+    one fails with a clear error. Among the ``options``, ``p/publish`` would stand for ``-p, --publish`` with a
+    value, and ``autolock!`` for the flag ``--autolock`` without a value.
     """
 
     def add(target: click.Command) -> click.Command:
@@ -302,6 +303,8 @@ def refused(*options: str) -> Callable[[click.Command], click.Command]:
 
 
 def is_confirmed(client: "Client") -> bool:
-    """Asks the user whether to continue, and returns the answer. A remote swarm is named first."""
+    """Asks the user whether to continue, and returns the answer. If the swarm is remote, first prints which swarm
+    it is, unless that was printed already.
+    """
     client.host.announce()
     return click.confirm("Are you sure you want to continue?")

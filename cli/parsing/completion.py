@@ -49,8 +49,8 @@ class ObjectNameType(click.types.StringParamType):
         return [CompletionItem(name) for name in sorted(names) if name.startswith(incomplete)]
 
     def _name_of(self, listed: dict[str, Any]) -> str:
-        """Returns the name to offer for an object that the API has listed. For stacks, that is a service's stack
-        label.
+        """Returns the name to offer for an object that the API has listed. When stacks are completed, the object
+        is a service, and the name is that of its stack, or empty if it has none.
         """
         if self._kind == "stack":
             from pyswarm.common.docker.labels import STACK_LABEL
@@ -62,7 +62,9 @@ class ObjectNameType(click.types.StringParamType):
 
 
 def complete_names(command: click.Command) -> None:
-    """Enables completion for a command's arguments that name existing objects."""
+    """Enables shell completion for those arguments of a command whose metavar names a kind of object, such as
+    ``SERVICE``. Does nothing for ``create`` commands.
+    """
     if command.name == "create":
         return
     for param in command.params:

@@ -25,8 +25,9 @@ class UsageError(CliError):
 
 
 class DaemonError(CliError):
-    """The daemon has answered with an error, whose text is shown unchanged. ``status`` is the HTTP status.
-    ``code`` is the error's kind from ``common.errors``, or empty if the daemon has sent none.
+    """The daemon has answered with an error, whose text is shown after "Error response from daemon: ". ``status``
+    is the HTTP status. ``code`` is the error's kind from ``common.errors``, such as ``failed_precondition``, or
+    empty if the daemon has sent none.
     """
 
     prefix = "Error response from daemon: "
@@ -83,6 +84,6 @@ def not_supported(what: str) -> CliError:
 
 
 class Detached(Exception):
-    """The user has pressed Ctrl-C while waiting for an operation, which continues in the swarm. The command exits
-    with 130, as the operation's result is not known.
+    """The user has pressed Ctrl-C while the command waited for work that continues without it, such as a backup or
+    a rolling update. The command exits with 130, as the result of that work is not known.
     """

@@ -35,11 +35,11 @@ class ChangeCounter:
         self._is_in_flight = False
 
     def began(self) -> None:
-        """Notes that a change is being sent."""
+        """Notes that an API request which changes something is being sent."""
         self._is_in_flight = True
 
     def ended(self) -> None:
-        """Notes that the change was answered."""
+        """Notes that the daemon has answered the pending API request, and counts that request as a change."""
         self._made, self._is_in_flight = self._made + 1, False
 
     def left_behind(self, argv: list[str]) -> str:
@@ -57,7 +57,9 @@ class ChangeCounter:
 
 
 def _only_reads(argv: list[str]) -> bool:
-    """Returns whether the command line is that of a command which only reads, or asks for help."""
+    """Returns whether the command line ``argv`` asks for help, or names one of the commands that are listed as
+    only reading, such as ``ls`` or ``logs``.
+    """
     while argv and argv[0].startswith("-"):  # the flags of pyswarm itself
         argv = argv[2:] if argv[0] in _FLAGS_WITH_VALUE else argv[1:]
     group, verb = (*argv, "", "")[:2]

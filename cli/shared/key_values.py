@@ -17,8 +17,8 @@ def pairs(given: tuple[str, ...]) -> dict[str, str]:
 
 
 def environment(given: tuple[str, ...], present: Mapping[str, str] = os.environ) -> list[str]:
-    """Parses ``-e`` options into ``NAME=VALUE`` strings. A name without ``=`` takes its value from ``present``,
-    and is left out if ``present`` lacks it.
+    """Parses ``-e`` options into ``NAME=VALUE`` strings. A name without ``=`` takes its value from ``present``, by
+    default this process's environment, and is left out if ``present`` lacks it.
     """
     variables = []
     for text in given:
@@ -34,7 +34,8 @@ def environment(given: tuple[str, ...], present: Mapping[str, str] = os.environ)
 
 def environment_files(paths: tuple[str, ...], present: Mapping[str, str] = os.environ) -> list[str]:
     """Reads ``--env-file`` files, and returns their variables as ``NAME=VALUE`` strings. A name without ``=``
-    takes its value from ``present``. Raises CliError if the variables exceed the size limit.
+    takes its value from ``present``, by default this process's environment. Raises CliError if a file is
+    unreadable or malformed, or if the variables exceed the size limit.
     """
     variables: list[str] = []
     size = 0
@@ -58,9 +59,9 @@ def read_environment_file(path: str) -> str:
 
 
 def variables_in(content: str, path: str, present: Mapping[str, str]) -> Iterator[str]:
-    """Yields the variables of an environment file's ``content`` as ``NAME=VALUE`` strings, one for each line that
-    is not empty or a comment. A name without ``=`` takes its value from ``present``. ``path`` is only used in
-    errors.
+    """Yields the variables of an environment file's ``content`` as ``NAME=VALUE`` strings, skipping empty lines
+    and comments. A name without ``=`` takes its value from the environment ``present``, and is left out if
+    ``present`` lacks it. Raises CliError for an invalid name; ``path`` is only used in that message.
     """
     for line in content.split("\n"):
         text = line.removesuffix("\r").lstrip()

@@ -155,8 +155,11 @@ def parse_filters(given: Sequence[str]) -> dict[str, list[str]]:
 
 
 def each(refs: Sequence[str], act: Callable[[str], Any]) -> None:
-    """Calls ``act`` for each of ``refs``, and prints the string that it returns, or else the ref. An error does
-    not stop the other calls: all errors are printed at the end, and make the command fail.
+    """Calls ``act`` for each of ``refs``, the names or ids of objects, and prints the string that it returns, or
+    else the ref.
+
+    A CliError does not stop the other calls: all errors are printed at the end, and make the command fail. Only
+    NotPyswarm, which says that another server answers, ends the command at once.
     """
     errors = []
     for ref in refs:

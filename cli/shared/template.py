@@ -103,7 +103,9 @@ class Template:
         return self.render(_with_texts(data, _escape))
 
     def fields(self) -> list[str]:
-        """Returns the names of the fields that the template's top-level actions print, in order."""
+        """Returns the names of the fields, such as ``Name`` in ``{{.Name}}``, that the template uses in its
+        printing actions outside any ``if``, ``with`` or ``range``, in order.
+        """
         return [name for block in self._blocks if block.kind == "print" for name in _fields(block.pipeline)]
 
 

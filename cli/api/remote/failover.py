@@ -1,10 +1,11 @@
-"""Connects to the swarm of a context through whichever of its managers answers.
+"""Connects to the swarm of a Docker context through whichever of its managers answers.
 
 - A command starts with the manager that the previous command has used.
 - The first request also fetches the swarm's managers, which are stored in the context.
 - If that manager is unreachable, has no leader or is in another swarm, the other known managers are tried.
 - A manager with a leader is preferred to a manager without one.
-- When a read stays silent, the manager is checked, and replaced if it fails the check and another one answers.
+- When a read gets no data for a while, the manager is probed. If it does not answer or has no leader, the client
+  switches to another manager that answers.
 """
 
 from __future__ import annotations
@@ -41,8 +42,8 @@ _LEADER_POLL_S = 0.25
 
 
 class Failover:
-    """The transport of a context: it connects to one manager of the swarm, and switches to another when that one
-    fails.
+    """Opens the connections for a Docker context: it connects to one manager of the context's swarm, and switches
+    to another when that one fails.
 
     It starts with the manager that the previous command has used, and learns the swarm's managers with its first
     request. The constructor raises CliError for an invalid address or unusable TLS files.
@@ -68,8 +69,8 @@ class Failover:
 
     @property
     def own_node_id(self) -> str:
-        """The node id of the host with which the context was created, if another manager is in use; otherwise
-        empty.
+        """The node id of the host with which the Docker context was created, if the command has switched to
+        another manager; otherwise empty.
         """
         return self._known.own_node_id if self.url != self._endpoint.url else ""
 
@@ -79,11 +80,11 @@ class Failover:
         return len(self._candidates()) > 1
 
     def open(self, timeout_s: float, is_reading: Callable[[], bool] = lambda: False) -> FailoverConnection:
-        """Returns a connection that connects when its first request is sent. That request must only read, because
-        it may be sent to several managers.
+        """Returns a connection to a manager, which connects when its first request is sent. That request must only
+        read, because it may be sent to several managers.
 
-        While ``is_reading`` returns True, the connection fails if its manager is silent and another manager
-        answers.
+        ``is_reading`` says whether the connection's current request only reads. If so, waiting for the answer
+        fails once the manager has gone silent and the client has switched to another manager.
         """
         return FailoverConnection(self, timeout_s, is_reading)
 
@@ -135,8 +136,9 @@ class Failover:
             return self.url != url
 
     def learn(self, nodes: list[Node], node_id: str = "", swarm_id: str = "") -> None:
-        """Stores in the context the URLs of the managers ``nodes``, which the current manager has listed.
-        ``node_id`` and ``swarm_id`` are those of the current manager and its swarm, if it has reported them.
+        """Stores the URLs of the managers ``nodes``, which the current manager has listed, in the Docker context's
+        file. ``node_id`` and ``swarm_id`` are those of the current manager and its swarm, if it has reported them.
+        Nothing is stored while the swarm's id is unknown.
         """
         with self._lock:
             known = self._known
@@ -155,8 +157,9 @@ class Failover:
                 store_swarm(self._endpoint, known)
 
     def _has_leader(self) -> bool:
-        """Returns whether the current manager answers and knows a leader. Waits up to ``_SILENCE_S`` for an
-        election to end, and stores the managers that the answer lists.
+        """Returns whether the current manager answers and knows a leader, waiting up to ``_SILENCE_S`` for an
+        election to end. If so, and the manager lists itself, the managers that it lists are stored in the Docker
+        context.
         """
         until_s = time.monotonic() + _SILENCE_S
         try:
@@ -181,8 +184,8 @@ class Failover:
         return next((manager for manager in self._known.managers if manager.url == url), KnownManager(url))
 
     def _candidates(self) -> list[KnownManager]:
-        """Returns the managers to try, each URL once: the current manager, the known managers, and the context's
-        own host.
+        """Returns the managers to try, each URL once: the current manager, the managers stored in the Docker
+        context, and the host with which the context was created.
         """
         urls = (self.url, *(manager.url for manager in self._known.managers), self._endpoint.url)
         return [self._manager_at(url) for url in dict.fromkeys(urls)]
@@ -203,8 +206,11 @@ class Failover:
             probe.close()
 
     def _choose(self, request: bytes, timeout_s: float, prompts: Prompts) -> ManagerProbe | None:
-        """Tries the known managers, and makes the best one the current manager. Returns the connection to it on
-        which ``request`` was sent, or None if no such connection is open. Raises OSError if no host can be used.
+        """Tries the known managers, and makes the best one the current manager: a manager with a leader if there
+        is one. ``prompts`` says when ssh may ask for a password.
+
+        Returns the connection to that manager on which ``request`` was sent, or None if no such connection is
+        open. Raises OSError if no host can be used.
         """
         tried = {self._transport}
 
@@ -237,11 +243,12 @@ class Failover:
         return probe
 
     def _fall_back_to_own_host(self, attempts: list[Attempt]) -> Attempt:
-        """Returns the attempt on the context's own host, as the fallback when no attempt has found a manager of
-        the swarm. Raises OSError if that host cannot stand in, for example because it is unreachable too.
+        """Returns the connection attempt to the host with which the Docker context was created, as the fallback
+        when none of ``attempts`` has found a manager of the swarm. Raises OSError if that host cannot stand in,
+        for example because it is unreachable too.
 
-        If the own host is now in another swarm and none of the old managers is left, the context forgets its old
-        swarm.
+        If that host is now in another swarm and none of the old managers is left, the old swarm's id and managers
+        are erased from the context.
         """
         latest = {attempt.manager.url: attempt for attempt in attempts}
         own = latest[self._endpoint.url]
@@ -262,8 +269,9 @@ class Failover:
         raise NoManager(f"Cannot connect to any manager of context {self._endpoint.context}: {reasons}{remedy}")
 
     def _use(self, chosen: Attempt, first: Attempt) -> None:
-        """Makes the host of the attempt ``chosen`` the current manager, and stores what the attempt has learned.
-        If the manager changes, warns with the reason why the ``first`` attempt has failed.
+        """Makes the host of the connection attempt ``chosen`` the current manager, and stores in the Docker
+        context what the attempt has learned about the swarm's managers. If the manager changes, warns with the
+        reason why ``first``, the attempt on the previous manager, has failed.
         """
         if chosen.manager.url != self.url:
             old, new = _short_url(self.url), _short_url(chosen.manager.url)
@@ -294,7 +302,9 @@ def _reason(attempt: Attempt) -> str:
 
 
 class FailoverConnection(RawIOBase):
-    """A socket-like connection to a context's current manager. It connects only when its first request is sent."""
+    """A socket-like connection to the manager that is currently in use for a Docker context. It connects only when
+    its first request is sent.
+    """
 
     def __init__(self, failover: Failover, timeout_s: float, is_reading: Callable[[], bool]) -> None:
         self._failover, self._is_reading = failover, is_reading
@@ -330,8 +340,9 @@ class FailoverConnection(RawIOBase):
         return len(data)
 
     def _read_watching_manager(self, probe: ManagerProbe, size: int) -> bytes:
-        """Reads up to ``size`` bytes, and checks the manager whenever no data comes for a while. Raises
-        ConnectionFailed if the check has replaced the manager.
+        """Reads up to ``size`` bytes from the connection ``probe``. Whenever no data comes for a while, checks on
+        a second connection whether the manager still answers and has a leader. Raises ConnectionFailed if that
+        check has made the client switch to another manager, and TimeoutError after the connection's timeout.
 
         A timeout alone would not do: a host that is switched off does not close its connections, but a stream may
         also be silent for good reasons.

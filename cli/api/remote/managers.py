@@ -1,7 +1,9 @@
 """Derives the URLs at which a client can reach the managers of a swarm. Pure.
 
-- The context's own host and the manager that has answered keep the URLs that they have.
-- Over SSH, another manager is tried at the destination with which it was added, which is stored in a node label.
+- The host with which the Docker context was created, and the manager that has answered, keep the URLs that they
+  have.
+- Over SSH, another manager is tried at the SSH destination through which it was added to the swarm, which is
+  stored in a node label.
 - Its other URLs are modelled on the URL that works: by hostname, public address or advertised address.
 """
 
@@ -30,8 +32,8 @@ def managers_of(
     """Returns an entry for each URL at which one of the managers ``nodes`` may be reachable.
 
     ``reached`` is the manager that has listed the nodes, and ``resolved`` is its URL after ssh's configuration has
-    resolved any alias. ``own`` is the host with which the context was created, and ``known`` are the context's
-    entries so far.
+    resolved any alias. ``own`` is the host with which the Docker context was created, and ``known`` are the
+    entries that the context has stored so far.
     """
     model = next((node for node in nodes if node["ID"] == reached.node_id), None)
     kept = [own, reached]
@@ -49,8 +51,12 @@ def managers_of(
 
 
 def _urls(node: Node, model_url: str, resolved: Address, model: Node | None) -> Iterator[str]:
-    """Yields the URLs at which a manager may be reachable: the SSH destination with which it was added, and URLs
-    of the same kind as ``model_url``, at which the manager ``model`` is known to answer.
+    """Yields the URLs at which the manager ``node`` may be reachable: the SSH destination through which it was
+    added to the swarm, and URLs of the same kind as ``model_url`` (by hostname, public address or advertised
+    address).
+
+    ``model_url`` is known to work for the manager ``model``, and ``resolved`` is that URL with any ssh alias
+    resolved.
     """
     scheme, _, rest = model_url.partition("://")
     destination, slash, path = rest.partition("/")
@@ -82,7 +88,9 @@ def _hostname(node: Node) -> str:
 
 
 def _ssh_label(node: Node) -> str:
-    """Returns the SSH destination with which the node was added; empty if it has no such label."""
+    """Returns the SSH destination through which the node was added to the swarm, as a node label records it; empty
+    if the node has no such label.
+    """
     return str((node["Spec"].get("Labels") or {}).get(SSH_LABEL, ""))
 
 

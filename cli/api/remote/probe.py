@@ -58,8 +58,8 @@ class ManagerProbe:
         """Asks the host for the swarm's managers, and returns its answer.
 
         ``with_ids`` also asks for the ids of the node and the swarm, which takes longer because the host asks its
-        engine. The raw request ``then`` is sent along to save a round trip, and its answer is the next to be read
-        from ``answers``.
+        Docker Engine. The raw HTTP request ``then`` is sent along to save a round trip, and its response is the
+        next to be read from ``self.answers``, the connection's reader.
         """
         paths = (_MANAGERS, _INFO) if with_ids else (_MANAGERS,)
         self.stream.sendall(b"".join(request_head("GET", f"/v{API_VERSION}{path}", {}) for path in paths) + then)

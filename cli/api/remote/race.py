@@ -37,8 +37,9 @@ class AttemptOutcome(Enum):
 
 
 class Attempt:
-    """Checks in a thread whether a manager of the swarm answers at one address, and sends ``request`` along with
-    the check. With an empty ``swarm_id``, any swarm is accepted.
+    """Checks in a thread whether a manager of the swarm ``swarm_id`` answers at one address. The caller's first
+    HTTP request, ``request``, is sent along with the check to save a round trip. With an empty ``swarm_id``, any
+    swarm is accepted.
     """
 
     def __init__(self, manager: KnownManager, transport: Remote, swarm_id: str, request: bytes, timeout_s: float):
@@ -52,12 +53,13 @@ class Attempt:
         self._is_abandoned = False
 
     def start(self, on_end: Callable[["Attempt"], None]) -> None:
-        """Starts the attempt in a daemon thread, which calls ``on_end`` when the attempt has ended."""
+        """Starts checking the manager in a background thread, which calls ``on_end`` when the check has ended."""
         threading.Thread(target=self._run, args=(on_end,), name=self.manager.url, daemon=True).start()
 
     def take(self) -> ManagerProbe | None:
-        """Hands over the connection on which the request was sent. Returns None if no manager of the swarm has
-        answered on it, or if it was taken before.
+        """Hands over the connection that this attempt has opened to a manager, and on which it has sent the
+        caller's HTTP request. Returns None if no manager of the swarm has answered on it, or if it was taken
+        before.
 
         An attempt that is still running closes its connection when it ends.
         """
@@ -87,8 +89,11 @@ class Attempt:
         return AttemptOutcome.READY if self.report.has_leader else AttemptOutcome.LEADERLESS
 
     def _connect(self, *, with_ids: bool) -> bool:
-        """Connects, and returns whether the host's answer shows that it is in the expected swarm. If so, the
-        connection is kept for ``take``.
+        """Connects to the host, and returns whether its answer shows that it is in the expected swarm. If so, the
+        connection is kept for the caller to ``take``.
+
+        With ``with_ids``, the swarm's id is compared. Otherwise the host must list the expected node among its
+        managers.
         """
         probe = ManagerProbe(self.transport.open(self._timeout_s))
         try:
@@ -134,8 +139,9 @@ class Race:
         self._leaderless: Attempt | None = None
 
     def run(self, managers: Sequence[KnownManager], prompts: Prompts) -> Attempt | None:
-        """Tries the managers, and returns the first attempt that has found a manager with a leader. Failing that,
-        returns an attempt that has found a manager without a leader, or None.
+        """Tries to connect to the managers, and returns the first attempt that has found a manager with a leader.
+        Failing that, returns an attempt that has found a manager without a leader, or None. ``prompts`` says when
+        ssh may ask for a password.
         """
         first = self._start(managers[0], may_prompt=prompts is Prompts.FIRST)
         if ready := self._wait(_HEAD_START_S):
@@ -163,9 +169,9 @@ class Race:
         return attempt
 
     def _wait(self, timeout_s: float | None) -> Attempt | None:
-        """Waits for an attempt to find a manager with a leader, and returns that attempt. Returns None once all
-        attempts have ended, or after the timeout. Without a timeout, the wait is limited from the moment that a
-        first manager without a leader is found.
+        """Waits for a connection attempt to find a manager with a leader, and returns that attempt. Returns None
+        once all attempts have ended, or after the timeout. If ``timeout_s`` is None, a timeout of
+        ``_LEADERLESS_WAIT_S`` starts when the search finds its first manager without a leader.
         """
         until_s = None if timeout_s is None else time.monotonic() + timeout_s
         while self._pending:

@@ -65,8 +65,9 @@ def dial_command(path: str = "") -> str:
 class SshTransport:
     """Opens connections to a daemon as SSH sessions that share one login.
 
-    If the URL's host is an IP address, the jump host and the key are inherited from the URL ``like``, because
-    ssh's configuration may have them only for an alias. The constructor raises CliError for an invalid address.
+    If the host in ``url`` is an IP address, the jump host and the identity file are those that ssh would use for
+    the URL ``like``, because ssh's configuration may have them only for an alias. The constructor raises CliError
+    for an invalid address.
     """
 
     #: By default, sshd allows ten sessions on a connection.
@@ -98,8 +99,8 @@ class SshTransport:
 
     @staticmethod
     def _replace_handlers(old: Any, new: Any) -> None:
-        """Installs the handler ``new`` for each fatal signal whose handler is ``old``. Does nothing outside the
-        main thread.
+        """Installs the handler ``new`` for each of SIGTERM and SIGHUP whose handler is ``old``. Does nothing
+        outside the main thread.
         """
         if threading.current_thread() is threading.main_thread():
             for number in _FATAL_SIGNALS:
@@ -108,8 +109,8 @@ class SshTransport:
 
     @classmethod
     def _die(cls, number: int, _frame: object) -> None:
-        """Handles a fatal signal: ends the shared SSH connections of all open transports, and then lets the signal
-        kill the process. It takes no lock, as the interrupted code may hold that lock.
+        """Handles SIGTERM or SIGHUP: ends the shared SSH connections that open transports have created, and then
+        lets the signal kill the process. It takes no lock, as the interrupted code may hold that lock.
         """
         for transport in tuple(cls._open):
             transport._end_connection()
@@ -141,8 +142,11 @@ class SshTransport:
         return session
 
     def _choose_options(self) -> list[str]:
-        """Returns the ssh options for all sessions. They add timeouts and a shared connection, unless the user's
-        configuration has its own. Also sets ``resolved``, and creates the directory for the control socket.
+        """Returns the ssh options for all sessions. They add timeouts and a shared connection (``ControlMaster``),
+        unless the user's configuration has its own.
+
+        Also sets ``self.resolved`` to the address with any ssh alias replaced by the real user, host and port, and
+        creates the directory for the shared connection's control socket if one is added.
         """
         config = effective_config(self._address, *_OPTIONS)
         self.resolved = without_alias(self._address, config)
@@ -263,8 +267,8 @@ class _SshSession(RawIOBase):
         self._output.settimeout(timeout_s)
 
     def close(self) -> None:
-        """Closes the session's sockets and its file of errors. ssh then exits by itself, unless the remote side
-        hangs.
+        """Closes the session's sockets and the temporary file with ssh's stderr. ssh then exits by itself, unless
+        the remote side hangs.
         """
         for stream in (self._input, self._output, self._errors):
             stream.close()

@@ -193,7 +193,7 @@ class _TlsStream(RawIOBase):
 
 
 def _reason(exc: OSError) -> str:
-    """Returns the message that tells the user why TLS has failed, and what to do."""
+    """Returns the message that tells the user why TLS has failed and, for most causes, what to do."""
     if isinstance(exc, ssl.SSLCertVerificationError):
         return (
             f"its certificate is not valid: {exc.verify_message.rstrip('.')}. "

@@ -1,4 +1,6 @@
-"""``pyswarm backup``, ``pyswarm volume backup`` and ``pyswarm volume restore``."""
+"""The commands ``backup ls``, ``verify``, ``download`` and ``rm``, and ``volume backup`` and ``volume
+restore``.
+"""
 
 import os
 import re
@@ -109,8 +111,10 @@ def restore(client: Client, source: str, name: str, node: str, replace: bool, de
 def _restore_archive(
     client: Client, source: str, path: str, settings: dict[str, Any], query: dict[str, str], *, replace: bool
 ) -> Any:
-    """Starts a restore at the API's ``path``, uploads the tar archive ``source`` to it, and returns the finished
-    operation. A new volume gets the size and file system in the archive's header, unless ``settings`` has others.
+    """Restores a volume from the tar archive ``source``: starts the restore at the API's ``path``, uploads the
+    archive, and waits for the end. Returns the API's object for the finished restore.
+
+    A new volume gets the size and file system in the archive's header, unless ``settings`` has others.
     """
     with transfer.archive_reader(source) as read:
         if not (start := read(HEADER_BYTES)):
@@ -122,7 +126,9 @@ def _restore_archive(
 
 
 def _print_kept_data(kept: str, volume: str, *, is_host_path: bool) -> None:
-    """Tells the user that the replaced data of ``volume`` is kept as ``kept``, and how to restore or remove it."""
+    """Tells the user that the data of ``volume`` which a restore has replaced is kept under the name ``kept``, and
+    how to bring it back or remove it.
+    """
     way_back = command_line("pyswarm volume restore --replace", kept, volume)
     removal = "delete it on that host" if is_host_path else command_line("pyswarm volume rm", kept)
     notice = (
@@ -134,8 +140,10 @@ def _print_kept_data(kept: str, volume: str, *, is_host_path: bool) -> None:
 
 
 def _confirm_if_in_set(client: Client, node: str, name: str, *, force: bool) -> None:
-    """Warns if a volume that is to be replaced is backed up in a set with other volumes, which stay unchanged. On
-    a terminal and without ``force``, then asks for confirmation and raises CliError unless the user agrees.
+    """Warns if the volume ``name``, whose data a restore is to replace, belongs to a backup set: volumes that are
+    backed up at the same moment. The restore leaves the set's other volumes unchanged.
+
+    On a terminal and without ``force``, then asks for confirmation and raises CliError unless the user agrees.
     """
     found = [volume["Pyswarm"] for volume in client.get("/pyswarm/volumes", name=name)["Volumes"]]
     # For a volume whose node is gone, the user names the node that is to get it.
@@ -249,7 +257,9 @@ def rm(client: Client, refs: tuple[str, ...]) -> None:
 
 
 def _finish(client: Client, operation: Any, *, detach: bool) -> None:
-    """Waits for an operation and prints its result. With ``detach``, prints only the operation's ID."""
+    """Waits for an operation (long work on a volume, such as a backup) and prints its result, such as the backup's
+    ID. With ``detach``, prints only the operation's ID. Raises CliError if the operation fails or is cancelled.
+    """
     if (finished := follow(client, operation, detach=detach)) is not None:
         emit(finished["Result"])
 

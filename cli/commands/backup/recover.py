@@ -1,4 +1,4 @@
-"""``pyswarm backup recover``."""
+"""The command ``pyswarm backup recover``, which removes lost nodes and restores their volumes from backups."""
 
 from datetime import UTC, datetime
 from typing import Any
@@ -54,7 +54,9 @@ def recover(client: Client, lost: tuple[str, ...], node: str, consistent: bool, 
 
 
 def _show(plan: dict[str, Any]) -> None:
-    """Prints a recovery plan: the nodes that will be removed, and the backup and the new host of each volume."""
+    """Prints the plan of ``backup recover``: the lost nodes that will be removed, and for each volume the age of
+    the backup to restore and the new host.
+    """
     if removed := [f"{node['Hostname']} ({node['ID'][:12]})" for node in plan["Nodes"] if not node["Removed"]]:
         emit(f"These nodes are down, and will be removed from the swarm: {', '.join(removed)}")
     if not plan["Volumes"]:

@@ -36,8 +36,8 @@ class _Unwrapper:
             self._left_bytes -= min(len(data), self._left_bytes)
 
     def decide(self) -> None:
-        """Reads the first entry from the buffered start of the archive, decides whether to unwrap it, and writes
-        the buffer out. Later calls do nothing.
+        """Reads the first entry from the buffered start of the tar archive, decides whether to pass on only that
+        entry's content or the whole archive, and writes the buffer out accordingly. Later calls do nothing.
         """
         start, self._start = self._start, None
         if start is None:

@@ -1,4 +1,6 @@
-"""``pyswarm backup store`` and ``pyswarm backup key``."""
+"""The commands ``pyswarm backup store``, which manages the S3 buckets that hold backups, and ``pyswarm backup
+key``, which prints the key that decrypts the backups.
+"""
 
 from datetime import UTC, datetime
 from typing import Any
@@ -67,7 +69,7 @@ def key(client: Client, quiet: bool) -> None:
 
 
 def print_key(text: str) -> None:
-    """Prints the recovery key, with advice on where to keep it."""
+    """Prints the recovery key, which decrypts all backups of the swarm, with advice on where to keep it."""
     emit(f"The recovery key opens every backup of this swarm, and all of its secrets:\n\n    {text}\n")
     emit("Keep it outside the swarm, such as in a password manager. Once the swarm is lost,")
     emit("no backup can be restored without it.")

@@ -1,1 +1,1 @@
-"""``pyswarm compose``: Compose projects on the swarm, one file for each command."""
+"""The commands of ``pyswarm compose``, which run Compose projects on the swarm."""

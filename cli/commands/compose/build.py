@@ -1,4 +1,4 @@
-"""``pyswarm compose build``."""
+"""The command ``pyswarm compose build``, which builds the images of a project's services on a manager."""
 
 import click
 

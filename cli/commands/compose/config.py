@@ -1,6 +1,8 @@
-"""``pyswarm compose config``: prints a project as it is understood.
+"""The command ``pyswarm compose config``, which validates a project's Compose files and prints them merged and
+resolved.
 
-It needs no daemon, unless a directory is too large to send: a project that has moved in may have that on a host.
+It needs no daemon, unless a mounted directory is too large to be copied to the swarm. The daemon is then asked
+whether the project was taken over from Docker Compose and mounts that directory from a host instead.
 """
 
 import os
@@ -76,10 +78,11 @@ def config(names: tuple[str, ...], form: str, output: str | None, quiet: bool, *
 
 
 def _notices(project: Project) -> list[str]:
-    """Translates the project, and returns its notices. Raises CliError for what ``up`` would refuse.
+    """Translates the Compose project to a stack, and returns the notices about where the swarm treats it
+    differently from Docker Compose. Raises CliError if the project cannot be translated, as ``up`` would.
 
-    If a directory is too large to send, the swarm is asked whether the project has moved in and keeps that
-    directory on a host.
+    If a mounted directory is too large to be copied to the swarm, the daemon is asked whether the project was
+    taken over from Docker Compose and mounts that directory from a host instead.
     """
     try:
         return translate(project).notices
@@ -94,7 +97,9 @@ def _notices(project: Project) -> list[str]:
 
 
 def _is_about_size(error: BaseException | None) -> bool:
-    """Returns whether the error, or one of its causes, is a ``TooLargeToSend``."""
+    """Returns whether the error, or one of its causes, is a ``TooLargeToSend``: mounted files of the project are
+    too large to be copied to the swarm.
+    """
     while error is not None and not isinstance(error, TooLargeToSend):
         error = error.__cause__
     return error is not None

@@ -1,4 +1,6 @@
-"""``pyswarm compose backup`` and ``restore``."""
+"""The commands ``pyswarm compose backup`` and ``restore``, which back up and restore all data of a project
+together.
+"""
 
 import click
 

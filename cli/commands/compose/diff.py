@@ -1,4 +1,4 @@
-"""``pyswarm compose diff``."""
+"""The command ``pyswarm compose diff``, which shows what ``compose up`` would change."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
@@ -49,8 +49,8 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
 
 
 def _lines(plan: "ProjectPlan") -> Iterator[str]:
-    """Yields the lines that show the plan: ``+`` for what is created, ``~`` for what changes, and ``-`` for what
-    is removed.
+    """Yields the lines that show what ``compose up`` would do: ``+`` for what is created, ``~`` for what changes,
+    and ``-`` for what is removed.
     """
     from pyswarm.cli.deploy.planning.spec_diff import difference_line
 

@@ -1,4 +1,4 @@
-"""``pyswarm compose down``."""
+"""The command ``pyswarm compose down``, which removes a project, or some of its services, from the swarm."""
 
 from __future__ import annotations
 
@@ -82,8 +82,8 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
 
 
 def _project_if_readable() -> Project | None:
-    """Returns the project of the files, or None if they are missing or invalid. Such a project can be removed
-    too.
+    """Returns the project loaded from its Compose files. Returns None if the files are missing or invalid, or if
+    the user has given only the project's name, as ``compose down`` works without the files too.
     """
     try:
         return project_if_any()
@@ -104,11 +104,13 @@ def _leave_images(client: Client, name: str, services: list[Service]) -> None:
 
 
 def _undo_move(client: Client, name: str, move: MoveInRecord, timeout_s: int | None, *, volumes: bool) -> bool:
-    """Undoes an interrupted move from Docker Compose: removes the project from the swarm, and starts the old
-    containers again.
+    """Undoes an interrupted ``compose up --move-in``, which takes a project over from Docker Compose: removes the
+    project from the swarm, starts Docker Compose's old containers again, and returns True.
 
     Those containers lack their networks and restart policies, so nothing else would make them run again. Returns
-    False, and changes nothing, if none of them is left or their data is outdated.
+    False, and changes nothing, if their host has left the swarm, if none of them is left, or if the services now
+    keep their data on another host. Raises CliError if the user is no admin, or if ``volumes`` asks to delete the
+    volumes that the containers need.
     """
     from pyswarm.cli.deploy.move_in.hosts import foreign_hosts
     from pyswarm.cli.deploy.move_in.old_project.way_back import go_back, has_left
@@ -132,6 +134,8 @@ def _undo_move(client: Client, name: str, move: MoveInRecord, timeout_s: int | N
 
 
 def remove_project(client: Client, name: str, timeout_s: int | None = None) -> None:
-    """Stops a project's services in order, and removes all of the project but its volumes."""
+    """Stops a project's services in the reverse order of their dependencies, and removes its services, networks,
+    secrets and configs. Its volumes stay, and so does what others still use.
+    """
     stop_before_removal(client, name, None, timeout_s)
     fail_with(remove_stack(client, name, wait=True, keep_used=True))

@@ -1,4 +1,4 @@
-"""``pyswarm compose exec``."""
+"""The command ``pyswarm compose exec``, which runs a command in a container of a project's service."""
 
 import click
 

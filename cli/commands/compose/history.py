@@ -1,4 +1,6 @@
-"""``pyswarm compose history`` and ``rollback``."""
+"""The commands ``pyswarm compose history`` and ``rollback``, which list a project's past deployments and return to
+one of them.
+"""
 
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
@@ -114,7 +116,9 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
 def _show(
     client: Client, project: str, number: int, *, with_data: bool, waits: bool
 ) -> "tuple[RollbackPlan, RestorePlan | None]":
-    """Prints and returns the plan of the rollback and, if data is to be restored, the plan of that restore.
+    """Prints and returns the plan for rolling a project back to its deployment ``number`` (0 for the last healthy
+    one before the present). The second result is the plan for restoring that deployment's data, or None if no data
+    is to be restored.
 
     With ``waits``, a restore that is already running is followed to its end first. Raises CliError if
     ``with_data`` is set and the deployment has no backup.

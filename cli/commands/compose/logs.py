@@ -1,4 +1,4 @@
-"""``pyswarm compose logs``."""
+"""The command ``pyswarm compose logs``, which shows the output of a project's services from all nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``pyswarm compose ls``."""
+"""The command ``pyswarm compose ls``, which lists the swarm's Compose projects."""
 
 import json
 import re

@@ -1,4 +1,7 @@
-"""``pyswarm compose up`` with ``--move-in`` or ``--keep-live``: the steps around the deployment, in order."""
+"""The steps that ``pyswarm compose up`` takes before and after the deployment for two options: ``--move-in``,
+which takes a running project over from Docker Compose with its data, and ``--keep-live``, which mounts a path of
+such a project from its old server instead of from a copy.
+"""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -37,7 +40,9 @@ _INCOMPATIBLE = {"services": "SERVICE", "no_recreate": "--no-recreate", "take_ov
 
 
 class MoveRequest(NamedTuple):
-    """What the command line of ``compose up --move-in`` or ``--keep-live`` asks for."""
+    """The command line of ``compose up`` with ``--move-in`` (take the project over from Docker Compose) or
+    ``--keep-live`` (mount a path from the project's old server instead of from a copy).
+    """
 
     #: The values of ``plan_options``.
     options: dict[str, Any]
@@ -51,10 +56,12 @@ class MoveRequest(NamedTuple):
 
 @contextmanager
 def moving_in(client: Client, request: MoveRequest) -> Iterator[Selection]:
-    """Moves a project in from Docker Compose around a deployment. Yields the selection that the ``with`` block
-    deploys and waits for.
+    """Takes a project over from Docker Compose, for ``compose up --move-in``. Yields the project, its translation
+    to a stack and the deployment's options, which the ``with`` block deploys and waits for. Afterwards, Docker
+    Compose's old containers are removed.
 
-    If the block fails with a CliError, the old containers are started again.
+    If the block fails with a CliError after the old containers were stopped, they are started again, unless the
+    daemon has become unreachable.
     """
     for key, name in _INCOMPATIBLE.items():
         if request.options[key]:
@@ -75,8 +82,12 @@ def moving_in(client: Client, request: MoveRequest) -> Iterator[Selection]:
 
 @contextmanager
 def keeping_live(client: Client, request: MoveRequest) -> Iterator[Selection]:
-    """Wraps a deployment with ``--keep-live`` but without ``--move-in``, and yields the selection that the
-    ``with`` block deploys. Raises CliError unless the user is an admin and the project has moved in.
+    """Wraps a deployment with ``--keep-live`` but without ``--move-in``. That option makes services mount a path
+    from the server on which Docker Compose ran the project, instead of from a copy.
+
+    Yields the project, its translation to a stack and the deployment's options, which the ``with`` block deploys.
+    Raises CliError unless the user is an admin and the project was taken over from Docker Compose with
+    ``--move-in``.
     """
     if swarm_if_admin(client) is None:
         raise CliError("--keep-live needs the role admin, as it gives services a path of a host")
@@ -94,10 +105,11 @@ def keeping_live(client: Client, request: MoveRequest) -> Iterator[Selection]:
 def _after_move(
     client: Client, project: Project, record: MoveInRecord, request: MoveRequest
 ) -> Iterator[Selection]:
-    """Yields the selection for an ordinary deployment of a project that has moved in.
+    """Yields what to deploy (the project, its translation to a stack and the options) for a project whose takeover
+    from Docker Compose is finished. ``record`` is what the swarm has stored about that takeover.
 
-    The paths that ``--keep-live`` newly names are first recorded as paths of the server, in place of their copies,
-    and the project is then backed up after the deployment.
+    If ``--keep-live`` names new paths, they are first stored in the record, so that services mount them from the
+    project's old server instead of from copies. The project is then backed up after the deployment.
     """
     record, new_paths = with_live_paths(client, record, live_spellings(project, request.live_paths))
     project, translation, choices = selection_of(with_record(project, record), request.options)
@@ -122,8 +134,8 @@ def _confirm(client: Client, request: MoveRequest) -> None:
 
 
 class _Mover:
-    """Carries out the move of one project from Docker Compose: stops the old containers for the deployment, and
-    then removes them, or starts them again if the move fails.
+    """Takes one project over from Docker Compose (``compose up --move-in``): stops Docker Compose's containers for
+    the deployment, and then removes them, or starts them again if the takeover fails.
     """
 
     def __init__(self, client: Client, project: Project, request: MoveRequest, *, is_unfinished: bool) -> None:
@@ -134,7 +146,13 @@ class _Mover:
 
     @contextmanager
     def moving(self) -> Iterator[Selection]:
-        """Plans the move, yields the deployment, and then finishes the move or goes back."""
+        """Plans the takeover of the project from Docker Compose, and yields what the ``with`` block is to deploy.
+        Afterwards backs the project up and removes Docker Compose's old containers, or starts them again if the
+        deployment has failed.
+
+        If the project was taken over before, only removes what is left of those containers, and yields an ordinary
+        deployment.
+        """
         client, project = self._client, self._project
         found = find_project(client, project, live_spellings(project, self._request.live_paths))
         if isinstance(found, MoveInRecord):
@@ -156,8 +174,9 @@ class _Mover:
         emit(escaped(f"{self._name} has moved in. 'docker compose up' would now start it twice on the same data."))
 
     def _announce_plan(self, found: FoundProject) -> tuple[MovePlan, SharedBridges, Selection]:
-        """Plans the move and prints the plan. Returns the plan, the bridges that the project shares with other
-        containers, and the selection to deploy. Raises CliError for all that can be refused beforehand.
+        """Plans the takeover of the project from Docker Compose, and prints the plan. Returns the plan, the bridge
+        networks that the project shares with other containers, and what to deploy. Raises CliError if the planning
+        finds a reason to refuse the takeover.
         """
         client, options = self._client, self._request.options
         project, translation, choices = selection_of(with_record(self._project, found.move), options)
@@ -184,7 +203,10 @@ class _Mover:
         return plan, bridges, Selection(plan.project, plan.translation, choices)
 
     def _vacate(self, plan: MovePlan, bridges: SharedBridges) -> None:
-        """Stops the old containers and removes their networks, right before the deployment's first change."""
+        """Makes room for the project's services, right before the deployment's first change: stores that the
+        takeover from Docker Compose has begun, stops Docker Compose's containers, and removes their networks.
+        Bridge networks that other containers share are replaced by overlay networks.
+        """
         server = plan.found.server
         save_move(self._client, self._name, plan.found.move)
         self.is_unfinished = True
@@ -196,7 +218,10 @@ class _Mover:
         bridges.convert()
 
     def _go_back(self, plan: MovePlan, failure: CliError) -> NoReturn:
-        """Removes the services and starts the old containers again. Raises CliError with the outcome."""
+        """Undoes the takeover from Docker Compose after ``failure``: removes the project from the swarm, and
+        starts Docker Compose's containers again, unless another command has finished the takeover meanwhile.
+        Always raises CliError, whose text says how that went.
+        """
         client, found = self._client, plan.found
         if not isinstance(failure, ReportedError):
             note(f"{failure.prefix}{failure}")
@@ -217,8 +242,10 @@ class _Mover:
         raise CliError(outcome)
 
     def _finish(self, move: MoveInRecord) -> MoveInRecord:
-        """Stores and returns the finished record, and removes the old containers. The record comes first, because
-        there is no way back once some of the containers are gone."""
+        """Marks the stored record of the takeover from Docker Compose as finished, and returns it. Then removes
+        Docker Compose's old containers, if their node is ready. The record comes first, because the takeover
+        cannot be undone once some of the containers are gone.
+        """
         finished = replace(move, is_finished=True)
         save_move(self._client, self._name, finished)
         self.is_unfinished = False

@@ -37,11 +37,12 @@ index_option = click.option(
 def new_tasks(
     client: Client, key: str, index: int | None, *, every: bool = False
 ) -> tuple[ProjectSnapshot, list[Task]]:
-    """Waits until the service ``key`` has an up-to-date task whose container runs, healthy or not. Returns a
-    snapshot of the project and those tasks.
+    """Waits until the service that the Compose files call ``key`` has a task with its present spec whose container
+    runs, healthy or not. Returns the project's services and tasks at that moment, and all such tasks of the
+    service.
 
-    With ``index``, only that replica counts. With ``every``, it waits for the tasks of all slots. Raises
-    NotRunning if no such task is to come, or CliError if the new tasks fail.
+    With ``index``, only that replica counts. With ``every``, it waits for all replicas. Raises NotRunning if no
+    such task is to come, or CliError if the new tasks fail.
     """
     project = project_name()
     name, before = service_name(project, key), take_snapshot(client, project)
@@ -84,8 +85,8 @@ def of_replica(service: Service, snapshot: ProjectSnapshot, tasks: list[Task], i
 
 
 def _running(service: Service, snapshot: ProjectSnapshot, index: int | None) -> list[Task]:
-    """Returns the service's wanted, up-to-date tasks whose containers run, or only that of the replica
-    ``index``.
+    """Returns the tasks with the service's present spec whose containers run and that were not told to stop. With
+    ``index``, only those of that replica are returned.
     """
     current = {task["ID"] for task in snapshot.current_tasks(service) if is_live(task)}
     tasks = [task for task in snapshot.running(service) if task["ID"] in current]
@@ -93,8 +94,10 @@ def _running(service: Service, snapshot: ProjectSnapshot, index: int | None) -> 
 
 
 def _may_come(service: Service, snapshot: ProjectSnapshot, index: int | None) -> bool:
-    """Returns whether a slot of the service is still to get an up-to-date task that runs. It is False once the
-    replica ``index`` has such a task, or has ended for good.
+    """Returns whether some replica of the service is still to get a running task with the service's present spec.
+
+    It is False for a stopped service, and for a job with a cron schedule between its runs. With ``index``, it is
+    also False once that replica has such a task, or has ended for good.
     """
     wanted, job = wanted_count(service, snapshot), is_job(mode_of(service["Spec"]))
     newest = {slot_of(task): task for task in snapshot.current_tasks(service)}
@@ -107,17 +110,18 @@ def _may_come(service: Service, snapshot: ProjectSnapshot, index: int | None) ->
 
 def _was_rolled_back(service: Service) -> bool:
     """Returns whether the swarm has rolled the service's last update back by itself. A rollback that a user asked
-    for keeps a previous spec, and does not count.
+    for does not count; it is recognized by the ``PreviousSpec`` that it leaves in the service.
     """
     state = service.get("UpdateStatus", {}).get("State", "")
     return state.startswith("rollback") and "PreviousSpec" not in service
 
 
 def _require_version_of_files(client: Client, key: str, service: Service) -> None:
-    """Raises CliError if a service that was rolled back differs from the project's files. Without files it only
-    warns.
+    """Raises CliError if a service whose last update was rolled back differs from what the project's Compose files
+    describe. Without Compose files it only warns.
 
-    After a rollback the old tasks have the present spec again, so only the files tell whether the user means them.
+    After a rollback the old tasks match the service's spec again, so only the files tell whether they are the
+    tasks that the user wants.
     """
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.deploy.move_in.record import moved_project

@@ -15,8 +15,8 @@ from pyswarm.common.text import escaped
 
 
 def current_project(services: Sequence[str] = ()) -> Project:
-    """Loads and returns the project, and prints its warnings. With ``services``, the project has only these
-    services and their dependencies.
+    """Loads and returns the Compose project that the options of ``pyswarm compose`` choose, and prints its
+    warnings. With ``services``, the project has only these services and their dependencies.
     """
     from pyswarm.cli.composefile.project.load import load_project
 
@@ -36,10 +36,11 @@ def project_name() -> str:
 
 
 def project_if_any(services: Sequence[str] = ()) -> Project | None:
-    """Loads the project as ``current_project`` does, or returns None if the user has given only a name, with which
-    Docker Compose too works without files.
+    """Loads and returns the Compose project, reduced to ``services`` and their dependencies if any are given.
+    Returns None if the user has given only a project's name, with which Docker Compose too works without files.
 
-    The name is that of ``-p`` without ``-f``, or that of ``COMPOSE_PROJECT_NAME`` if no project can be loaded.
+    That is the case with ``-p`` and no ``-f``, and with ``COMPOSE_PROJECT_NAME`` and no ``-f`` if no project can
+    be loaded.
     """
     options = _options()
     if options.name and not options.files:

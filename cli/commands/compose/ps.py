@@ -1,4 +1,4 @@
-"""``pyswarm compose ps``."""
+"""The command ``pyswarm compose ps``, which lists a project's tasks as Docker Compose lists containers."""
 
 from __future__ import annotations
 
@@ -121,7 +121,9 @@ def _row(project: str, service: Service, task: Task, snapshot: ProjectSnapshot, 
 
 
 def _idle_row(project: str, service: Service, no_trunc: bool) -> Row:
-    """Returns the row for a scheduled job that is not running, which shows the time of its next run."""
+    """Returns the row of ``compose ps`` for a service that runs on a cron schedule and is between two runs. The
+    row shows the time of the next run.
+    """
     name, image = service["Spec"]["Name"], service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
     return {
         **dict.fromkeys(_COLUMNS, ""),

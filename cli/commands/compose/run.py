@@ -1,4 +1,6 @@
-"""``pyswarm compose run``."""
+"""The command ``pyswarm compose run``, which runs a one-off command in a temporary service that is modelled on one
+of the project's services.
+"""
 
 import secrets
 import signal
@@ -80,7 +82,9 @@ def run(client: Client, service: str, words: tuple[str, ...], **options: Any) ->
 
 
 def _overrides(project: Project, words: tuple[str, ...], options: dict[str, Any]) -> dict[str, Any]:
-    """Returns the keys of the service, with their values, that the command line sets for the job."""
+    """Returns the Compose settings, such as ``command``, ``user`` and ``environment``, that the command line of
+    ``compose run`` overrides in the service.
+    """
     from pyswarm.cli.composefile.syntax.words import split_as_compose
 
     given = {"command": list(words), "user": options["user"], "working_dir": options["workdir"]}
@@ -107,8 +111,8 @@ def _may_attach(client: Client, with_input: bool) -> bool:
 def _create(
     client: Client, project: Project, job: "OneOffJob", options: dict[str, Any], *, is_attached: bool
 ) -> None:
-    """Creates the one-off job and the parts of the project that it needs, and waits until its dependencies are up.
-    Existing services stay as they are.
+    """Creates the temporary service (``job``) that runs the command of ``compose run``, and the parts of the
+    project that it needs. Then waits until its dependencies are up. Existing services stay as they are.
     """
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.deploy.applying.generated_secrets import generate_secrets
@@ -138,8 +142,9 @@ def _create(
 
 @contextmanager
 def _removed_afterwards(client: Client, name: str) -> Iterator[None]:
-    """Removes the job ``name`` and its copies of secrets and configs when the ``with`` block ends, also after an
-    error or a signal. That stops a command that still runs.
+    """Removes ``name``, the temporary service of ``compose run``, and the copies of secrets and configs that were
+    made for it, when the ``with`` block ends, also after an error or a signal. That stops a command that still
+    runs.
     """
     from pyswarm.cli.deploy.one_off.copies import remove_copies
 

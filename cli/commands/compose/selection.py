@@ -49,8 +49,8 @@ plan_options = together(
 
 
 class Selection(NamedTuple):
-    """What ``up`` or ``diff`` acts on: the project with the selected services and their dependencies, its
-    translation to a stack, and the options that affect the plan.
+    """What ``compose up`` or ``diff`` acts on: the project with the selected services and their dependencies, its
+    translation to a stack, and the options that affect what is deployed, such as ``--force-recreate``.
     """
 
     project: "Project"
@@ -59,8 +59,9 @@ class Selection(NamedTuple):
 
 
 def selected(client: Client, options: dict[str, Any]) -> Selection:
-    """Loads and translates the project as the values of ``plan_options`` say, prints its notices, and returns the
-    selection.
+    """Loads the Compose project as the command-line ``options`` of ``up`` or ``diff`` say, and translates it to a
+    stack. Prints the notices about differences from Docker Compose, and returns the project, the translation and
+    the deployment's options.
     """
     from pyswarm.cli.deploy.move_in.record import moved_project
 
@@ -70,7 +71,9 @@ def selected(client: Client, options: dict[str, Any]) -> Selection:
 
 
 def _print_ipv6_notice(client: "Client", translation: "Translation") -> None:
-    """Tells the user if the files publish ports on ``[::]``, and the swarm does not."""
+    """Tells the user if the Compose files publish ports on ``[::]``, but the swarm's published ports do not answer
+    over IPv6.
+    """
     if not translation.ipv6_services:
         return
     cluster = client.get("/info")["Swarm"].get("Cluster")
@@ -101,8 +104,11 @@ def checked_project(options: dict[str, Any]) -> "Project":
 
 
 def selection_of(project: "Project", options: dict[str, Any]) -> Selection:
-    """Returns the project with its translation to a stack, and with the choices that the options make. If the
-    project has moved in, its mounts must already say where its data is.
+    """Returns the project, its translation to a stack, and the deployment's settings that the command-line
+    ``options`` give.
+
+    For a project that was taken over from Docker Compose, the caller must already have pointed the mounts at the
+    data that it kept, as ``moved_project`` does.
     """
     # Imported here, so that `--help` does not need PyYAML.
     from pyswarm.cli.composefile.cluster.translate import translate
@@ -131,8 +137,8 @@ def selection_of(project: "Project", options: dict[str, Any]) -> Selection:
 
 
 def _scale(project: "Project", numbers: Sequence[tuple[str, int]]) -> None:
-    """Sets the numbers of replicas that ``--scale`` gives in the project's model. Raises CliError for an unknown
-    service.
+    """Sets the numbers of replicas that ``--scale`` gives in the loaded project, in place. Raises CliError for an
+    unknown service.
     """
     services = project.model["services"]
     for service, number in numbers:

@@ -24,10 +24,12 @@ timeout_option = click.option(
 
 
 class SelectedServices(NamedTuple):
-    """The deployed services that a command acts on, with a snapshot of their project.
+    """The deployed services that a ``compose`` command acts on. ``snapshot`` has all services and tasks of their
+    project at one moment.
 
-    ``names`` are the services' names in the swarm. ``missing`` are the keys of the selected services that are not
-    deployed. ``files`` is the loaded project, or None if only a project's name was given.
+    ``names`` are the services' names in the swarm, such as ``shop_web``. ``missing`` are the selected services
+    that are not deployed, by their names in the Compose files. ``files`` is the loaded project, or None if only a
+    project's name was given.
     """
 
     project: str
@@ -38,7 +40,7 @@ class SelectedServices(NamedTuple):
 
     @property
     def services(self) -> list[Service]:
-        """The selected services, as the snapshot has them."""
+        """The API's objects of the selected services, as they were when the selection was made."""
         return [self.snapshot.services[name] for name in self.names]
 
     def key_of(self, service: Service) -> str:
@@ -52,10 +54,12 @@ class SelectedServices(NamedTuple):
 def targets(
     client: Client, keys: Sequence[str], *, orphans: bool = False, one_offs: bool = False
 ) -> SelectedServices:
-    """Returns the deployed services with these ``keys``, or without keys the services of the active profiles.
+    """Returns the deployed services that the Compose files call ``keys``. Without keys, returns the services of
+    the active profiles, or all of the project's services if ``orphans`` is set or the project is used without its
+    files.
 
-    Without keys, ``orphans`` adds all other services of the project. ``one_offs`` adds the jobs that ``compose
-    run`` has made of the selected services. Raises CliError if ``compose up`` did not make the stack.
+    The temporary services that ``compose run`` has made of the selected services are included only with
+    ``one_offs``. Raises CliError if ``compose up`` did not make the stack.
     """
     # Imported here, so that `--help` does not need the translation.
     from pyswarm.cli.deploy.current.ownership import is_foreign

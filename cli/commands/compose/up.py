@@ -1,4 +1,6 @@
-"""``pyswarm compose up``."""
+"""The command ``pyswarm compose up``, which creates or updates a project's services and waits until they are
+healthy.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -137,7 +139,9 @@ def up(
 
 
 def _data_answer(*, keep_data: bool, start_empty: bool) -> Literal["keep", "empty", ""]:
-    """Returns the user's choice for data that a new image or name would leave behind; empty if there is none."""
+    """Returns what the user has chosen for data that a service would lose when its name or its image's ``VOLUME``
+    changes: ``"keep"`` to take it along, ``"empty"`` to start without it, or ``""`` if neither option is given.
+    """
     if keep_data:
         return "keep"
     return "empty" if start_empty else ""
@@ -153,10 +157,12 @@ def _locked_selection(
     move_in: bool,
     asks: bool,
 ) -> Iterator[tuple[Selection, "HeldProjectLock"]]:
-    """Takes the project's lock, and yields what is to be deployed together with the lock.
+    """Takes the lock that keeps other commands from changing the project, and yields what is to be deployed
+    together with the lock.
 
-    With ``move_in`` or ``live_paths``, the steps of the move surround the ``with`` block. A move holds the lock
-    from its first look at the hosts until it has finished or was undone.
+    With ``move_in``, the takeover from Docker Compose surrounds the ``with`` block, and with only ``live_paths``
+    the steps of ``--keep-live`` do. The lock is then held from before the hosts are examined until those steps
+    have finished or were undone. ``asks`` says whether the user must confirm them.
     """
     from pyswarm.cli.deploy.history.lock import project_lock
 

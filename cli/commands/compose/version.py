@@ -1,4 +1,4 @@
-"""``pyswarm compose version``."""
+"""The command ``pyswarm compose version``, which prints this client's version."""
 
 import click
 

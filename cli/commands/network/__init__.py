@@ -1,1 +1,1 @@
-"""``pyswarm network``."""
+"""The commands of ``pyswarm network``, which manage, check and capture networks."""

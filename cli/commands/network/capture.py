@@ -1,9 +1,10 @@
 """``pyswarm network capture``: shows the frames of one network between this host and others, with names in place
 of addresses.
 
-A socket on the data path's device has a BPF filter, which passes only frames with the network's VNI, and a routed
-network's own packets. An encrypted network is read on its tunnel device instead. scapy decodes the frames. It is
-imported only when it is needed, as it is an optional dependency and takes half a second to load.
+A raw socket on the device that carries the traffic between hosts has a BPF filter. It passes only VXLAN frames
+with the network's VNI and, if the network is routed without encapsulation, the packets within its subnet. An
+encrypted network is read on its tunnel device instead. scapy decodes the frames. It is imported only when it is
+needed, as it is an optional dependency and takes half a second to load.
 """
 
 import contextlib
@@ -165,7 +166,9 @@ def _has_ethernet_headers(sock: socket.socket) -> bool:
 
 
 def _in_ethernet(packet: bytes) -> bytes:
-    """Puts an IP packet into a frame without addresses, so that all captures have one format."""
+    """Puts an IP packet into an Ethernet frame whose MAC addresses are zero, so that all captured packets can be
+    decoded and saved as Ethernet.
+    """
     return bytes(12) + (b"\x86\xdd" if packet[0] >> 4 == 6 else b"\x08\x00") + packet
 
 

@@ -49,8 +49,9 @@ def _probes(node: Any) -> dict[str, Any]:
 
 
 def _transports(probe: Any) -> list[str]:
-    """Returns the names of the transports that worked in a probe of another host, each with the path's MTU if that
-    is too small. Managers before release 0.3 report no transports.
+    """Returns the names of the transports (the ways in which overlay packets travel between hosts, such as VXLAN)
+    that worked in a probe of another host, each with the path's MTU if that is too small. Managers before release
+    0.3 report no transports.
     """
     working = []
     for transport in probe.get("Transports", ()):
@@ -108,8 +109,9 @@ def _summaries(found: Any) -> list[list[str]]:
 
 
 def transport_rows(found: Any) -> list[list[str]]:
-    """Returns a table that says which hosts use which transport to which other hosts. Hosts with the same
-    destinations share a row. It is empty if no transport was reported.
+    """Returns a table that says from which hosts to which others each transport works. A transport is a way in
+    which overlay packets travel, such as VXLAN. Hosts with the same destinations share a row. The table is empty
+    if the check ``found`` reports no working transport.
     """
     names = {node["NodeID"]: node["Hostname"] for node in _nodes(found)}
     targets: dict[tuple[str, str], set[str]] = {}
@@ -138,8 +140,8 @@ def _hosts(node_ids: Collection[str], names: dict[str, str]) -> str:
 
 
 def report_lines(found: Any) -> list[str]:
-    """Returns the lines of the report: a table of which hosts reach each other, followed by the findings of each
-    host.
+    """Returns the lines of the report of ``network check``: a table of which hosts reach each other, followed by
+    what each host has found broken or has repaired.
     """
     nodes = _nodes(found)
     is_small = len(nodes) <= MAX_COLUMNS
@@ -216,8 +218,9 @@ def _is_path(finding: Any) -> bool:
 
 
 def verdict(found: Any) -> str:
-    """Returns the report's last line, which counts the working paths, the probes, the compared entries and the
-    repairs.
+    """Returns the last line of the report of ``network check``. It counts the working paths between hosts, the
+    probes of containers on other hosts, the kernel's network entries that were compared with the desired state,
+    and the recent repairs.
     """
     nodes = _nodes(found)
     probes = [probe for node in nodes for probe in node["Reached"]]

@@ -1,4 +1,4 @@
-"""``pyswarm network``."""
+"""The commands ``pyswarm network create``, ``ls``, ``inspect``, ``rm`` and ``prune``."""
 
 import json
 from collections.abc import Iterator

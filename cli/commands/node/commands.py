@@ -37,8 +37,9 @@ _COLUMNS = {
 
 
 def own_id(client: Client) -> str:
-    """Returns the id of the node that ``self`` stands for: the daemon's node, or with a context the host with
-    which the context was created. Raises CliError outside a swarm.
+    """Returns the id of the node that the argument ``self`` stands for: the node of the daemon that answers. If
+    the client has switched to another manager of a Docker context, it is the node with which the context was
+    created. Raises CliError outside a swarm.
     """
     answering = client.get("/info")["Swarm"]["NodeID"]
     node_id = client.host.own_node_id or answering
@@ -48,13 +49,16 @@ def own_id(client: Client) -> str:
 
 
 def found_node(client: Client, ref: str) -> Node:
-    """Fetches the node that ``ref`` names by id or name. ``self`` names the client's own node."""
+    """Fetches the node that ``ref`` names by id or name. ``self`` names the node of the daemon for which the
+    client is configured.
+    """
     return client.one("nodes", own_id(client) if ref == "self" else ref)
 
 
 def shown_state(node: Node, *, in_table: bool) -> str:
-    """Returns a node's state as Docker shows it, such as ``Ready``. With ``in_table``, adds in parentheses why the
-    node cannot do its work, if there is such a reason.
+    """Returns a node's state as Docker shows it, such as ``Ready``. With ``in_table``, adds in parentheses if the
+    node's disk is not writable, its Docker Engine is down, its address as a manager has changed, or a change of
+    its role has failed.
     """
     state = node["Status"]["State"].capitalize()
     if in_table and disk_not_writable(node):
@@ -70,7 +74,7 @@ def shown_state(node: Node, *, in_table: bool) -> str:
 
 def _manager_status(node: Node, *, in_table: bool) -> str:
     """Returns ``Leader`` or a manager's reachability as Docker shows it; empty for a worker. With ``in_table``,
-    adds whether the manager is locked.
+    adds ``(locked)`` if the manager waits for the unlock key.
     """
     manager = node.get("ManagerStatus") or {}
     status = "Leader" if manager.get("Leader") else manager.get("Reachability", "").capitalize()

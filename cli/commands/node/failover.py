@@ -1,4 +1,6 @@
-"""``pyswarm node failover``."""
+"""The command ``pyswarm node failover``, which continues the services of a lost node on other nodes, from copies
+of their volumes.
+"""
 
 from typing import Any
 
@@ -52,15 +54,16 @@ def failover(client: Client, node: str, dry_run: bool, consistent: bool, force: 
 
 
 def _plan(client: Client, ref: str, **query: str) -> Any:
-    """Fetches the failover plan for a node. Retries while no leader answers, as the lost node may have been the
-    leader.
+    """Fetches the managers' plan for continuing the services and volumes of the node ``ref`` on other nodes.
+    Retries for a while if no leader answers, as the lost node may have been the leader.
     """
     return read_with_retries(lambda: fetch_plan(client, ref, **query), lambda text: note(f"manager: {text}"))
 
 
 def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> tuple[Any, Any]:
-    """Shows the failover plan for a node, asks for confirmation if data would be lost, and starts the failover.
-    Returns the plan and the operation. Starts over if the plan has changed in the meantime.
+    """Shows the plan for continuing a lost node's services on other nodes, asks for confirmation if data would be
+    lost and ``force`` is not set, and starts that failover. Returns the plan and the API's object for the running
+    failover. Starts over, a few times at most, if the plan has changed in the meantime.
 
     For a node that is not down, nothing is shown: the managers refuse the request if the node is up, or wait until
     a silent node counts as down.
@@ -82,7 +85,9 @@ def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> t
 
 
 def _loses_data(plan: Any) -> bool:
-    """Returns whether the plan fails over any group of volumes, which may lose their latest writes."""
+    """Returns whether a node's failover plan continues any volumes on another node, from copies that may lack the
+    latest writes.
+    """
     return any(not group["Problem"] for group in plan["Groups"])
 
 
@@ -93,8 +98,8 @@ def _confirm(client: Client, hostname: str, *, force: bool) -> None:
 
 
 def _wait(client: Client, plan: Any, operation: Any) -> None:
-    """Waits until the failover has ended and its services have settled. Raises CliError if it was cancelled or is
-    incomplete.
+    """Waits until a node's failover has ended, and until each service that it has moved is up, has failed or is
+    stuck. Raises CliError if the failover was cancelled or is incomplete, or if such a service is not up.
     """
     ended = wait_ended(client, operation)
     if ended["State"] == "cancelled":

@@ -1,4 +1,6 @@
-"""Fetches the plan for the loss of a host from the managers, and formats it for the terminal."""
+"""Fetches from the managers the plan that says how services and volumes would continue if a host were lost, and
+formats it for the terminal.
+"""
 
 from typing import Any
 
@@ -9,21 +11,24 @@ from pyswarm.common.text import abridged, escaped
 
 
 def fetch_plan(client: Client, ref: str, **query: str) -> Any:
-    """Returns the managers' plan for the loss of the node that ``ref`` names. ``self`` names the client's own
-    node, which with a context is that context's host.
+    """Returns the managers' plan that says how services and volumes would continue if the node ``ref`` were lost.
+    ``self`` names the node of the daemon for which the client is configured.
     """
     return client.get("/pyswarm/host-loss", node=own_id(client) if ref == "self" else ref, **query)[0]
 
 
 def is_complete(plan: Any) -> bool:
-    """Returns whether the quorum and all tasks, volumes and domains would continue by the plan."""
+    """Returns whether the plan for the loss of a host has no gap: the managers keep their quorum, all services and
+    volumes can continue on other nodes, and no DNS name of a service resolves to that host alone.
+    """
     has_problem = any(part["Problem"] for part in (*plan["Services"], *plan["Groups"]))
     return not (has_problem or plan["Quorum"] or plan["Domains"])
 
 
 def plan_lines(plan: Any) -> list[str]:
-    """Returns the plan as lines to print: a table with a row for each service, and a line for each unused volume,
-    domain or other matter that is at stake.
+    """Returns the plan for the loss of a host as lines to print: a table that says what becomes of each service,
+    and further lines for volumes that no service mounts, a lost quorum, DNS names that resolve to that host alone,
+    and a needed upgrade.
     """
     rows = [(service["Name"], service["Text"]) for service in plan["Services"]]
     lines = table([("SERVICE", "PLAN"), *rows]).splitlines() if rows else []
@@ -40,7 +45,9 @@ def plan_lines(plan: Any) -> list[str]:
 
 
 def _unused_volumes(group: Any) -> str:
-    """Returns a sentence on what becomes of a group of volumes that no service mounts."""
+    """Returns a sentence on what the loss of their host means for ``group``, volumes that must stay together and
+    that no service mounts: where they continue and from which copy, or why they cannot.
+    """
     names = abridged([volume["Name"] for volume in group["Volumes"]])
     if problem := group["Problem"]:
         return (

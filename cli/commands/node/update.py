@@ -73,8 +73,8 @@ def promote(client: Client, nodes: tuple[str, ...]) -> None:
 
 
 def _own_last(client: Client, refs: tuple[str, ...]) -> list[str]:
-    """Returns ``refs`` in their order, but with the daemon's own node at the end. Once that node is a worker, it
-    cannot demote the others.
+    """Returns the nodes to demote, ``refs``, in their order, but with the node of the daemon that answers at the
+    end. Once that node is a worker, it cannot demote the others.
     """
     if len(refs) == 1:
         return list(refs)

@@ -1,4 +1,6 @@
-"""``pyswarm secret update`` and ``pyswarm config update``."""
+"""The commands ``pyswarm secret update`` and ``pyswarm config update``, which give a secret or config a new
+content and wait until its services have it.
+"""
 
 from __future__ import annotations
 
@@ -70,8 +72,9 @@ def _make_update(kind: str, example: str) -> click.Command:
 
 
 def _wait(client: Client, kind: str, file_id: str, number: int, quiet: bool) -> None:
-    """Waits until all services that follow a secret or config have converged on its version ``number``, or until
-    the user interrupts. Jobs and stopped services are skipped.
+    """Waits until the services that use the secret or config ``file_id`` have converged on version ``number`` of
+    its content, or until the user interrupts. Skips services that are fixed to one version, stopped services, and
+    jobs (services whose tasks run to completion).
     """
     errors, is_watched = [], False
     for service in client.listed("services", {}):
@@ -97,8 +100,9 @@ def _wait(client: Client, kind: str, file_id: str, number: int, quiet: bool) -> 
 
 
 def _wait_begun(client: Client, service_id: str, kind: str, file_id: str, number: int) -> None:
-    """Waits until the service's spec has version ``number`` of the secret or config, or the service has already
-    rolled back from that version. Raises CliError after a timeout.
+    """Waits until the service's spec refers to version ``number`` of the secret's or config's content, or to a
+    later one. Also returns if the service has already rolled back from such a version, or no longer takes new
+    versions. Raises CliError after a timeout.
     """
     until_s = time.monotonic() + _BEGIN_S
     while time.monotonic() < until_s:
@@ -118,8 +122,9 @@ def _wait_begun(client: Client, service_id: str, kind: str, file_id: str, number
 
 
 def _version_in(service: Service, kind: str, file_id: str) -> int | None:
-    """Returns the version of a secret or config that a service's spec has. Returns None if the service does not
-    use it, or pins one version of it.
+    """Returns the number of the version of a secret's or config's content to which a service's spec refers.
+    Returns None if the service does not use the secret or config ``file_id``, or is fixed to one version instead
+    of getting each new one.
     """
     container = service["Spec"]["TaskTemplate"]["ContainerSpec"]
     references = {

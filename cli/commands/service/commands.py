@@ -119,8 +119,8 @@ def scale(client: Client, scales: tuple[str, ...], detach: bool) -> None:
 
 
 def scale_service(client: Client, service: Service, replicas: int) -> Any:
-    """Updates a service's number of replicas, and returns the daemon's answer. The request is the one that Docker
-    sends, which keeps the service's image build and registry credentials.
+    """Updates a service's number of replicas, and returns the daemon's answer. The request is the one that
+    ``docker service scale`` sends, so the image's tag is not resolved again and the registry credentials stay.
     """
     spec = {**service["Spec"], "Mode": scaled(service["Spec"], replicas)}
     return client.post(f"/services/{service['ID']}/update", spec, version=str(service["Version"]["Index"]))

@@ -1,4 +1,4 @@
-"""``pyswarm service cp``."""
+"""The command ``pyswarm service cp``, which copies files between the containers of tasks and the local machine."""
 
 import os
 import posixpath

@@ -1,4 +1,6 @@
-"""``pyswarm service create``."""
+"""The command ``pyswarm service create``, which builds a service's spec from the options and creates the
+service.
+"""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""``pyswarm service exec``."""
+"""The command ``pyswarm service exec``, which runs a command in a task's container on any node."""
 
 import sys
 from typing import Any, NamedTuple

@@ -1,4 +1,4 @@
-"""``pyswarm service logs``."""
+"""The command ``pyswarm service logs``, which shows the output of a service or task."""
 
 from __future__ import annotations
 
@@ -87,8 +87,8 @@ def logs(
 
 
 def _width(kind: str, found: Any) -> int:
-    """Returns the number of digits of a service's largest slot number, or of a task's own. The prefixes of log
-    lines are padded to it.
+    """Returns the number of digits of the largest replica number (the 3 in ``web.3``) of the service ``found``, or
+    of the task's own number if ``kind`` is ``tasks``. The prefixes of log lines are padded to it.
     """
     if kind == "tasks":
         return len(_slot(found))
@@ -99,7 +99,9 @@ def _width(kind: str, found: Any) -> int:
 
 
 def _slot(task: Task) -> str:
-    """Returns a task's slot number as text; "0" for a global service, whose tasks are identified by their node."""
+    """Returns a task's replica number (the 3 in ``web.3``) as text; "0" for a global service, whose tasks are
+    identified by their node.
+    """
     slot = slot_of(task)
     return slot if is_number(slot) else "0"
 

@@ -1,4 +1,4 @@
-"""``pyswarm service port-forward``."""
+"""The command ``pyswarm service port-forward``, which forwards local TCP ports to a task's container."""
 
 import errno
 import selectors

@@ -1,4 +1,4 @@
-"""``pyswarm service stats``."""
+"""The command ``pyswarm service stats``, which shows the resource usage of tasks on all nodes."""
 
 import sys
 import time
@@ -45,10 +45,12 @@ def stats(client: Client, targets: tuple[str, ...], form: str | None, no_stream:
 def follow_stats(
     client: Client, tasks: Callable[[], list[RunningTask]], show: Callable[[list[Row]], None], *, no_stream: bool
 ) -> None:
-    """Samples the resource usage of the tasks every second, and calls ``show`` with a row for each. With
-    ``no_stream``, returns after the first call.
+    """Samples the resource usage of the tasks that ``tasks()`` returns every second, and calls ``show`` with a row
+    for each. The first sample serves only to compute the CPU usage. With ``no_stream``, returns after the first
+    call of ``show``.
 
-    A row has the fields of ``COLUMNS``, and the container's whole id as ``ID``.
+    A row has the columns of ``service stats`` (``COLUMNS``), such as ``Name`` and ``CPUPerc``, and the container's
+    whole id as ``ID``.
     """
     before: dict[str, StatsSample] = {}
     names = node_names(client)

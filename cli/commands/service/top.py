@@ -1,4 +1,4 @@
-"""``pyswarm service top``."""
+"""The command ``pyswarm service top``, which lists the processes in the containers of tasks."""
 
 from typing import Any
 
@@ -36,7 +36,7 @@ def processes(
     client: Client, tasks: list[RunningTask], options: tuple[str, ...] = ()
 ) -> tuple[list[tuple[RunningTask, Any]], list[str]]:
     """Runs ``ps`` with these options for each task's container. Returns the tasks with their process tables, and
-    an error line for each task that has failed.
+    an error line for each task whose request has failed.
     """
     query = {"ps_args": " ".join(options)} if options else {}
     return ask_each(client, tasks, lambda own, task: own.get(f"/containers/{task.container}/top", **query))

@@ -146,8 +146,11 @@ def rollback(client: Client, service: str, detach: bool, quiet: bool) -> None:
 
 
 def not_there(spec: Spec, given: dict[str, Any]) -> list[str]:
-    """Returns the items that ``--*-rm`` options name but that ``spec`` does not have, such as ``secret tokn``. As
-    with Docker, such an item is not an error, so that scripts can remove a thing twice.
+    """Returns the items that removal options name but that the service's ``spec`` does not have, such as ``"secret
+    token"`` for ``--secret-rm token``. As with Docker, such an item is not an error, so that scripts can remove a
+    thing twice.
+
+    Secrets, configs, variables, mounts, groups, labels, domains and published ports are checked.
     """
     container = spec["TaskTemplate"]["ContainerSpec"]
     present = {
@@ -172,8 +175,8 @@ def not_there(spec: Spec, given: dict[str, Any]) -> list[str]:
 
 
 def _apply(client: Client, spec: Spec, given: dict[str, Any]) -> None:
-    """Applies the options that only ``service update`` has, such as ``--env-add``, and those for domains and
-    schedules, to the spec in place.
+    """Applies options of ``service update`` to the service's spec in place: ``--args``, ``--force``, and those for
+    labels, variables, groups, secrets, configs, networks, published ports, domains and cron schedules.
     """
     template = spec["TaskTemplate"]
     container = template["ContainerSpec"]

@@ -1,4 +1,4 @@
-"""``pyswarm stack deploy``."""
+"""The command ``pyswarm stack deploy``, which creates or updates a stack from Compose files."""
 
 from __future__ import annotations
 

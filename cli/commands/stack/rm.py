@@ -1,4 +1,4 @@
-"""``pyswarm stack rm``."""
+"""The command ``pyswarm stack rm``, and the functions that remove a stack and wait for its tasks to end."""
 
 from __future__ import annotations
 
@@ -68,8 +68,8 @@ def _remove(client: Client, stack: str, found: dict[str, list[Any]], keep_used: 
 
 
 def _stop_timeout_s(services: list[Service]) -> float:
-    """Returns how long to wait for the services' tasks to stop: their longest stop grace period, plus the time for
-    reports.
+    """Returns how long to wait for the services' tasks to stop: their longest stop grace period, plus the time
+    that hosts need to learn of the removal and to report the tasks' end.
     """
     graces = [s["Spec"]["TaskTemplate"]["ContainerSpec"].get("StopGracePeriod") for s in services]
     longest = max((_DEFAULT_GRACE_NS if grace is None else grace for grace in graces), default=0)

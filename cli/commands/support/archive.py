@@ -1,4 +1,6 @@
-"""Builds the archive of ``pyswarm support``. Everything that enters it passes through the redactor."""
+"""Builds the archive for a bug report that ``pyswarm support`` writes. Credentials and other private values are
+removed from everything that enters it.
+"""
 
 import io
 import json

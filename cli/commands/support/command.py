@@ -1,4 +1,6 @@
-"""The command ``pyswarm support``."""
+"""The command ``pyswarm support``, which writes an archive with the swarm's state and the hosts' logs for a bug
+report.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping

@@ -28,8 +28,8 @@ class HostReport(NamedTuple):
 
 
 def local_run_dir(endpoint: DaemonEndpoint) -> str:
-    """Returns the run directory of the daemon at ``endpoint`` if that daemon is installed on this host; otherwise
-    an empty string.
+    """Returns the run directory (the directory of the socket) of the daemon at ``endpoint``, if that daemon is
+    installed on this host; otherwise an empty string.
     """
     if endpoint.is_remote:
         return ""
@@ -40,8 +40,8 @@ def local_run_dir(endpoint: DaemonEndpoint) -> str:
 
 
 def over_ssh(destination: str) -> HostReport:
-    """Collects a host's report over SSH, which works without a running daemon. A failure is returned as the
-    report's error.
+    """Collects a host's logs and check results over SSH, which works without a running daemon. A failure is
+    returned in the result's ``error``.
     """
     with closing(SshHost(destination)) as host:
         try:
@@ -55,8 +55,9 @@ def over_ssh(destination: str) -> HostReport:
 def through_swarm(
     host: DaemonHost, state: SwarmAnswers, refs: Sequence[str], known: set[str]
 ) -> Iterator[HostReport]:
-    """Yields the reports of the daemon's own host and of the nodes that ``refs`` name, or of all nodes if ``refs``
-    is empty. Hosts whose names are in ``known`` are skipped, as their reports were collected already.
+    """Yields the logs and check results of the daemon's own host and of the nodes that ``refs`` name, or of all
+    nodes if ``refs`` is empty. They are fetched through the swarm's API. Hosts whose names are in ``known`` are
+    skipped, as they were collected already.
     """
     info = state.answers.get("info", {})
     own_id = info.get("Swarm", {}).get("NodeID", "")
@@ -77,8 +78,8 @@ def through_swarm(
 
 
 def _own_report(client: Client) -> str:
-    """Returns the report of the daemon's own host. If the daemon cannot give it and is installed on this host,
-    collects it directly.
+    """Returns the logs and check results of the daemon's own host as one text. If the daemon cannot give them and
+    is installed on this host, collects them directly.
     """
     try:
         return str(client.get(_PATH)["Report"])

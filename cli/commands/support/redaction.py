@@ -64,8 +64,8 @@ class Redactor:
         self._values = sorted((form for form in forms if len(form) >= MIN_VALUE_CHARS), key=len, reverse=True)
 
     def answer(self, name: str, answer: Any) -> Any:
-        """Returns a redacted copy of an API answer. ``name`` is the answer's name in the state, such as
-        ``services``.
+        """Returns a copy of an API answer without credentials and other private values. ``name`` says which answer
+        it is, such as ``services``.
         """
         return self._redacted({name: answer})[name]
 
@@ -94,8 +94,8 @@ class Redactor:
 
 
 def _private_part(path: _Path, text: str) -> str:
-    """Returns the part of a text that is private because of the field at ``path``: the whole text, the value of an
-    environment variable, or an empty string.
+    """Returns the part of a string in a JSON document that must be redacted, judging by ``path``, the keys that
+    lead to it: the whole string, the value of an environment variable, or an empty string if nothing is private.
     """
     if path[:1] == ("nodes",):  # Node labels are kept, as constraints cannot be understood without them.
         return ""

@@ -63,8 +63,9 @@ def swarm_state(host: DaemonHost) -> SwarmAnswers:
 
 
 def _answer(client: Client, name: str, stale: list[str]) -> Any:
-    """Fetches the API answer of this name. If the daemon refuses a list, fetches the manager's own state instead,
-    and appends the name to ``stale``.
+    """Fetches the API answer that the support archive stores under ``name``, such as ``nodes``. If a request for a
+    list of objects fails, for example for lack of a leader, fetches the manager's own, possibly outdated list
+    instead, and appends the name to ``stale``.
     """
     if name in _OTHERS:
         return client.get(_OTHERS[name])

@@ -45,7 +45,9 @@ _SETTINGS = {
 
 
 def _settings(spec: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
-    """Puts the given options of ``_SETTINGS`` into a swarm's spec, in place, and returns the spec."""
+    """Copies the given options that each set one field of a swarm's spec, such as ``--cert-expiry`` (see
+    ``_SETTINGS``), into ``spec`` in place, and returns the spec.
+    """
     for setting, (part, name) in _SETTINGS.items():
         if given[setting] is not None:
             spec[part] = {**spec.get(part, {}), name: given[setting]}

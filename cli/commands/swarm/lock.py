@@ -12,7 +12,9 @@ from pyswarm.cli.shared.output import emit
 
 
 def print_unlock_command(client: Client) -> None:
-    """Prints the unlock key, and what it is for."""
+    """Prints the key that unlocks a manager after a restart, and how to use it. Raises CliError if the swarm has
+    no such key.
+    """
     emit(
         "To unlock a swarm manager after it restarts, run the `pyswarm swarm unlock`\n"
         "command and provide the following key:\n\n"
@@ -30,7 +32,9 @@ def _unlock_key(client: Client) -> str:
 
 
 def read_unlock_key() -> str:
-    """Asks for the key on the terminal, or reads it from standard input."""
+    """Returns the key that unlocks a manager. Asks for it on the terminal, or else reads it from standard
+    input.
+    """
     if sys.stdin.isatty():
         return str(click.prompt("Please enter unlock key", hide_input=True, err=True)).strip()
     try:

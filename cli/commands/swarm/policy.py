@@ -51,9 +51,10 @@ def policy_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def apply_policy(spec: dict[str, Any], given: Mapping[str, Any]) -> None:
-    """Applies the given options to the policy in a swarm's spec, in place.
+    """Applies the options ``--allow``, ``--allow-on`` and ``--disallow`` to a swarm's spec, in place. They change
+    its policy: the list of host features, such as privileged containers, that services may use.
 
-    Raises UsageError for a permission that is both allowed and disallowed.
+    Raises UsageError for a feature that is both allowed and disallowed.
     """
     _refuse_both("--allow", given["allow"], given)
     _refuse_both("--allow-on", [name for name, _ in given["allow_on"]], given)
@@ -70,7 +71,9 @@ def _refuse_both(option: str, names: Iterable[str], given: Mapping[str, Any]) ->
 
 
 def _changed(present: Policy, given: Mapping[str, Any]) -> Policy:
-    """Returns the policy ``present`` with the given options applied."""
+    """Returns ``present``, the swarm's policy of which host features services may use on which nodes, with the
+    options ``--allow``, ``--allow-on`` and ``--disallow`` applied.
+    """
     from pyswarm.common.types.cluster import ALLOWED_AT_INIT
 
     allowed = set(present.get("Allowed") or ()) if "Allowed" in present else set(ALLOWED_AT_INIT)
@@ -87,8 +90,8 @@ def _changed(present: Policy, given: Mapping[str, Any]) -> Policy:
 
 
 def policy_lines(spec: Mapping[str, Any]) -> list[str]:
-    """Returns the lines of ``pyswarm info`` that list the host features which a swarm's policy allows; empty if
-    the spec has no policy.
+    """Returns the lines of ``pyswarm info`` that list the host features, such as privileged containers, which the
+    swarm allows its services; empty if the swarm's spec has no ``Policy``.
     """
     policy = (spec.get("Pyswarm") or {}).get("Policy")
     if policy is None:

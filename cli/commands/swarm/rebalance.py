@@ -1,4 +1,4 @@
-"""``pyswarm swarm rebalance``."""
+"""The command ``pyswarm swarm rebalance``, which moves tasks to even out their number on the hosts."""
 
 from __future__ import annotations
 
@@ -55,8 +55,8 @@ def even_out(client: Client, *, dry_run: bool = False) -> None:
 
 
 def _try_move(client: Client, moves: list[Any], number: int) -> str:
-    """Makes the move at index ``number`` and waits for its end. Returns why it has failed, or an empty string on
-    success.
+    """Moves the task of ``moves[number]`` to its target node, and waits until that is done. Returns why the move
+    has failed, or an empty string on success.
     """
     move = moves[number]
     emit(escaped("Moving {Name} from {Source} to {Target}".format_map(move)) + f" ({number + 1}/{len(moves)})")

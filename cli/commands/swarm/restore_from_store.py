@@ -1,4 +1,4 @@
-"""Restores a swarm from an S3 backup store, for ``pyswarm swarm restore s3://...``."""
+"""Restores a swarm from its backup in an S3 bucket, for ``pyswarm swarm restore s3://...``."""
 
 import sys
 from contextlib import closing
@@ -23,8 +23,8 @@ _DOWNLOAD_TIMEOUT_S = 24 * 3600.0
 def restore_from_store(
     client: Client, url: str, s3_key_file: str | None, recovery_key_file: str | None, query: dict[str, str]
 ) -> str:
-    """Reads the S3 key and the recovery key, and has the daemon start the swarm from its newest backup in the
-    store. Returns the node's ID.
+    """Has the daemon start the swarm again from its newest backup in the S3 bucket ``url``, and returns the node's
+    ID. First reads the S3 credentials, and the recovery key, which decrypts the backup.
     """
     if s3_key_file is None:
         raise UsageError("a store needs --s3-key-file")

@@ -1,1 +1,1 @@
-"""``pyswarm volume``."""
+"""The commands of ``pyswarm volume``, which manage the volumes of all nodes."""

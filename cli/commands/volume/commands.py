@@ -49,8 +49,8 @@ def _fetch_volumes(client: Client, **query: str) -> list[Volume]:
 
 
 def _used_by(volume: Volume) -> str:
-    """Returns the USED BY cell of a volume: the slots that keep data in it, or else the number of containers that
-    use it.
+    """Returns the USED BY cell of a volume: the services' replicas that keep data in it, such as ``db.1``, or else
+    the number of containers that use it; empty if nothing does.
     """
     extra = volume["Pyswarm"]
     claims = [
@@ -66,7 +66,7 @@ def _used_by(volume: Volume) -> str:
 
 
 def _size(volume: Volume) -> str:
-    """Returns the cell ``USED / SIZE`` of a volume; empty for a volume without a size."""
+    """Returns the cell ``USED / SIZE`` of a volume; empty for a volume that has no fixed size."""
     usage = volume["Pyswarm"].get("Usage", {})
     if "SizeBytes" not in usage:
         return ""
@@ -89,8 +89,9 @@ def _last_backup(volume: Volume) -> str:
 
 
 def _standby(volume: Volume) -> str:
-    """Returns the STANDBY cell of a volume: the standby's host and age, or the host and state of a synchronous
-    standby.
+    """Returns the STANDBY cell of a volume, which describes its standby: a copy on another node that is ready to
+    take over. The cell has the copy's host and age, or its host and replication state if it gets every write
+    synchronously. It is "pending" for a standby that is not there yet, and empty if none is wanted.
     """
     standby = volume["Pyswarm"].get("Standby", {})
     if state := standby.get("State"):
@@ -102,8 +103,9 @@ def _standby(volume: Volume) -> str:
 
 
 def _copies_elsewhere(volume: Volume) -> str:
-    """Returns the COPY ELSEWHERE cell of a volume: the copies that would survive the loss of its host, or else
-    "none" or "pending". It is empty if the swarm reports no protection status for the volume.
+    """Returns the COPY ELSEWHERE cell of a volume: the kinds of its copies that would survive the loss of its
+    host, such as ``backup, standby``. Without any, it is "none" if the swarm reports a reason why there is no
+    copy, and otherwise "pending". It is empty if the swarm reports nothing about the volume's copies.
     """
     if (protection := volume["Pyswarm"].get("Protection")) is None:
         return ""
@@ -111,7 +113,9 @@ def _copies_elsewhere(volume: Volume) -> str:
 
 
 def _note_host_paths(client: Client) -> None:
-    """Prints a notice for each writable host path of a service that the swarm keeps no record of, and so no copy.
+    """Prints a notice for each host path that a service mounts writable, unless the service's label lists it among
+    the paths that the swarm manages like volumes. No other host has a copy of such a path.
+
     ``volume ls`` does not list such paths, but users look there for data without a copy.
     """
     with suppress(DaemonError):

@@ -1,4 +1,4 @@
-"""``pyswarm volume move``."""
+"""The command ``pyswarm volume move``, which moves a volume and its tasks to another node."""
 
 from urllib.parse import quote
 

@@ -1,4 +1,6 @@
-"""``pyswarm volume restore-unsent``."""
+"""The command ``pyswarm volume restore-unsent``, which goes back to the data that stayed on a volume's former host
+after a failover, with the writes that never reached the new host.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -63,10 +65,10 @@ def restore_unsent(client: Client, refs: tuple[str, ...], force: bool) -> None:
 
 
 def _back_up(client: Client, ref: str) -> str:
-    """Backs up a volume or path, waits for the end, and returns the backup's ID.
+    """Backs up a volume or host path, waits for the end, and returns the backup's ID.
 
-    No pause is allowed, so the backup fails if a container still writes to the data. That makes the separate
-    backups of several copies show one moment.
+    The request does not allow pausing containers, so a backup that needs a pause fails if a container still writes
+    to the data. That makes the separate backups of several volumes show one moment.
     """
     node, name = split_ref(ref)
     started = client.post(f"/pyswarm/volumes/{quote(name, safe='')}/backup", node=node)
@@ -74,7 +76,9 @@ def _back_up(client: Client, ref: str) -> str:
 
 
 def _show_removal(parts: Sequence[Any], backup_ids: Sequence[str]) -> None:
-    """Prints how to delete the unsent copies and their backups once they are no longer needed."""
+    """Prints how to delete, once they are no longer needed, the data that a failover had left on the former host
+    (``parts``) and the backups that were made of it.
+    """
     note("The unsent data stays on its host and in a backup. Once you no longer need it:")
     volumes = []
     for part in parts:

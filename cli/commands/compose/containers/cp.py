@@ -1,4 +1,4 @@
-"""``pyswarm compose cp``."""
+"""The command ``pyswarm compose cp``, which copies files between a service's containers and the local machine."""
 
 import click
 
@@ -47,8 +47,9 @@ def cp(client: Client, source: str, target: str, one_offs: bool, index: int | No
 
 
 def _tasks(client: Client, key: str, index: int | None, *, one_offs: bool, is_source: bool) -> list[RunningTask]:
-    """Returns the tasks of the service ``key`` to copy from (``is_source``) or into. With ``one_offs``, the
-    service's running jobs of ``compose run`` are added.
+    """Returns the tasks to copy from (``is_source``) or into, of the service that the Compose files call ``key``.
+    ``index`` selects one replica. With ``one_offs`` and no ``index``, the running tasks that ``compose run`` has
+    started for the service are added.
 
     If no task runs, a container that has exited can be a source. It cannot be a target, as the next start makes a
     new container.

@@ -1,4 +1,6 @@
-"""``pyswarm compose events``."""
+"""The command ``pyswarm compose events``, which shows the events of a project's tasks as Docker's container
+events.
+"""
 
 import json
 import sys

@@ -1,4 +1,4 @@
-"""``pyswarm compose images``."""
+"""The command ``pyswarm compose images``, which lists the images of a project's containers."""
 
 from __future__ import annotations
 

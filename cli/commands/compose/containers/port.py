@@ -1,4 +1,4 @@
-"""``pyswarm compose port``."""
+"""The command ``pyswarm compose port``, which prints the address at which a service's port is published."""
 
 import click
 

@@ -1,4 +1,6 @@
-"""``pyswarm compose top`` and ``stats``."""
+"""The commands ``pyswarm compose top`` and ``stats``, which show the processes and the resource usage of a
+project's containers.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -78,7 +80,9 @@ def stats(
 
 
 def _ended_rows(snapshot: ProjectSnapshot, service: "Service") -> list[Row]:
-    """Returns a row without any usage for each of the service's latest tasks whose container has exited."""
+    """Returns a row of ``compose stats``, with all usage at zero, for each replica of the service whose last
+    container has exited.
+    """
     exited = (task for task in snapshot.latest(service) if exit_code_of(task) is not None)
     return [
         {

@@ -1,1 +1,3 @@
-"""The commands of ``pyswarm compose`` that stop, start and remove deployed services."""
+"""The commands of ``pyswarm compose`` that stop, start, wait for and remove deployed services, and ``compose
+pull``.
+"""

@@ -1,4 +1,6 @@
-"""``pyswarm compose pull``."""
+"""The command ``pyswarm compose pull``, which looks up the newest digests of a project's images for the next
+``up``.
+"""
 
 import click
 

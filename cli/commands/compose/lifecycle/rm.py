@@ -1,4 +1,4 @@
-"""``pyswarm compose rm``."""
+"""The command ``pyswarm compose rm``, which removes services that were stopped or have exited."""
 
 from __future__ import annotations
 
@@ -65,8 +65,8 @@ def rm(client: Client, services: tuple[str, ...], force: bool, stop: bool, volum
 
 
 def _is_over(snapshot: ProjectSnapshot, name: str) -> bool:
-    """Returns whether the service was stopped, or all its tasks have exited and are not restarted. A scheduled job
-    must have been stopped.
+    """Returns whether ``compose rm`` may remove the service ``name``: it was stopped, or all its tasks have exited
+    and are not restarted. A job that runs on a cron schedule counts only if it was stopped.
     """
     service = snapshot.services[name]
     if is_scheduled(service):
@@ -84,8 +84,8 @@ def _is_confirmed(client: Client, question: str) -> bool:
 
 
 def _anonymous_volume_prefixes(found: SelectedServices, service: Service) -> Iterator[str]:
-    """Yields the prefixes of the names of a service's anonymous volumes, which the files or the image declare
-    without a name.
+    """Yields the prefixes of the names of a service's anonymous volumes: those that the Compose files or the image
+    declare without a name.
     """
     # Imported here, so that `--help` does not need the translation.
     from pyswarm.cli.composefile.cluster.mounts.directories import MAX_VOLUME_NAME_CHARS

@@ -1,4 +1,6 @@
-"""``pyswarm compose start`` and ``restart``."""
+"""The commands ``pyswarm compose start`` and ``restart``, which start a project's stopped services and replace the
+tasks of running ones.
+"""
 
 from __future__ import annotations
 
@@ -91,7 +93,12 @@ def restart(client: Client, services: tuple[str, ...], no_deps: bool, timeout: i
 
 
 def _restart(client: Client, service: Service, *, was_just_stopped: bool) -> None:
-    """Starts a stopped service or a scheduled job, and replaces the tasks of any other service or job."""
+    """Restarts one service for ``compose restart``: starts it if it is stopped, and otherwise replaces its tasks
+    by a forced update.
+
+    A job (a service whose tasks run to completion) always gets the forced update, which runs it again. The
+    exception is a job with a cron schedule, which is only started and waits for its next time.
+    """
     # Starting a job would only continue its run. A scheduled job is to wait for its time.
     is_down = (was_just_stopped or is_stopped(service)) and not is_job(mode_of(service["Spec"]))
     if is_down or is_scheduled(service):
@@ -101,7 +108,9 @@ def _restart(client: Client, service: Service, *, was_just_stopped: bool) -> Non
 
 
 def _awaited_in(group: list[str], names: Collection[str], snapshot: ProjectSnapshot) -> list[str]:
-    """Returns the services of ``group`` that one of the services ``names`` needs to be healthy or completed."""
+    """Returns those services of ``group`` on which one of the services ``names`` depends with the condition that
+    they are healthy or have completed, and not merely started.
+    """
     awaited = set()
     for name in names:
         for dependency, condition in dependencies_of(snapshot.services[name]).items():
@@ -111,8 +120,9 @@ def _awaited_in(group: list[str], names: Collection[str], snapshot: ProjectSnaps
 
 
 def _has_exited(snapshot: ProjectSnapshot, name: str) -> bool:
-    """Returns whether ``start`` has to start the service: it is stopped, has a task that is not restarted, or is a
-    completed job. A scheduled job must have been stopped.
+    """Returns whether ``compose start`` has to start the service ``name``: it is stopped, has a task that has
+    ended and is not restarted, or is a job whose tasks have completed. A job that runs on a cron schedule counts
+    only if it was stopped.
     """
     service = snapshot.services[name]
     if is_scheduled(service):
@@ -122,7 +132,9 @@ def _has_exited(snapshot: ProjectSnapshot, name: str) -> bool:
 
 
 def _start(client: Client, snapshot: ProjectSnapshot, name: str) -> None:
-    """Starts a service again. A completed job without a schedule gets a new run."""
+    """Starts the service ``name`` again. A job whose tasks have completed runs again, unless it has a cron
+    schedule.
+    """
     service = snapshot.services[name]
     if is_complete_job(service, snapshot) and not is_scheduled(service):
         _force_update(client, service)
@@ -131,8 +143,11 @@ def _start(client: Client, snapshot: ProjectSnapshot, name: str) -> None:
 
 
 def _force_update(client: Client, service: Service) -> None:
-    """Replaces the service's tasks by a forced update. Unlike ``service update --force``, this keeps the image's
-    build and the previous spec.
+    """Replaces the service's tasks by a forced update, without resolving the image's tag again.
+
+    Unlike ``service update --force``, this leaves the service's previous spec, to which a rollback returns,
+    unchanged. The exception is a service that rolls back automatically, because a failed restart would then return
+    to that older spec.
     """
 
     def send() -> None:
@@ -147,7 +162,8 @@ def _force_update(client: Client, service: Service) -> None:
 
 def _with_dependents(found: SelectedServices) -> set[str]:
     """Returns the names of the selected services, and of the deployed services that depend on them, directly or
-    not, with ``restart: true``. Only the files have that setting.
+    not, with ``restart: true`` in ``depends_on``. Only the Compose files have that setting, so without them no
+    service is added.
     """
     names = set(found.names)
     followed = {
@@ -165,7 +181,8 @@ def _with_dependents(found: SelectedServices) -> set[str]:
 
 def _wait_until_started(client: Client, found: SelectedServices, names: list[str], old: Collection[str]) -> None:
     """Waits until the containers of the services ``names`` have started, not counting the tasks with the ids
-    ``old``. For a job, one task is enough.
+    ``old``. For a job (a service whose tasks run to completion), one task is enough, and a job with a cron
+    schedule is not waited for.
 
     As with Docker Compose, a container has started even if it is not healthy, or exits at once.
     """
@@ -187,16 +204,16 @@ def _wait_until_started(client: Client, found: SelectedServices, names: list[str
 
 
 def _started(service: Service, snapshot: ProjectSnapshot, old: Collection[str]) -> list[Task]:
-    """Returns the service's up-to-date tasks whose containers run or have exited, except the tasks with the ids
-    ``old``.
+    """Returns the tasks with the service's present spec whose containers run or have exited, except the tasks with
+    the ids ``old``.
     """
     tasks = (task for task in snapshot.current_tasks(service) if task["ID"] not in old)
     return [task for task in tasks if has_process(task) or exit_code_of(task) is not None]
 
 
 def _is_ready(service: Service, snapshot: ProjectSnapshot) -> bool:
-    """Returns whether the services that depend on this service can go on: all its wanted tasks run, or it is a job
-    that has completed or has a schedule.
+    """Returns whether the services that depend on this service can go on: all its replicas run with its present
+    spec. A job (a service whose tasks run to completion) must instead have completed, or have a cron schedule.
     """
     if is_job(mode_of(service["Spec"])):
         return is_scheduled(service) or is_complete_job(service, snapshot)

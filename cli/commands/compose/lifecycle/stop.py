@@ -1,4 +1,6 @@
-"""``pyswarm compose stop`` and ``kill``."""
+"""The commands ``pyswarm compose stop`` and ``kill``, which stop a project's services or send their containers a
+signal.
+"""
 
 import os
 

@@ -1,4 +1,6 @@
-"""``pyswarm compose wait``."""
+"""The command ``pyswarm compose wait``, which waits until the containers of services exit, and passes their exit
+code on.
+"""
 
 from __future__ import annotations
 
@@ -43,10 +45,10 @@ def wait(client: Client, services: tuple[str, ...], down_project: bool) -> None:
 
 
 class _Exits:
-    """Collects and prints the first exit code of each slot of the services that ``compose wait`` waits for.
+    """Collects and prints the first exit code of each replica of the services that ``compose wait`` waits for.
 
-    A task that had exited ``before`` the wait counts if no task has followed it, as ``up -d`` may have returned
-    long ago.
+    ``before`` is the project's state when the wait begins. A task that had exited by then counts if no task has
+    replaced it, as ``up -d`` may have returned long ago.
     """
 
     def __init__(self, before: ProjectSnapshot) -> None:
@@ -56,8 +58,12 @@ class _Exits:
         self.codes: dict[tuple[str, str], int] = {}
 
     def are_complete(self, service: Service, snapshot: ProjectSnapshot) -> bool:
-        """Records and prints the service's new exits, and returns whether the wait for the service is over: each
-        wanted slot has exited, a job's task has failed, or the service was stopped and its tasks have ended.
+        """Records and prints the new exit codes of the service's tasks, and returns whether the wait for the
+        service is over.
+
+        It is over when each replica has exited once, or when a task of a job (a service whose tasks run to
+        completion) has failed. For a stopped service, it is over when all its tasks have ended or are on nodes
+        that are down or removed.
         """
         current = {task["ID"] for task in snapshot.current_tasks(service)}
         self._seen_running |= {task["ID"] for task in snapshot.current_tasks(service) if has_process(task)}
