@@ -1,4 +1,4 @@
-"""Brings a project up: the steps of ``up``, in their order."""
+"""Runs the steps of ``compose up`` in their order: plans, builds images, backs up data and deploys."""
 
 from contextlib import nullcontext
 from typing import Literal
@@ -84,8 +84,9 @@ def deploy_project(
 
 
 def build_mode(*, build: bool, no_build: bool) -> Literal["changed", "always", "never"]:
-    """Returns which images ``deploy_project`` builds for the options ``--build`` and ``--no-build``, of which the
-    second wins."""
+    """Returns which images ``compose up`` builds: ``never`` for ``--no-build``, else ``always`` for ``--build``,
+    else ``changed``.
+    """
     if no_build:
         return "never"
     return "always" if build else "changed"
@@ -102,8 +103,8 @@ def to_start(plan: ProjectPlan, translation: Translation, choices: Choices) -> l
 def unchanged_line(
     project: Project, translation: Translation, choices: Choices, plan: ProjectPlan, *, builds: bool
 ) -> str:
-    """Returns the line to print if the plan is empty. It calls the project up to date only if all of the project
-    was compared, and has been applied.
+    """Returns the line to print if ``compose up`` finds nothing to change. The line calls the project up to date
+    only if all of the project was compared, and has been applied.
     """
     limits = {
         "see the warnings": plan.is_incomplete,
@@ -117,7 +118,9 @@ def unchanged_line(
 
 
 def _selected(translation: Translation, choices: Choices) -> set[str]:
-    """Returns the names in the swarm of the services that are not left out."""
+    """Returns the swarm names of the project's services that this ``compose up`` deploys: all that are not in
+    ``choices.left_out``.
+    """
     return {spec["Name"] for spec in translation.stack.services} - choices.left_out
 
 

@@ -1,1 +1,3 @@
-"""Makes the changes that surround a plan: generates missing passwords, and stops and starts services."""
+"""Makes the changes that come before and after ``compose up`` updates the services: generates missing passwords,
+and stops and starts services.
+"""

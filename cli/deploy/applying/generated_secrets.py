@@ -41,9 +41,11 @@ _LEFT_OUT_MTIME_S = _UNUSED_MTIME_S + 60
 def generate_secrets(client: Client, project: Project) -> None:
     """Writes a file with a random password for each secret that has ``x-pyswarm-generate`` and no file yet.
 
-    Raises ComposeError, before any file is written, if a file is missing or unused although the swarm has the
-    secret, or has the data of the project after a ``down``. A new password would lock the services out of what the
-    old password protects.
+    A new password would lock the services out of what the old password protects. So this raises ComposeError,
+    before any file is written, if a secret's file is missing or has a generated password that was never deployed,
+    although the swarm has that secret, or has data that a ``down`` has left of the project and that may need the
+    old password. It also raises ComposeError for an invalid ``x-pyswarm-generate``, and for a file that cannot be
+    created.
     """
     unused = _still_unused(client, project)
     missing = {
@@ -89,9 +91,10 @@ def generate_secrets(client: Client, project: Project) -> None:
 
 @contextmanager
 def deploying_secrets(client: Client, project: Project) -> Iterator[None]:
-    """Wraps a deployment, and afterwards marks the generated passwords that the swarm has got as used.
+    """Wraps a deployment, and afterwards marks each generated password that the swarm now has as deployed. The
+    mark is the modification time of the password's file.
 
-    A deployment that selects services, or fails, may leave some passwords unused.
+    A deployment that selects services, or fails, may leave some passwords undeployed.
     """
     try:
         yield
@@ -112,7 +115,7 @@ def _deployed_names(client: Client) -> set[str]:
 
 
 def _generated(project: Project) -> dict[str, Config]:
-    """Returns the project's secrets that have ``x-pyswarm-generate``, by their keys."""
+    """Returns the project's secrets that have ``x-pyswarm-generate``, by their names in the Compose file."""
     declared = project.model.get("secrets", {})
     return {
         key: secret for key, secret in declared.items() if _KEY in (project.position("secrets", key).data or ())
@@ -120,7 +123,9 @@ def _generated(project: Project) -> dict[str, Config]:
 
 
 def _unused(project: Project) -> dict[str, Config]:
-    """Returns the generated secrets whose files are marked as never deployed, by their keys."""
+    """Returns the secrets with a generated password whose file has one of the fixed modification times that mean
+    "never deployed". The keys are the secrets' names in the Compose file.
+    """
     marks = (_UNUSED_MTIME_S, _LEFT_OUT_MTIME_S)
     return {key: secret for key, secret in _generated(project).items() if _mtime_s(secret) in marks}
 
@@ -134,9 +139,10 @@ def _mtime_s(secret: Config) -> float | None:
 
 
 def _still_unused(client: Client, project: Project) -> dict[str, Config]:
-    """Returns the generated secrets, by their keys, whose passwords have never been deployed.
+    """Returns the secrets whose generated passwords have never been deployed, by their names in the Compose file.
 
-    A file that is marked as unused although the swarm has its content is marked as used, and is not returned.
+    The file of such a password has a fixed modification time. If the swarm has the content of such a file after
+    all, the file gets the present time, and its secret is not returned.
     """
     unused, files = _unused(project), {}
     for key, secret in unused.items():
@@ -161,8 +167,8 @@ def _mark(path: str, mtime_s: int | None) -> None:
 
 
 def _volume_left(client: Client, project: str) -> str:
-    """Returns the name of a volume that ``down`` has left of the project while it removed the secrets; empty if
-    there is none, or if the project has services.
+    """Returns the name of one of the project's volumes if the project has no services, as after a ``down``, which
+    removes the secrets but keeps the data. Returns an empty text if the project has services, or no volume.
     """
     if listed(client, "services", project):
         return ""
@@ -171,10 +177,11 @@ def _volume_left(client: Client, project: str) -> str:
 
 
 def _path_left(client: Client, project: Project) -> str:
-    """Returns a recorded path on a host, with the host's name, that the project would write to and that no service
-    uses now; empty if there is none, or if the project has services.
+    """Returns, as ``HOST:PATH``, a path on a host that may hold data which ``down`` has left of the project; empty
+    if there is none, or if the project has services.
 
-    Such a path may hold data that ``down`` has left. It is found by the project's mounts and not by a label, as
+    That is a path which the swarm tracks like a volume, which no service uses now, and which is or contains the
+    source of one of the project's writable bind mounts. It is found by the project's mounts and not by a label, as
     several projects may write to one path.
     """
     if listed(client, "services", project.name):
@@ -191,7 +198,9 @@ def _path_left(client: Client, project: Project) -> str:
 
 
 def _write(path: str, text: str) -> None:
-    """Creates the file of a generated secret, readable only by its owner, and marks it as unused."""
+    """Creates the file of a generated secret, readable only by its owner, with the fixed modification time that
+    means "never deployed".
+    """
     os.makedirs(os.path.dirname(path), exist_ok=True)
     with open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         file.write(text.encode())

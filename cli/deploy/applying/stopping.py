@@ -25,7 +25,7 @@ _REPORT_S = 60.0
 
 def request(client: Client, service: Service, verb: str, **query: str) -> None:
     """Sends the request ``verb`` (``stop``, ``start``, ``signal`` or ``pull``) for a service, and prints the
-    answer's warnings. Raises Unsupported before release 0.4.
+    answer's warnings. Raises Unsupported if the manager runs a release of pyswarm before 0.4.
     """
     warn(client.post(f"/pyswarm/services/{service['ID']}/{verb}", **query))
 
@@ -82,11 +82,12 @@ def stop_at_once(
 
 
 def stop_before_removal(client: Client, stack: str, names: Collection[str] | None, timeout_s: int | None) -> None:
-    """Stops the services ``names``, or all for None, in the reverse order of their dependencies. Does nothing if
-    they have no dependencies and no ``timeout_s`` is given.
+    """Stops the stack's services ``names``, or all for None, in the reverse order of their dependencies. Does
+    nothing if they have no dependencies and no ``timeout_s`` is given.
 
-    Removing the services would end all their tasks at once. Removing one after the other would leave the protected
-    path of a domain to the service of a shorter path.
+    Removing the services together would end all their tasks at once. Removing one after the other is unsafe: the
+    requests for a URL path that a removed service has protected, for example by a login, would go to the service
+    of a shorter path of the domain.
     """
     before = take_snapshot(client, stack)
     names = [name for name in before.services if names is None or name in names]
@@ -101,7 +102,9 @@ def stop_before_removal(client: Client, stack: str, names: Collection[str] | Non
 
 
 def start_services(client: Client, before: ProjectSnapshot, names: Collection[str]) -> None:
-    """Starts the services, without waiting. The swarm holds the tasks of each until its dependencies are there."""
+    """Starts the stopped services ``names``, without waiting. The swarm delays each service's tasks until its
+    ``depends_on`` conditions are met.
+    """
     for group in in_groups(names, before.services):
         for name in group:
             emit(f"Starting service {name}")
@@ -109,8 +112,8 @@ def start_services(client: Client, before: ProjectSnapshot, names: Collection[st
 
 
 def _may_run(task: Task) -> bool:
-    """Returns whether the task's container runs or may still start. A task without a node does not count once it
-    is unwanted, as it is then deleted.
+    """Returns whether the task's container runs or may still start. A task without a node does not count once the
+    managers have told it to stop, as it is then deleted.
     """
     return is_live(task) or (not has_ended(task) and rank(state_of(task)) >= rank("assigned"))
 

@@ -107,8 +107,8 @@ def _patterns(content: bytes) -> tuple[str, ...]:
 
 
 def _content(entry: os.DirEntry[str]) -> str:
-    """Returns what stands for an entry's content in the digest: a file's hash, a link's target, or nothing for a
-    directory.
+    """Returns the text that represents a directory entry's content in the hash of a build context: a file's
+    SHA-256 hash, a link's target, or an empty text for a directory.
     """
     if entry.is_symlink():
         return os.readlink(entry)

@@ -39,8 +39,8 @@ _PLAIN_PATTERN = re.compile(r"""\$\{\w+//[^${}\\`'"]*\}""")
 
 
 class ExpandsTooFar(Exception):
-    """Raised if expanding a Dockerfile's arguments would exceed ``MAX_EXPANSION_STEPS``. A few lines can expand to
-    gigabytes, here and in the builder.
+    """Raised if expanding the ``ARG`` variables of a Dockerfile could take more than ``MAX_EXPANSION_STEPS``
+    steps, where a step is about one character. A few lines can expand to gigabytes, here and in the builder.
     """
 
     def __init__(self, line: int) -> None:
@@ -81,10 +81,12 @@ class Dockerfile(NamedTuple):
 
 
 def analyze(content: bytes, args: Mapping[str, str], target: str) -> Dockerfile:
-    """Returns the base images and the special syntax of a Dockerfile's stages up to ``target``, given the build's
-    ``args``.
+    """Returns the base images of a Dockerfile's stages up to ``target``, given the build's ``args``, and the
+    syntax in those stages that needs BuildKit or a recent engine.
 
-    A Dockerfile with syntax errors gives an empty result, as the builder reports the errors. Raises ExpandsTooFar.
+    A Dockerfile with syntax errors gives an empty result, as the builder reports the errors. If a ``# syntax``
+    line names another frontend than Docker's, the result says only that BuildKit is needed. Raises ExpandsTooFar
+    if expanding the ``ARG`` variables would be too much work.
     """
     text = content.decode("utf-8-sig", "replace")
     if _OTHER_FRONTEND.match(text):
@@ -145,8 +147,8 @@ def _images(instructions: list[DockerfileInstruction], args: Mapping[str, str], 
 
 
 def _most_steps(word: str, values: Mapping[str, str]) -> int:
-    """Returns an upper bound for the work of expanding the variables in ``word``. The bound is needed beforehand,
-    as the lexer cannot be stopped once it has begun.
+    """Returns an upper bound for the work of expanding the variables in ``word``, in steps of about one character.
+    The bound is needed beforehand, as the lexer cannot be stopped once it has begun.
     """
     texts = [word, *(values.get(name, "") for name in _VARIABLE.findall(word))]
     chars = sum(map(len, texts))

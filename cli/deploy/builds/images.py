@@ -1,7 +1,7 @@
-"""Builds the images whose sources have changed.
+"""Builds a project's images whose sources (context, Dockerfile and build options) have changed.
 
-A second tag, ``NAME:TAG-source-DIGEST``, records what an image was built from. A label would be part of the
-image: any change in the context would then restart the service, even one of a file that is not copied.
+A second tag, ``NAME:TAG-source-DIGEST``, records what an image was built from. A label would be part of the image:
+any change in the context would then restart the service, even one of a file that is not copied.
 """
 
 import sys
@@ -25,16 +25,17 @@ _POLL_S = 0.2
 
 
 def outdated(client: Client, project: Project) -> list[Build]:
-    """Returns the builds that ``build_images`` would run. Images that it would fetch from another host are left
-    out.
+    """Returns the project's builds that have to run: the image is missing or was built from other sources, or the
+    service has ``pull_policy: build``. Images that can be fetched from another host are left out.
     """
     lacking = _outdated(client, project, read_sources(project, builds_of(project)))
     return [source.build for source, key in lacking if not key]
 
 
 def build_images(client: Client, project: Project, force: bool = False, quiet: bool = False) -> list[str]:
-    """Builds the project's images that are outdated, or with ``force`` all. An image that another host has built
-    from the same sources is fetched instead.
+    """Builds the project's images that are missing, were built from other sources, or have ``pull_policy: build``.
+    An image that another host has built from the same sources is fetched instead, unless it has that policy. With
+    ``force``, all images are built, and none is fetched.
 
     Returns the names of the images that were built or fetched. Raises CliError.
     """
@@ -48,7 +49,9 @@ def build_images(client: Client, project: Project, force: bool = False, quiet: b
 
 
 def run_builds(client: Client, project: Project, sources: list[BuildSource], *, quiet: bool) -> list[str]:
-    """Builds each source, and returns the names of the images. Raises CliError."""
+    """Builds an image from each of the ``sources`` on the manager's engine, with buildx if it is usable and else
+    with the classic builder. Returns the names of the images. Raises CliError.
+    """
     if not sources:
         return []
     tags = _local_images(client)
@@ -100,10 +103,11 @@ def old_engine_remedy(source: BuildSource, engine_version: str, *, has_buildx: b
 
 
 def _fetch(client: Client, source: BuildSource, key: str, *, quiet: bool) -> bool:
-    """Copies the image build ``key`` from another host to this manager, and tags it as if it had been built here.
+    """Copies an image from another host to this manager, and tags it as if it had been built here from ``source``.
     Returns False if the image does not arrive.
 
-    Services run that build, and building the image again would replace their tasks.
+    ``key`` identifies the exact build of the image on all hosts. Services run that build, and building the image
+    again would replace their tasks.
     """
     image = source.build.image
     if not quiet:
@@ -135,7 +139,9 @@ def _add_source_tag(client: Client, source: BuildSource) -> None:
 
 
 def source_tag(source: BuildSource) -> str:
-    """Returns the second name, ``NAME:TAG-source-DIGEST``, that marks an image as built from this source."""
+    """Returns the additional tag ``NAME:TAG-source-DIGEST``, which marks an image as built from this context,
+    Dockerfile and options. ``DIGEST`` is the start of their hash.
+    """
     return _tag_prefix(source.build.image) + source.digest[:_DIGEST_CHARS]
 
 
@@ -145,10 +151,11 @@ def _tag_prefix(image: str) -> str:
 
 
 def _outdated(client: Client, project: Project, sources: list[BuildSource]) -> list[tuple[BuildSource, str]]:
-    """Returns the sources whose images must be built or fetched.
+    """Returns those of the ``sources`` (builds with their input) whose images must be built or fetched.
 
-    Each source comes with the key of a build from that source which a service runs and which can be fetched, or
-    with an empty key if the image must be built.
+    Each source comes with a text. If a service runs an image that another host has built from this source, the
+    text is the key that identifies that image on all hosts, so that it can be fetched. The text is empty if the
+    image must be built.
     """
 
     def is_forced(source: BuildSource) -> bool:
@@ -169,8 +176,10 @@ def _outdated(client: Client, project: Project, sources: list[BuildSource]) -> l
 
 
 def _built_elsewhere(source: BuildSource, local: Mapping[str, Any], everywhere: list[Any]) -> bool:
-    """Returns whether the image that the swarm would select, this manager's or else the newest on any node, was
-    built from this source.
+    """Returns whether the image that the swarm would run under the build's image name was built, on any node, from
+    the input in ``source``. The swarm takes this manager's image of that name, or else the newest on any node.
+
+    ``local`` are the manager's images by tag, and ``everywhere`` are the images of all nodes.
     """
     image = source.build.image
     tagged = [found for found in everywhere if image in found["RepoTags"]]

@@ -22,10 +22,11 @@ _NOT_IN_DIGEST = ("context", "dockerfile", "additional_contexts", "secrets", "ss
 
 
 class BuildSource(NamedTuple):
-    """A build with its input: the context, and the Dockerfile's path, content and analysis.
+    """An image build with its input: the context, and the Dockerfile's path, content and analysis.
 
     ``context`` is None for a URL, which the engine fetches. ``path`` is None unless the Dockerfile is a local
-    file. ``digest`` covers all input but base images from outside the project.
+    file. ``digest`` is a hash of the input, which tells whether the image must be built again. It does not cover
+    base images from outside the project, the content behind a URL, or the options for secrets, SSH and caches.
     """
 
     build: Build
@@ -37,10 +38,10 @@ class BuildSource(NamedTuple):
 
 
 def read_sources(project: Project, builds: list[Build]) -> list[BuildSource]:
-    """Reads the input of the ``builds``, and of the project's builds whose images they use. Returns the sources in
-    the order in which they must be built, each with its digest.
+    """Reads the context and Dockerfile of the ``builds``, and of the project's builds whose images they use.
+    Returns the builds with that input and its hash, in the order in which they must be built.
 
-    Raises CliError for missing input, and for images that are built from each other.
+    Raises CliError, for example for missing input, and for images that are built from each other.
     """
     sources: dict[str, BuildSource] = {}
     pending = list(builds)
@@ -65,8 +66,8 @@ def read_sources(project: Project, builds: list[Build]) -> list[BuildSource]:
 
 
 def with_options(source: BuildSource, options: dict[str, Any], args: dict[str, str]) -> BuildSource:
-    """Returns the source with the ``options`` and build ``args`` of the command line. The digest stays, so that
-    ``up`` deploys this build instead of replacing it.
+    """Returns the build ``source`` with the ``options`` and build ``args`` of the command line. The hash of its
+    input stays the same, so that ``up`` deploys this build instead of building the image again.
     """
     build = source.build._replace(options={**source.build.options, **options, "args": source.build.args | args})
     return source._replace(build=build, dockerfile=_analyzed(build, source.content))
@@ -80,7 +81,9 @@ def _analyzed(build: Build, content: bytes) -> Dockerfile:
 
 
 def _read(project: Project, build: Build) -> BuildSource:
-    """Reads a build's Dockerfile and ignore file, and returns the source without its digest. Raises CliError."""
+    """Reads a build's Dockerfile and ``.dockerignore``, and returns the build with that input. The ``digest`` (the
+    hash of the input) is left empty. Raises CliError.
+    """
     options, keys = build.options, ("services", build.service, "build")
     context, path, content = None, None, options.get("dockerfile_inline", "").encode()
     if not is_remote(options["context"]):
@@ -119,8 +122,8 @@ def _bases(source: BuildSource) -> list[str]:
 
 
 def _digest(source: BuildSource, bases: list[str], digest_of: Callable[[BuildContext], str]) -> str:
-    """Returns a hash of a build's options, contexts and Dockerfile, and of the digests of its ``bases`` in the
-    project.
+    """Returns a hash of a build's contexts, its Dockerfile, its options except those for secrets, SSH and caches,
+    and ``bases``: the same kind of hash for each of the project's own images that the build uses.
     """
     options = source.build.options
     parts = [

@@ -33,8 +33,8 @@ def with_dependencies(names: Iterable[str], services: Mapping[str, Service]) -> 
 def in_groups(
     names: Collection[str], services: Mapping[str, Service], *, reverse: bool = False
 ) -> list[list[str]]:
-    """Splits ``names`` into groups, so that each service comes in a later group than its dependencies, or with
-    ``reverse`` in an earlier group.
+    """Splits the services ``names`` into batches, so that each service comes in a later batch than its
+    dependencies, or with ``reverse`` in an earlier batch.
 
     Dependencies through other ``services`` count too. There are no cycles, as the managers refuse them.
     """

@@ -20,8 +20,8 @@ def is_foreign(services: Mapping[str, Service], wanted: Collection[str] = ()) ->
 
 
 def orphans(services: Mapping[str, Service], defined: Collection[str]) -> list[Service]:
-    """Returns the services that the project's files no longer define. The jobs of ``compose run`` do not count, as
-    the files never defined them.
+    """Returns the services that the project's files no longer define. The one-off services that ``compose run``
+    creates do not count, as the files never defined them.
     """
     return [
         service

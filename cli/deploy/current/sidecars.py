@@ -17,15 +17,16 @@ if TYPE_CHECKING:
 
 
 def owners(services: Mapping[str, Service]) -> set[str]:
-    """Returns the names of the services whose network namespace another service uses. Sidecars that are jobs do
-    not count.
+    """Returns the names of the services whose network namespace another service uses. A use by a job (a service
+    that runs to completion) does not count.
     """
     return {_owner_of(service) for service in services.values() if not is_job(mode_of(service["Spec"]))} - {""}
 
 
 def why_blocked(service: Service, services: Mapping[str, Service], starting: Collection[str] = ()) -> str:
-    """Returns why a sidecar cannot start, with the command that helps: its owner is stopped or removed. The result
-    is empty for any other service. Owners in ``starting`` are about to be started, and do not block.
+    """Returns why a service cannot start because the service whose network namespace it uses is stopped or
+    removed, with the command that helps. Returns an empty text if there is no such obstacle. The services in
+    ``starting`` are about to be started, and do not block.
     """
     owner = _owner_of(service)
     if not owner or owner in starting or (owner in services and not is_stopped(services[owner])):
@@ -36,5 +37,5 @@ def why_blocked(service: Service, services: Mapping[str, Service], starting: Col
 
 
 def _owner_of(service: Service) -> str:
-    """Returns the name of the service whose network namespace this service uses; empty if it is no sidecar."""
+    """Returns the name of the service whose network namespace this service uses; empty if there is none."""
     return service["Spec"]["TaskTemplate"].get("Pyswarm", {}).get("NetworkService", "")

@@ -30,19 +30,20 @@ class ProjectSnapshot(NamedTuple):
     nodes: dict[str, Node]
 
     def tasks_of(self, service: Service) -> list[Task]:
-        """Returns all tasks of a service that are on record, oldest first."""
+        """Returns all tasks of a service, including those that have ended, oldest first."""
         return self.tasks.get(service["ID"], [])
 
     def current_tasks(self, service: Service) -> list[Task]:
-        """Returns the service's tasks that have its present spec and, for a job, belong to its present run. Tasks
-        that have ended are included.
+        """Returns the service's tasks that have its present spec and, if the service is a job (runs to
+        completion), belong to its present run. Tasks that have ended are included.
         """
         run = _run_of(service.get("JobStatus") or {})
         return [task for task in self.tasks_of(service) if task["ID"] in self.up_to_date and _run_of(task) == run]
 
     def outdated_tasks(self, service: Service) -> list[Task]:
-        """Returns the service's tasks of an earlier spec that are still wanted, have not ended, and are not on a
-        node that is down."""
+        """Returns the tasks that still have an earlier spec of the service, have neither ended nor been told to
+        stop, and are not on a node that is down or removed.
+        """
         tasks = self.tasks_of(service)
         return [
             task
@@ -63,8 +64,8 @@ class ProjectSnapshot(NamedTuple):
         return f"{service}.{self.hostname(task) if slot == task.get('NodeID') else slot}"
 
     def latest(self, service: Service) -> list[Task]:
-        """Returns the service's tasks that have not ended, and the last task of each slot that has no such task,
-        sorted by name.
+        """Returns the service's tasks that have not ended, and the last task of each slot (a replica's number, or
+        the node in a global service) that has no such task, sorted by name.
         """
         tasks = self.tasks_of(service)
         live = [task for task in tasks if not has_ended(task)]
@@ -77,13 +78,15 @@ class ProjectSnapshot(NamedTuple):
         return [task for task in self.latest(service) if has_process(task) and not self.is_lost(task)]
 
     def hostname(self, task: Task) -> str:
-        """Returns the name of the task's node; empty if the task has no node."""
+        """Returns the name of the task's node; empty if the task has no node, or its node was removed."""
         node = self.nodes.get(task.get("NodeID", ""))
         return "" if node is None else node_display_name(node)
 
 
 def take_snapshot(client: Client, stack: str) -> ProjectSnapshot:
-    """Reads the stack's state with four requests, however many services it has."""
+    """Returns the stack's services and tasks, and all nodes. That takes four requests, however many services the
+    stack has.
+    """
     return snapshot_of(client, filters_of(stack))
 
 
@@ -104,12 +107,14 @@ def snapshot_of(client: Client, filters: dict[str, list[str]]) -> ProjectSnapsho
 
 
 def poll_snapshot(client: Client, stack: str) -> ProjectSnapshot:
-    """Returns a snapshot of the stack, and retries for some time while no manager answers. So a command that waits
-    outlasts an election.
+    """Returns the stack's services and tasks, and all nodes, and retries for some time while no manager answers.
+    So a command that waits survives a leader election.
     """
     return read_with_retries(lambda: take_snapshot(client, stack), lambda text: note(f"manager: {text}"))
 
 
 def _run_of(obj: Task | JobStatus) -> int:
-    """Returns the number of the job's run that a task or a job status belongs to; 0 if the service is no job."""
+    """Returns the number of the run (``JobIteration``) of a job service that a task or a ``JobStatus`` belongs to;
+    0 if the service is no job.
+    """
     return (obj.get("JobIteration") or {}).get("Index", 0)

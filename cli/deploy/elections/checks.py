@@ -1,6 +1,8 @@
-"""The table of the changes that deployments make, each with the check that keeps it from being made twice.
+"""Maps each kind of API request with which a deployment changes the swarm to a check. If a leader election leaves
+the request without an answer, the check keeps the change from being made twice.
 
-``cli/api/resend.py`` applies the checks. A change that is missing here ends its command if its outcome is unknown.
+``cli/api/resend.py`` applies the checks. A request that is missing here ends its command if its outcome is
+unknown.
 """
 
 import re
@@ -15,7 +17,9 @@ _ENGINE = f"(?:/pyswarm/nodes/{_NAME}/engine)?"
 
 
 def _harmless_twice(_client: Client, _change: ChangeRequest) -> ResendCheck:
-    """Returns the check for a change that may simply be sent again, as making it twice does no harm."""
+    """Returns a check that always lets an unanswered request be sent again. It is for changes that do no harm if
+    they are made twice.
+    """
     return ResendCheck()
 
 
@@ -48,7 +52,9 @@ def outlast_elections(client: Client) -> None:
 
 
 def _check_of(client: Client, change: ChangeRequest) -> ResendCheck | None:
-    """Returns a new check for the change, or None if the table has no check for such a request."""
+    """Returns a new object that finds out whether the request ``change`` took effect if it gets no answer. Returns
+    None if ``_CHECKS`` has no entry for the request's method and path.
+    """
     for pattern, make_check in _CHECKS:
         if re.fullmatch(pattern, f"{change.method} {change.path}"):
             return make_check(client, change)

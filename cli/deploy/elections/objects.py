@@ -1,7 +1,9 @@
-"""Finds out whether an unanswered change of a service, network, secret, config or baseline was stored.
+"""Finds out whether the leader has stored a change whose request got no answer: of a service, network, secret or
+config, or of a volume's baseline (the list of the files that were sent to the volume).
 
-The leader refuses a second creation for its name, and a second update for its version. So these changes are sent
-again, and the checks find out whether the first attempt or somebody else has caused the refusal.
+The leader refuses a second creation because the name is taken, and a second update because the object's version
+has changed. So these changes are sent again, and the checks find out whether the first attempt or somebody else
+has caused the refusal.
 """
 
 import base64
@@ -21,17 +23,21 @@ Spec = Mapping[str, Any]
 
 
 class _ObjectCheck(ResendCheck):
-    """The base of the checks for a request that changes one object."""
+    """The base of the classes that find out whether an unanswered request to change one object, such as a service,
+    took effect.
+    """
 
     def __init__(self, client: Client, change: ChangeRequest) -> None:
         self._client, self._change = client, change
 
     def _read_object(self) -> Any:
-        """Returns the object that an update is for."""
+        """Fetches and returns the service, secret or config that the checked update request is for."""
         return self._client.get(self._change.path.removesuffix("/update"))
 
     def _with_version_of(self, found: Any) -> ChangeRequest:
-        """Returns the change with the present version of the object ``found`` in its query."""
+        """Returns a copy of the checked request whose ``version`` parameter is the present ``Version.Index`` of
+        the object ``found``.
+        """
         query = {**dict(self._change.query), "version": str(found["Version"]["Index"])}
         return self._change._replace(query=list(query.items()))
 
@@ -46,10 +52,10 @@ class ObjectRemoval(_ObjectCheck):
 
 
 class Creation(_ObjectCheck):
-    """Checks whether an unanswered request has created its object.
+    """Checks whether an unanswered request has created its service, network, secret or config.
 
     It has if an object exists with the name and the labels that were sent, which include its stack. A service must
-    have the whole spec.
+    have the whole spec that was sent, or have been rolled back from that spec.
     """
 
     def before_resend(self) -> AlreadyStored | None:
@@ -70,8 +76,9 @@ class Creation(_ObjectCheck):
 class ServiceUpdate(_ObjectCheck):
     """Checks whether an unanswered update of a service was stored.
 
-    It was if the service has the spec that was sent, or has been rolled back from that spec. Every update runs a
-    job, also with the spec that the job has already, so a job must have a new run too.
+    It was if the service has the spec that was sent, or has been rolled back from that spec. A job (a service that
+    runs to completion) without a schedule runs again at every update, even if its spec stays the same. So such a
+    job must have a new run too.
     """
 
     def __init__(self, client: Client, change: ChangeRequest) -> None:
@@ -103,10 +110,11 @@ class ServiceUpdate(_ObjectCheck):
         return None
 
     def _lacks_new_build(self) -> bool:
-        """Returns whether the service still lacks the new build of its image that this update was to bring.
+        """Returns whether the service still runs an older build of its image, although the checked update was to
+        give it the new build under the same image name.
 
-        That happens if the leader's own update for new secrets and configs came first. The spec does not show the
-        build.
+        That happens if the leader has first updated the service by itself, to give it new secrets or configs.
+        Comparing specs does not reveal it, as the image's name is the same.
         """
         from pyswarm.cli.deploy.planning.contents import compare_contents
 
@@ -118,10 +126,10 @@ class ServiceUpdate(_ObjectCheck):
 
 
 class FileUpdate(_ObjectCheck):
-    """Sends an unanswered update of a secret or config again with the present version, if the leader refuses the
-    old version.
+    """Sends an unanswered update of a secret or config again with the object's present ``Version.Index``, if the
+    leader refuses the old index.
 
-    A secret's content cannot be read to check the first attempt, but the same content makes no further version.
+    A secret's content cannot be read to check the first attempt, but sending the same content twice does no harm.
     """
 
     def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> ChangeRequest | None:
@@ -154,7 +162,9 @@ def _is_rolled_back(service: Any) -> bool:
 
 
 def _specs_given(service: Any) -> list[Spec]:
-    """Returns the specs that a service may have been given last. A failed update is rolled back within seconds."""
+    """Returns the specs that the service's last update may have sent: its present spec and, after a rollback, also
+    the previous spec. A failed update is rolled back within seconds.
+    """
     if _is_rolled_back(service) and service.get("PreviousSpec"):
         return [service["Spec"], service["PreviousSpec"]]
     return [service["Spec"]]
@@ -172,5 +182,7 @@ def _is_same(client: Client, stored: Spec, sent: Spec) -> bool:
 
 
 def _with_kept_options(stored: Spec, sent: Spec) -> Spec:
-    """Adds pyswarm's own options to a part of a spec, as the swarm keeps them if an update lacks their key."""
+    """Returns ``sent``, a service's spec or its ``TaskTemplate``, with the ``Pyswarm`` section of ``stored`` if it
+    has none itself. The swarm keeps that section of options if an update lacks it.
+    """
     return {"Pyswarm": stored.get("Pyswarm", {}), **sent}

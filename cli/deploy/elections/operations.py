@@ -17,8 +17,8 @@ _PATH = "/pyswarm/operations"
 
 
 class _OperationCheck(ResendCheck):
-    """The base of the checks for a request that begins an operation. It notes which operations exist before the
-    request is sent.
+    """The base of the classes that find out whether an unanswered request has begun its operation (long work on
+    volumes, such as a backup). It notes which operations exist before the request is sent.
     """
 
     def __init__(self, client: Client, change: ChangeRequest) -> None:
@@ -29,12 +29,16 @@ class _OperationCheck(ResendCheck):
         self._earlier_ids = {operation["ID"] for operation in client.get(_PATH)}
 
     def _begun_since(self, *kinds: str) -> list[Any]:
-        """Returns the operations of these kinds that did not exist before the request."""
+        """Returns the operations (long work on volumes) of these kinds, such as ``backup``, that did not exist
+        before the checked request was sent.
+        """
         operations = self._client.get(_PATH)
         return [op for op in operations if op["Kind"] in kinds and op["ID"] not in self._earlier_ids]
 
     def _begun_on_volume(self, *kinds: str) -> Any:
-        """Returns the new operation on the request's volume, or None."""
+        """Returns an operation of one of these kinds, such as ``restore``, that has begun on the checked request's
+        volume since the request was sent; None if there is none.
+        """
         hostname, name = split_ref(self._name)
         for operation in self._begun_since(*kinds):
             its_hostname, its_name = split_ref(operation["Name"])
@@ -44,8 +48,8 @@ class _OperationCheck(ResendCheck):
 
 
 class ProjectBackup(_OperationCheck):
-    """Checks whether an unanswered request has begun the backup of a project, which has one operation for each
-    host.
+    """Checks whether an unanswered request has begun the backup of a project. It has if new backup operations of
+    the project exist; a backup has one for each host.
     """
 
     def before_resend(self) -> AlreadyStored | None:
@@ -68,8 +72,8 @@ class ProjectBackup(_OperationCheck):
 
 
 class ProjectRestore(_OperationCheck):
-    """Checks whether an unanswered request has begun the restore of a project. A second restore would replace the
-    data again, and set the restored data aside.
+    """Checks whether an unanswered request has begun the restore of a project's data from a backup. The request
+    must not simply be sent again, as a second restore would replace the data that the first has just restored.
     """
 
     def before_resend(self) -> AlreadyStored | None:
@@ -80,8 +84,8 @@ class ProjectRestore(_OperationCheck):
 
 
 class ArchiveUpload(_OperationCheck):
-    """Checks whether an unanswered request has begun the restore or the sync of a volume, which then waits for the
-    client's archive.
+    """Checks whether an unanswered request has begun the restore of a volume, or its sync (the sending of edited
+    project files). Either then waits for the client to upload a tar archive.
     """
 
     def before_resend(self) -> AlreadyStored | None:
@@ -100,8 +104,9 @@ class ArchiveUpload(_OperationCheck):
 
 
 class VolumeUpdate(_OperationCheck):
-    """Checks whether an unanswered change of a volume's settings has begun an operation. Sending the same settings
-    twice does no harm, but the client must wait for the operation of the first attempt.
+    """Checks whether an unanswered change of a volume's settings has begun an operation: long work, such as
+    growing the volume. Sending the same settings twice does no harm, but the client must wait for the operation of
+    the first attempt.
     """
 
     def before_resend(self) -> AlreadyStored | None:

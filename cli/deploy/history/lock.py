@@ -47,11 +47,12 @@ def machine_name() -> str:
 def project_lock(
     client: Client, project: str, command: str, *, may_change_nothing: bool = False
 ) -> Iterator[HeldProjectLock]:
-    """Waits for the project's lock, and holds and renews it during the ``with`` block. From then on, the client
-    outlasts elections.
+    """Waits for the project's lock, which keeps other commands from changing the project, and holds and renews it
+    during the ``with`` block. Also sets ``client`` up to wait for a new leader, and to continue, when an election
+    leaves a request without an answer.
 
-    With ``may_change_nothing``, the leader keeps the lock in memory, and stores it only once it is renewed or a
-    deployment begins.
+    With ``may_change_nothing``, the leader keeps the lock in memory, and writes it to the Raft log only once it is
+    renewed or a deployment begins.
     """
     outlast_elections(client)
     path = project_path(project, "lock")
@@ -78,8 +79,8 @@ def project_lock(
 
 
 def _acquire(client: Client, path: str, query: dict[str, str]) -> Any:
-    """Asks for the lock until it is granted, and says whom it waits for. Returns the answer that grants the lock,
-    or None if the managers have no locks.
+    """Asks for a project's lock until it is granted, and meanwhile prints who holds it. Returns the answer that
+    grants the lock, or None if the managers' release has no project locks.
     """
 
     def ask() -> Any:

@@ -15,8 +15,9 @@ _MAX_KEYS = 3
 
 
 def describe(project: str, directory: Path, plan: ProjectPlan, renames: Sequence[Rename]) -> dict[str, Any]:
-    """Returns the fields of the ``DeploymentNote`` for a plan: the Git commit, the changes, their effects on data,
-    and the renamed services. The texts name what has changed, but contain no values.
+    """Returns the summary of a ``compose up`` for the project's history, as fields of a ``DeploymentNote``: the
+    Git commit, the changes of the plan, their effects on data, and the old names of renamed services. The texts
+    name what has changed, but contain no values.
     """
     return {
         "Commit": _commit(directory),
@@ -27,8 +28,8 @@ def describe(project: str, directory: Path, plan: ProjectPlan, renames: Sequence
 
 
 def _changes(prefix: str, plan: ProjectPlan, renames: Sequence[Rename]) -> Iterator[str]:
-    """Yields a short text for each change of the plan, such as ``+web`` or ``db (image)``, with names that lack
-    the project's ``prefix``.
+    """Yields a short text for each service, secret, config, volume and project directory that the plan of a
+    ``compose up`` changes, such as ``+web`` or ``db (image)``. The names lack the project's ``prefix``.
     """
     for name, change in sorted(plan.services.items()):
         short_name = name.removeprefix(prefix)
@@ -41,7 +42,9 @@ def _changes(prefix: str, plan: ProjectPlan, renames: Sequence[Rename]) -> Itera
 
 
 def _changed_keys(change: ServiceChange) -> str:
-    """Returns a short list of what changes in a service, such as ``image, env``, or else ``restart``."""
+    """Returns a short list of what changes in a service, such as ``image, env``. Returns ``restart`` if neither
+    its spec, its image nor the content of its secrets and configs changes.
+    """
     keys = {
         difference.path.partition(".")[0].lower()
         for difference in change.differences
@@ -53,8 +56,8 @@ def _changed_keys(change: ServiceChange) -> str:
 
 
 def _data_changes(plan: ProjectPlan) -> Iterator[str]:
-    """Yields a note for each effect of the plan that a rollback of only the code does not undo: jobs that run, and
-    edits that are sent.
+    """Yields a note for each effect of a ``compose up`` that stays after a rollback without ``--data``: what the
+    job services without a schedule do, and the edited project files that are sent to volumes.
     """
     for name, change in sorted(plan.services.items()):
         if is_job(mode_of(change.request.spec)) and not has_schedule(change.request.spec):
@@ -64,8 +67,8 @@ def _data_changes(plan: ProjectPlan) -> Iterator[str]:
 
 
 def _commit(directory: Path) -> str:
-    """Returns the Git commit that is checked out in the directory, with ``-dirty`` if tracked files differ; empty
-    outside a repository.
+    """Returns the Git commit that is checked out in the directory, with ``-dirty`` if tracked files in it differ;
+    empty outside a repository, or if ``git`` fails.
     """
     import subprocess
 

@@ -34,11 +34,11 @@ class Recorder:
         return self._lock.is_half_done
 
     def begin(self, described: dict[str, Any], backups: Sequence[str] = ()) -> None:
-        """Adds the deployment to the history. Call it before the first change. Does nothing if the managers keep
-        no histories.
+        """Adds the deployment to the project's history. Call it before the first change. Does nothing if the
+        managers' release has no histories.
 
-        ``described`` has fields of ``DeploymentNote``, and ``backups`` are the ids of the backups that were taken
-        just before.
+        ``described`` is the summary of the changes, as fields of ``DeploymentNote``, and ``backups`` are the ids
+        of the backups that were taken just before.
         """
         if self._lock.token:
             path = project_path(self._lock.project, "deployments")
@@ -48,8 +48,8 @@ class Recorder:
 
     @contextmanager
     def applying(self) -> Iterator[None]:
-        """Wraps the changes of the deployment, and then records it as starting, or after a CliError as
-        incomplete.
+        """Wraps the changes of the deployment, and then sets its state in the project's history to ``starting``,
+        or after a CliError to ``incomplete``.
         """
         try:
             yield
@@ -60,8 +60,9 @@ class Recorder:
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
-        """Wraps the wait for the services, and then reports the deployment as healthy, or after a ReportedError as
-        failed. Without such a report, the managers decide whether it became healthy.
+        """Wraps the wait for the services, and then sets the deployment's state in the project's history to
+        ``healthy``, or to ``failed`` after a ReportedError (an error that is printed already). If neither is sent,
+        the managers decide whether the deployment became healthy.
         """
         try:
             yield
@@ -71,7 +72,9 @@ class Recorder:
         self._finish("healthy")
 
     def _finish(self, state: str) -> None:
-        """Reports the deployment's state if the deployment has begun, and only warns if the request fails."""
+        """Sends the deployment's state, such as ``healthy``, to the managers if ``begin`` has added the deployment
+        to the history. A failed request only causes a warning.
+        """
         if self._has_begun:
             try:
                 self._send(state)
@@ -95,7 +98,7 @@ class Recorder:
 
 def _rollback_hints(project: str, history: list[Any]) -> Iterator[str]:
     """Yields lines with the commands that roll back after a failed deployment, or that repeat a failed rollback.
-    Yields nothing if the failure has left the project as it was.
+    Yields nothing if the last deployment in ``history`` is healthy, or if there is no deployment to return to.
     """
     if not history or history[-1]["State"] == "healthy":
         return

@@ -45,8 +45,8 @@ def plan_lines(plan: RollbackPlan) -> Iterator[str]:
 
 
 def _differences(step: ServiceStep) -> list[Difference]:
-    """Returns the values that a step changes in a service's spec, without the fields that identify the image's
-    build.
+    """Returns the values that a rollback changes in one service's spec, without the fields that identify the
+    image's build. The list is empty for a service that does not exist now.
     """
 
     def shown(spec: ServiceSpec) -> dict[str, object]:
@@ -57,7 +57,9 @@ def _differences(step: ServiceStep) -> list[Difference]:
 
 
 def apply(client: Client, lock: HeldProjectLock, plan: RollbackPlan, *, with_data: bool) -> None:
-    """Gives the services their earlier specs, and starts those that are stopped. Does not wait for tasks."""
+    """Has the leader roll the project back as in ``plan``, which gives the services the specs that they had in an
+    earlier deployment. Then starts the stopped services that the plan lists as running. Does not wait for tasks.
+    """
     emit_lines(f"Removing service {name}" for name in plan.removed_first)
     emit_lines(f"{'Creating' if s.is_created else 'Updating'} service {s.wanted.name}" for s in plan.services)
     _send(client, lock, number=str(plan.number), data=str(int(with_data)))
@@ -66,8 +68,9 @@ def apply(client: Client, lock: HeldProjectLock, plan: RollbackPlan, *, with_dat
 
 
 def remove_added(client: Client, lock: HeldProjectLock, plan: RollbackPlan) -> None:
-    """Removes the services that were added since the rollback's target. This comes last, as the code that was
-    rolled back may have needed them until now.
+    """Removes the services that were added since the deployment to which a rollback returns, except those that the
+    rollback had to remove first. This is the rollback's last step, as the code that was rolled back may have
+    needed them until now.
     """
     if plan.removed_last:
         emit_lines(f"Removing service {name}" for name in plan.removed_last)

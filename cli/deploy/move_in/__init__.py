@@ -1,6 +1,7 @@
-"""Moves a project in from Docker Compose. ``cli/commands/compose/move_in.py`` has the steps in order.
+"""Moves a project in: takes a project that Docker Compose runs over into the swarm, with its data.
+``cli/commands/compose/move_in.py`` has the steps in order.
 
 ``survey/`` finds the project, ``plan/`` says what will change, and ``old_project/`` stops and restores what Docker
-Compose has made. ``record.py`` stores what the project keeps, which every later command applies to the files.
-``guard.py`` keeps a plain ``up`` from starting beside Docker Compose.
+Compose has made. ``record.py`` stores the data locations and settings that the project keeps, which every later
+command applies to the Compose files. ``guard.py`` keeps a plain ``up`` from starting beside Docker Compose.
 """

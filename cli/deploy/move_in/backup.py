@@ -1,4 +1,4 @@
-"""Takes the first backup of a project that has moved in from Docker Compose."""
+"""Takes the first backup of a project that the swarm has just taken over from Docker Compose."""
 
 import time
 
@@ -15,9 +15,11 @@ MAX_WAIT_S = 60.0
 
 
 def back_up(client: Client, project: str) -> None:
-    """Backs up the project's data, and warns of the data that has got no backup.
+    """Backs up the data of a project that was just taken over from Docker Compose, and warns of the data that has
+    got no backup.
 
-    The project runs by now, so a failed backup and Ctrl-C only cause a warning, and the move still finishes.
+    The project runs by now, so a failed backup and Ctrl-C only cause a warning, and the takeover still finishes.
+    NoDaemon, for a daemon that cannot be reached, is raised.
     """
     try:
         problems = _try_backup(client, project)

@@ -39,7 +39,9 @@ _NOTHING = Takeover(lambda: None)
 
 
 class LeftBridge(NamedTuple):
-    """A network that Docker Compose has made for the project, and whose name or subnet the swarm's needs."""
+    """A bridge network that Docker Compose has made for the project and left on a host. The swarm's own network
+    for the project needs its name or subnet.
+    """
 
     host: ForeignHost
     network: ForeignNetwork
@@ -48,11 +50,13 @@ class LeftBridge(NamedTuple):
 def require_no_other(
     client: Client, project: Project, translation: Translation, command: str, deployed: Collection["Service"]
 ) -> Takeover:
-    """Raises CliError if a service would start beside Docker Compose's containers of the project, or another
-    writer of its data.
+    """Raises CliError if a service would start beside Docker Compose's containers of the project, or beside
+    another writer of its data. An ordinary update, which starts no further service and mounts no new source, is
+    not checked.
 
-    ``command`` is ``up`` as the user has typed it. Returns a ``Takeover`` that removes the networks which Docker
-    Compose has left behind for the project. Only admins get to see those networks.
+    ``command`` is ``up`` as the user has typed it. Returns a ``Takeover``: a callback for the deployment that
+    removes the networks which Docker Compose has left behind for the project, together with their names. Only
+    admins get to see those networks.
     """
     running = {service["Spec"]["Name"]: service["Spec"] for service in deployed if not is_stopped(service)}
     in_use = {source for spec in running.values() for source in _mount_sources(spec)}
@@ -92,7 +96,8 @@ def require_no_compose(client: Client, project: str, remedy: str) -> None:
 
 
 def require_vacated(client: Client, host: ForeignHost, query: ForeignQuery) -> None:
-    """Raises CliError if a container of the project, or another writer of its data, runs on the host now.
+    """Raises CliError if a Docker Compose container of the project in ``query``, or another container that writes
+    to the project's volumes or database paths, runs on the host now.
 
     Cron or Watchtower may have started such a container since the host was first asked.
     """
@@ -103,8 +108,8 @@ def require_vacated(client: Client, host: ForeignHost, query: ForeignQuery) -> N
 
 
 def _foreign_hosts_if_supported(client: Client, query: ForeignQuery) -> list[ForeignHost]:
-    """Returns the hosts with the containers and networks that match the query. Empty if the manager is too old to
-    say.
+    """Returns all nodes, each with its containers and networks outside the swarm that match the query. The list is
+    empty if the manager's release is too old to say.
     """
     try:
         return foreign_hosts(client, query)
@@ -127,7 +132,8 @@ def _mount_sources(spec: Mapping[str, Any]) -> set[str]:
 
 
 def query_of(translation: Translation, in_use: Collection[str] = ()) -> ForeignQuery:
-    """Returns a query for the project's containers, and for other containers that write to its volumes and paths.
+    """Returns a query that asks the hosts for Docker Compose's containers of the project, and for other containers
+    that write to its volumes or to the host paths that it writes to.
 
     The volumes and paths that are ``in_use`` by its running services already are left out.
     """
@@ -204,7 +210,7 @@ def left_bridges(hosts: list[ForeignHost], project: str) -> list[LeftBridge]:
 def remove_bridges(client: Client, bridges: list[LeftBridge]) -> None:
     """Removes the networks that Docker Compose has left behind on the hosts.
 
-    A network that is in use stays, and the agent reports it if a task needs its name.
+    A network that is in use stays. The host's pyswarm daemon reports it later if a task needs its name.
     """
     for host, network in bridges:
         try:

@@ -1,11 +1,12 @@
-"""Keeps the settings that Docker Compose gave the containers although the files do not have them. Pure.
+"""Keeps the settings that Docker Compose gave a project's containers although the Compose files do not have them,
+when the swarm takes the project over. The *server* is the host on which Docker Compose ran the project. Pure.
 
 - Every release of Docker Compose adds the proxies of ``~/.docker/config.json`` to the variables of containers and
-  to the arguments of builds. Other copies of the project are on machines without that file.
+  to the arguments of builds. Other checkouts of the project are on machines without that file.
 - Docker Compose 1 names a built image ``PROJECT_SERVICE``. Other services may use that name, and Docker Compose 1
-  looks for it when the project moves out.
+  looks for it when it takes the project back.
 - A service with ``host-gateway`` or ``devices`` uses the server's programs or hardware. Unless its data keeps it
-  on the server anyway, it gets a constraint, which lasts while the files have such a key.
+  on the server anyway, it gets a placement constraint, which lasts while the files have such a key.
 
 A value in the files always wins over a kept one.
 """
@@ -28,8 +29,9 @@ PROXY_VARIABLES = frozenset((*_PROXY_NAMES, *map(str.lower, _PROXY_NAMES)))
 
 
 class KeptSettings(msgspec.Struct, frozen=True):
-    """The settings that a project keeps from its old containers although its files lack them. The record of a move
-    stores them.
+    """The settings that a project keeps from its old containers of Docker Compose although its Compose files lack
+    them: proxy variables, image names and placement constraints. They are stored in the swarm when it takes the
+    project over.
     """
 
     #: The proxy variables of each service that had a container.
@@ -43,7 +45,9 @@ class KeptSettings(msgspec.Struct, frozen=True):
 
 
 def find_kept_settings(project: Project, containers: Sequence[ServiceContainer], hostname: str) -> KeptSettings:
-    """Returns the settings that the containers on the server ``hostname`` have and the files lack."""
+    """Returns the proxy variables, image names and placement constraints that the services need in order to behave
+    like Docker Compose's ``containers`` on the host ``hostname``, and that the Compose files lack.
+    """
     proxies = {}
     default_proxies: dict[str, str] = {}
     # The newest container tells best what the server's configuration says now.
@@ -60,10 +64,11 @@ def find_kept_settings(project: Project, containers: Sequence[ServiceContainer],
 
 
 def _needing_constraint(project: Project, containers: Sequence[ServiceContainer]) -> list[str]:
-    """Returns the services that need a constraint to stay on the server: they use its programs or devices, and
-    have no data.
+    """Returns the services that need a placement constraint to stay on the host where Docker Compose ran them:
+    they use its programs (``host-gateway``) or devices, and have no data.
 
-    Data keeps a service on the server too, but lets it fail over. A service and its sidecars count as one.
+    Data keeps a service on that host too, but lets it fail over. Services that share a network namespace count as
+    one.
     """
     services = project.all_services
     keys = sorted({container.service for container in containers if _uses_host(services[container.service])})
@@ -75,7 +80,9 @@ def _needing_constraint(project: Project, containers: Sequence[ServiceContainer]
 
 
 def _uses_host(service: Config) -> bool:
-    """Returns whether a service uses the programs or devices of its host, and the files choose no host."""
+    """Returns whether a service uses the programs (``host-gateway``) or the ``devices`` of its host. Returns False
+    if the Compose files give the service placement constraints, or spread it over several hosts.
+    """
     if is_spread(service) or service.get("deploy", {}).get("placement", {}).get("constraints"):
         return False
     has_gateway = any(line.endswith("host-gateway") for line in service.get("extra_hosts", ()))
@@ -83,7 +90,9 @@ def _uses_host(service: Config) -> bool:
 
 
 def _added_proxies(project: Project, container: ServiceContainer) -> dict[str, str]:
-    """Returns the container's proxy variables that come neither from the files nor from its image."""
+    """Returns the container's proxy variables, such as ``HTTP_PROXY``, that come neither from the Compose files
+    nor from its image.
+    """
     in_files = project.all_services[container.service].get("environment", {})
     in_image = environment_of(container.image.get("Config"))
     added = {}
@@ -94,11 +103,11 @@ def _added_proxies(project: Project, container: ServiceContainer) -> dict[str, s
 
 
 def _is_built_as(image_name: str, service: str, containers: Sequence[ServiceContainer]) -> bool:
-    """Returns whether the server's Docker Compose names the service's built image ``image_name``, which is
-    ``PROJECT_SERVICE``.
+    """Returns whether the Docker Compose that has made the ``containers`` names the service's built image
+    ``image_name``, which is ``PROJECT_SERVICE``.
 
     That is so if a container of the service runs an image of that name, or if Docker Compose 1 has made the
-    containers.
+    service's containers. If the service has none, the project's other containers decide.
     """
     own = [container for container in containers if container.service == service]
     if any(with_tag(container.inspected["Config"]["Image"]) == with_tag(image_name) for container in own):
@@ -107,7 +116,9 @@ def _is_built_as(image_name: str, service: str, containers: Sequence[ServiceCont
 
 
 def with_kept_settings(project: Project, settings: KeptSettings) -> Project:
-    """Returns the project with the kept proxy variables, image names and constraints added to its services."""
+    """Returns the project with ``settings`` added to its services: the proxy variables, image names and placement
+    constraints that it has kept from its time under Docker Compose. Values in the Compose files win.
+    """
 
     def completed(services: Mapping[str, Config]) -> dict[str, Config]:
         return {key: _completed_service(key, service, settings) for key, service in services.items()}

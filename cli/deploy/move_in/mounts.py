@@ -1,4 +1,6 @@
-"""Finds where the containers of Docker Compose have a project's data, and points its mounts there. Pure."""
+"""Finds where the containers of Docker Compose have a project's data, and points the mounts of the project's
+services there. Pure.
+"""
 
 import os
 import posixpath
@@ -31,9 +33,11 @@ class RelativeMount(NamedTuple):
 
 
 class MatchedMounts(NamedTuple):
-    """An old container's mounts, sorted by the kind of mount that the Compose files have at the same target.
+    """The mounts of a container of Docker Compose, sorted by the kind of mount that the Compose files have at the
+    same target.
 
-    The dictionaries have the names of volumes, by target.
+    ``relative`` are the bind mounts of paths such as ``./data``. The dictionaries have the names of volumes, by
+    target.
     """
 
     relative: list[RelativeMount]
@@ -65,8 +69,9 @@ def match_mounts(project: Project, container: ForeignContainer, image_volumes: S
 def _add_match(
     project: Project, container: ForeignContainer, declared: Declared, old: ForeignMount, matched: MatchedMounts
 ) -> None:
-    """Adds a container's mount to the right field of ``matched``, after comparing it with the mount in the
-    files.
+    """Compares a container's mount ``old`` with the mount that the Compose files have at the same target, and adds
+    it to the field of ``matched`` for its kind, or to ``differing``. A bind mount of the same absolute path is
+    added nowhere, and neither is an anonymous volume that another service declares.
     """
     source, target = declared.mount.get("source", ""), declared.target
     if declared.mount["type"] != old.type:
@@ -88,7 +93,7 @@ def _add_match(
 
 
 def declared_by(project: Project, service: str) -> list[Declared]:
-    """Returns the mounts that the files give a service. Raises ComposeError."""
+    """Returns the mounts that the Compose files give a service. Raises ComposeError."""
     try:
         return declared_mounts(service, project.all_services)
     except InvalidValue as exc:
@@ -96,7 +101,9 @@ def declared_by(project: Project, service: str) -> list[Declared]:
 
 
 def file_references(project: Project, service: str) -> Iterator[tuple[str, str, str]]:
-    """Yields the target, kind and key of each of the service's secrets and configs."""
+    """Yields a tuple for each of the service's secrets and configs: its path in the container, ``secrets`` or
+    ``configs``, and its name in the Compose files.
+    """
     for kind, folder in (("secrets", SECRETS_FOLDER), ("configs", "/")):
         for reference in project.all_services[service].get(kind, ()):
             target = posixpath.join(folder, reference.get("target", reference["source"]))
@@ -116,8 +123,9 @@ def portable_of(project: Project, source: str) -> str:
 
 
 def with_moved_data(project: Project, moved: MovedIn) -> Project:
-    """Returns the project with its mounts pointed at the data on the server: the kept paths and the anonymous
-    volumes.
+    """Returns the project with its mounts pointed at the data that Docker Compose has left on its host, as
+    ``moved`` lists it. Relative bind mounts such as ``./data`` get that host's absolute paths, and anonymous
+    volumes get the names of the existing volumes.
     """
     paths = client_paths(project)
     # In this order, the innermost of several nested paths is found first.
@@ -157,7 +165,9 @@ def with_moved_data(project: Project, moved: MovedIn) -> Project:
 
 
 def client_paths(project: Project) -> ClientPaths:
-    """Returns the object that converts between this machine's paths and their spelling in the Compose files."""
+    """Returns the object that converts between absolute paths on this machine and their form in the Compose files,
+    such as ``./data``.
+    """
     return ClientPaths(
         os.path.normpath(project.directory), project.environment.get("HOME", ""), project.written_binds
     )

@@ -11,8 +11,8 @@ _VERSION_LABEL = "com.docker.compose.version"
 
 
 class ServiceContainer(NamedTuple):
-    """A container that Docker Compose has made for a service in the files, with its inspection, image and
-    mounts.
+    """A container that Docker Compose has made for a service in the Compose files, with the output of ``docker
+    inspect`` for it, its image and its mounts.
     """
 
     listed: ForeignContainer
@@ -24,12 +24,12 @@ class ServiceContainer(NamedTuple):
 
     @property
     def service(self) -> str:
-        """The name of the service in the files."""
+        """The name of the container's service in the Compose files."""
         return self.listed.service
 
     @property
     def number(self) -> int:
-        """The container's number among the replicas of its service."""
+        """The container's number among the replicas of its service; 0 if its labels have no valid number."""
         label = self.listed.labels.get(COMPOSE_NUMBER_LABEL, "")
         return int(label) if is_number(label) else 0
 
@@ -57,7 +57,7 @@ def compose_command(container: ForeignContainer) -> str:
 
 
 def environment_of(config: Mapping[str, Any] | None) -> dict[str, str]:
-    """Returns the variables that have a value in the ``Config`` of a container or an image."""
+    """Returns the environment variables that have a value in the ``Config`` of a container or an image."""
     variables = {}
     for text in (config or {}).get("Env") or ():
         name, separator, value = text.partition("=")
@@ -67,7 +67,9 @@ def environment_of(config: Mapping[str, Any] | None) -> dict[str, str]:
 
 
 def requested_ports(inspected: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yields the protocol and the host's port, or range of ports, of each binding that asks for a port."""
+    """Yields the protocol and the host's port, or range of ports, of each port binding of an inspected container.
+    Bindings that let the engine choose the port by naming none are left out.
+    """
     for target, bindings in (inspected["HostConfig"].get("PortBindings") or {}).items():
         for binding in bindings or ():
             if binding.get("HostPort"):

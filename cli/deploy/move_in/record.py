@@ -1,8 +1,9 @@
-"""Stores and reads the record of a move: what the project keeps from Docker Compose, and how to make its old
-containers run again.
+"""Stores and reads the record that ``compose up --move-in`` makes when it takes a project over from Docker
+Compose: the data locations and settings that the project keeps, and how to make its old containers run again.
 
-The record is a config without the stack's label, so it outlasts ``down``, as the data does. The only progress that
-it stores is whether the move has finished. A repeated command finds all other progress on the hosts.
+The record is a swarm config without the stack's label, so it outlasts ``down``, as the data does. The only
+progress that it stores is whether the takeover has finished. A repeated command finds all other progress on the
+hosts.
 """
 
 import base64
@@ -24,7 +25,7 @@ _MAX_NAME_CHARS = 64
 
 
 class OldContainer(msgspec.Struct, frozen=True):
-    """A container of Docker Compose as it was before the move."""
+    """A container of Docker Compose as it was before the swarm began to take its project over."""
 
     id: str
     name: str
@@ -37,11 +38,11 @@ class OldContainer(msgspec.Struct, frozen=True):
 
 
 class MoveInRecord(msgspec.Struct, frozen=True):
-    """The stored record of a project's move from Docker Compose: its old containers and networks, and the data and
-    settings it keeps.
+    """What the swarm stores about a project that it takes over from Docker Compose: the old containers and
+    networks, and the data locations and settings that the project keeps.
 
-    ``MovedIn`` describes the fields that have no comment here. Release 0.5 wrote the fields up to ``is_finished``,
-    so all later fields need a default.
+    ``MovedIn`` describes the fields that have no comment here, except ``settings``. Release 0.5 wrote the fields
+    up to ``is_finished``, so all later fields need a default.
     """
 
     #: The server from which the project has moved in.
@@ -61,7 +62,9 @@ class MoveInRecord(msgspec.Struct, frozen=True):
 
     @property
     def moved_in(self) -> MovedIn:
-        """The part of the record that the translation of the project needs."""
+        """The fields that are needed to translate the project's Compose files into swarm specs: all except the old
+        containers, their networks and ``settings``.
+        """
         return MovedIn(
             paths=self.paths,
             volumes=self.volumes,
@@ -76,22 +79,25 @@ class MoveInRecord(msgspec.Struct, frozen=True):
 
 
 def moved_project(client: Client, project: Project) -> Project:
-    """Loads the record of the project's move, and returns the project with the data and settings that the record
-    keeps.
+    """Returns the project with the data locations and settings that it has kept since the swarm took it over from
+    Docker Compose. They are loaded from a swarm config.
 
-    A project that has not moved in is returned unchanged.
+    A project that was not taken over is returned unchanged.
     """
     move = load_move(client, project.name)
     return project if move is None else with_record(project, move)
 
 
 def with_record(project: Project, move: MoveInRecord) -> Project:
-    """Returns the project as if its files had the data and the settings that the record keeps."""
+    """Returns the project as if its Compose files had the data locations and the settings that ``move`` has kept
+    from the project's time under Docker Compose.
+    """
     return with_kept_settings(with_moved_data(project, move.moved_in), move.settings)
 
 
 def unfinished_move(project: str, command: str) -> str:
-    """Returns the message that a move is not finished, with the commands that continue it and that undo it.
+    """Returns the message that taking a project over from Docker Compose is not finished, with the commands that
+    continue it and that undo it.
 
     ``command`` is ``up`` as the user has typed it.
     """
@@ -104,8 +110,8 @@ def unfinished_move(project: str, command: str) -> str:
 
 
 def load_move(client: Client, project: str) -> MoveInRecord | None:
-    """Returns the record of the project's move from Docker Compose, or None. Raises CliError if the record is
-    damaged.
+    """Returns what the swarm has stored about taking the project over from Docker Compose, or None if there is
+    nothing. Raises CliError if the swarm config with that record is damaged.
     """
     config = _find_config(client, project)
     if config is None:
@@ -114,7 +120,9 @@ def load_move(client: Client, project: str) -> MoveInRecord | None:
 
 
 def decode_move(data: bytes, config_name: str, project: str) -> MoveInRecord:
-    """Returns the record that a config holds. Raises CliError if the config is damaged."""
+    """Decodes the JSON ``data`` of a swarm config into the record of a project's takeover from Docker Compose.
+    Raises CliError if the data is damaged.
+    """
     try:
         return msgspec.json.decode(data, type=MoveInRecord)
     except UNREADABLE_DATA as exc:
@@ -124,7 +132,9 @@ def decode_move(data: bytes, config_name: str, project: str) -> MoveInRecord:
 
 
 def save_move(client: Client, project: str, move: MoveInRecord) -> None:
-    """Stores the record of the project's move in a config, and replaces any earlier record."""
+    """Stores ``move``, the record of the project's takeover from Docker Compose, in a swarm config, and replaces
+    any earlier such record.
+    """
     data = base64.b64encode(msgspec.json.encode(move)).decode()
     config = _find_config(client, project)
     if config is None:
@@ -136,12 +146,14 @@ def save_move(client: Client, project: str, move: MoveInRecord) -> None:
 
 
 def forget_move(client: Client, project: str) -> None:
-    """Deletes the record of the project's move, if there is one."""
+    """Deletes the swarm config with the record of the project's takeover from Docker Compose, if there is one."""
     config = _find_config(client, project)
     if config is not None:
         client.delete(f"/configs/{config['ID']}")
 
 
 def _find_config(client: Client, project: str) -> Any:
-    """Returns the config with the record, or None. It is found by its label, which only admins may set."""
+    """Returns the swarm config with the record of the project's takeover from Docker Compose, or None. It is found
+    by its label, which only admins may set.
+    """
     return next(iter(client.listed("configs", {"label": [f"{MOVED_IN_LABEL}={project}"]})), None)

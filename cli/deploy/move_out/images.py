@@ -1,4 +1,6 @@
-"""Leaves the images that a project has last run where Docker Compose finds them. ``tags.py`` has the rules."""
+"""Points image tags at the images that a project has last run, on the hosts where Docker Compose could continue it
+after ``compose down``. ``tags.py`` decides which tags change.
+"""
 
 from __future__ import annotations
 
@@ -35,10 +37,10 @@ _POLL_S = 0.2
 
 def leave_last_images(client: Client, project: str, service_ids: Collection[str], origin_id: str) -> None:
     """Points the services' image tags at the images that they last ran, on the hosts where Docker Compose could
-    continue.
+    continue: those with data of the project, or else ``origin_id``.
 
     It warns of each tag that cannot be changed. Call it as an admin, while the services exist. ``origin_id`` is
-    the node from which the project has moved in, or empty.
+    the node on which Docker Compose ran the project before the swarm took it over, or empty.
     """
     try:
         changes = _plan(client, project, service_ids, origin_id)
@@ -51,8 +53,8 @@ def leave_last_images(client: Client, project: str, service_ids: Collection[str]
 
 
 def _plan(client: Client, project: str, service_ids: Collection[str], origin_id: str) -> list[TagChange]:
-    """Reads the hosts' images and the services' last tasks, and returns the tags that do not mean the image that
-    last ran.
+    """Returns what to do with each image tag that does not point at the image that its service last ran, on the
+    hosts that have data of the project, or else on the node ``origin_id``.
     """
     snapshot = take_snapshot(client, project)
     node_ids = _data_node_ids(client, snapshot) or {origin_id}
@@ -104,7 +106,8 @@ def _data_node_ids(client: Client, snapshot: ProjectSnapshot) -> set[str]:
 
 
 def _last_tasks(snapshot: ProjectSnapshot, service_ids: Collection[str]) -> list[Task]:
-    """Returns each service's newest task that has got a container, sorted from the oldest to the newest.
+    """Returns the newest task that has got a container for each of these services, sorted from the oldest to the
+    newest. The one-off services of ``compose run`` are left out.
 
     A task of the service's present spec is preferred, because the task of an update that was rolled back is newer
     than the tasks that went on running.
@@ -128,9 +131,10 @@ def _container_id(task: Task) -> str:
 def _last_image(
     client: Client, project: str, snapshot: ProjectSnapshot, task: Task, images: Sequence[HostImage]
 ) -> LastImage | None:
-    """Returns the tag and the content of the image that a task has run.
+    """Returns the image that a task has run: its tag, and the key that identifies its content on all hosts.
 
-    Returns None if no host has the image, or if the Compose file itself names a digest.
+    Returns None if the image cannot be found or identified among the hosts' ``images``, or if the Compose file
+    itself names a digest.
     """
     name, _, digest = task["Spec"]["ContainerSpec"]["Image"].partition("@")
     services = (service for service in snapshot.services.values() if service["ID"] == task["ServiceID"])
@@ -168,7 +172,7 @@ def _image_id_of(engine: NodeEngine, container_id: str) -> str:
 def _is_any_undeployed(client: Client, project: str, images: Sequence[HostImage]) -> bool:
     """Returns whether one of the images was built or tagged after the project's last deployment.
 
-    If the project has no history, every image counts.
+    If the managers have recorded no deployment of the project, every image counts.
     """
     if not images:
         return False
@@ -205,8 +209,8 @@ def _tag_users(engine: NodeEngine, project: str) -> dict[str, list[str]]:
 
 
 def _apply(client: Client, change: TagChange) -> str:
-    """Points a host's tag at the image that last ran, unless the change says to keep the tag, and prints the
-    result.
+    """Points a host's tag at the image that its service last ran, unless ``change`` says to keep the tag. Fetches
+    the image if needed, and prints a line on success.
 
     Returns why the tag stays as it is, or an empty text if it was changed.
     """
@@ -229,7 +233,9 @@ def _apply(client: Client, change: TagChange) -> str:
 
 
 def _fetch(client: Client, change: TagChange) -> str:
-    """Has the swarm send the image to the host, under its tag. Returns why that has failed, or ""."""
+    """Has the swarm send the image in ``change`` to the host in ``change``, under the image's tag. Returns why
+    that has failed, or an empty text.
+    """
     note(f"Bringing {change.image.tag} to {change.host.hostname}")
     query = {"name": change.image.tag, "key": change.image.key, "push": new_id(), "node": change.host.node_id}
     while (arrival := client.post("/pyswarm/images/push", None, **query)["Nodes"][0])["State"] == "coming":

@@ -1,15 +1,18 @@
-"""Decides which tags ``compose down`` points at the images that last ran. Pure.
+"""Decides which tags ``compose down`` points at the images that a project's services last ran. Pure.
 
 Tasks run an image by its digest or its content, so a host's tag may still mean an earlier release. Docker Compose
 starts whatever the tag means, and would run that release on newer data.
 
 1. Only the hosts on which Docker Compose could continue are changed: those with data of the project, or else the
-   host from which the project has moved in.
+   host on which Docker Compose ran the project before the swarm took it over.
 2. A host that has the image gets the tag.
 3. A host that lacks the image gets it from the swarm if the tag means another image there. It also gets it if the
-   project has moved in and the host is the only one of rule 1. Otherwise Docker Compose pulls or builds it.
-4. A tag stays as it is if a container of somebody else was made from it, as that would get another image too.
-5. A tag stays as it is on all hosts while one of them has an image of that name that waits for the next ``up``.
+   project was taken over from Docker Compose and the host is the only one of rule 1. Otherwise Docker Compose
+   pulls or builds it.
+4. An existing tag stays as it is if a container of somebody else was made from it, as that would get another image
+   too.
+5. A tag stays as it is on all hosts while any host has an image of that name that was built or loaded after the
+   last deployment, and so waits for the next ``up``.
 """
 
 import enum
@@ -29,8 +32,8 @@ class HostImage(NamedTuple):
 
 
 class LastImage(NamedTuple):
-    """The image that a service has last run: the ``key`` of its content, and the ``tag`` that its Compose file
-    names.
+    """The image that a service has last run: the ``key`` that identifies its content on all hosts, and the ``tag``
+    that its Compose file names.
     """
 
     tag: str
@@ -54,8 +57,9 @@ class ReturnHost(NamedTuple):
 
 
 class TagAction(enum.Enum):
-    """What ``compose down`` does with one tag of one host: sets it, fetches the image under it, or keeps it for a
-    reason.
+    """What ``compose down`` does with an image tag on one host that does not point at the image that last ran:
+    sets the tag, fetches the image under it, or keeps it, because other containers use it or because its image
+    waits for the next ``up``.
     """
 
     TAG = enum.auto()
@@ -65,7 +69,8 @@ class TagAction(enum.Enum):
 
 
 class TagChange(NamedTuple):
-    """The action for one tag of one host that does not mean the image that last ran.
+    """What ``compose down`` does with an image tag on one host that does not point at the image that its service
+    last ran.
 
     ``image_id`` is the host's ID of that image, and is empty if the host lacks the image. ``former_id`` is the
     image that has the tag now, and is empty if the host lacks the tag.
@@ -79,11 +84,12 @@ class TagChange(NamedTuple):
 
 
 def plan_tags(images: Sequence[LastImage], hosts: Sequence[ReturnHost], *, has_moved_in: bool) -> list[TagChange]:
-    """Returns an action for each host's tag that does not mean the image that last ran, by the rules at the top of
-    this module.
+    """Returns an action for each tag on the ``hosts`` that does not point at the image that its service last ran.
 
-    A host with neither the tag nor the image is left out, unless it is the only host of a project that has moved
-    in.
+    The tag is kept if an image of that name waits for the next ``up``, or if the tag exists and containers outside
+    the project were made from it. Otherwise it is set, and the image is fetched if the host lacks it. A host with
+    neither the tag nor the image is left out, unless it is the only host and the project was taken over from
+    Docker Compose (``has_moved_in``).
     """
     changes = []
     for host in hosts:

@@ -1,1 +1,3 @@
-"""Makes a one-off job of a service for ``compose run``, and connects the command with the job's task."""
+"""Makes a one-off job for ``compose run`` (a temporary copy of a service that runs once), and connects the command
+with the job's task.
+"""

@@ -1,7 +1,7 @@
-"""Gives a one-off job the present content of its secrets and configs.
+"""Gives the one-off job of ``compose run`` the present content of its secrets' and configs' files.
 
-A new version of a secret or config would also update the services that use it. So the job gets its own copy of
-each secret and config whose file differs from the swarm's content.
+Updating a secret or config would also update the services that use it. So the job gets its own copy of each secret
+and config whose file differs from the swarm's content.
 """
 
 from typing import Any
@@ -20,8 +20,9 @@ _FIELDS = {"secret": "Secret", "config": "Config"}
 
 
 def with_copies(client: Client, project: Project, stack: Stack, name: str) -> Stack:
-    """Returns the stack with a copy for the job ``name`` of each secret and config that the swarm lacks or has
-    with other content. The job's spec is changed in place to use the copies. Raises CliError.
+    """Returns the stack with a separate secret or config for the ``compose run`` job ``name`` in place of each one
+    that the job uses, and that the swarm lacks or has with other content. The original stays if other services use
+    it. The job's spec is changed in place to use the new ones. Raises CliError.
     """
     files = [StackFile.of(*content) for content in read_contents(stack, [project.source])]
     versions = compare_contents(client, stack.name, files, ()).versions
@@ -48,8 +49,8 @@ def with_copies(client: Client, project: Project, stack: Stack, name: str) -> St
 
 
 def remove_copies(client: Client, name: str) -> None:
-    """Removes the copies of secrets and configs that were made for the job ``name``. Call it once the job is
-    removed.
+    """Removes the copies of secrets and configs that were made for the ``compose run`` job ``name``. Call it once
+    the job is removed.
     """
     for kind in _FIELDS:
         for copy in client.listed(f"{kind}s", {"label": [f"{ONE_OFF_LABEL}={name}"]}):
@@ -57,7 +58,9 @@ def remove_copies(client: Client, name: str) -> None:
 
 
 def _references(spec: dict[str, Any]) -> list[tuple[FileKey, dict[str, Any]]]:
-    """Returns a spec's references to secrets and configs, each after the kind and name that it refers to."""
+    """Returns a pair for each secret and config in a service's spec: its kind and name, such as ``("secret",
+    "shop_key")``, and the spec's entry that refers to it.
+    """
     container = spec["TaskTemplate"]["ContainerSpec"]
     return [
         ((kind, reference[f"{field}Name"]), reference)

@@ -1,4 +1,6 @@
-"""Derives a one-off job from a project's service. Pure."""
+"""Derives the job of ``compose run``, a temporary service that runs once, from one of a project's services.
+Pure.
+"""
 
 from typing import Any, NamedTuple
 
@@ -31,18 +33,18 @@ class OneOffJob(NamedTuple):
 
 
 def job_key(project: str, service: str, unique: str) -> str:
-    """Returns the key of a one-off job, such as ``web-run-3f9a1c``. The service's name is shortened if the job's
-    name would be too long for the swarm.
+    """Returns the name that the job of ``compose run`` has among the project's services, such as
+    ``web-run-3f9a1c``. The service's name is shortened if the job's name would be too long for the swarm.
     """
     suffix = f"-run-{unique}"
     return service[: max(1, MAX_SERVICE_NAME_CHARS - len(f"{project}_{suffix}"))] + suffix
 
 
 def with_job(project: Project, job: OneOffJob) -> Project:
-    """Returns the project with the one-off job in place of its service. The other services stay only if the job
-    starts its dependencies.
+    """Returns the project with the job of ``compose run`` in place of the service that it is derived from. The
+    other services stay enabled only if ``job.with_dependencies`` is set.
 
-    The replaced service counts as disabled instead of removed, so that the job gets its data.
+    The replaced service counts as disabled instead of removed, so that the job gets that service's data.
     """
     services = project.model["services"]
     given = services[job.service]
@@ -74,8 +76,10 @@ def with_job(project: Project, job: OneOffJob) -> Project:
 
 
 def _with_own_anonymous_volumes(project: Project, service: str) -> list[dict[str, Any]]:
-    """Returns the service's mounts for the job. A move from Docker Compose has named the service's anonymous
-    volumes, and the job must get new ones."""
+    """Returns the service's mounts for the job of ``compose run``, in which anonymous volumes have no names. In a
+    project that was taken over from Docker Compose, they have the names of the old containers' volumes, but the
+    job must get new volumes.
+    """
     moved_volumes = {} if project.moved_in is None else project.moved_in.volumes.get(service, {})
     mounts = []
     for mount in project.model["services"][service].get("volumes", ()):
@@ -85,8 +89,9 @@ def _with_own_anonymous_volumes(project: Project, service: str) -> list[dict[str
 
 
 def finish_spec(translation: Translation, name: str, service: dict[str, Any], *, is_attached: bool) -> None:
-    """Changes the translated spec of the job ``name`` in place, for what a Compose file has no key for: the job
-    waits for the client if it ``is_attached``, and its anonymous volumes get no names.
+    """Changes the swarm spec of the ``compose run`` job ``name`` in ``translation`` in place, for what a Compose
+    file has no key for. The job's anonymous volumes get no names. With ``is_attached``, its container starts only
+    once the client has attached.
     """
     template = next(spec for spec in translation.stack.services if spec["Name"] == name)["TaskTemplate"]
     if is_attached:

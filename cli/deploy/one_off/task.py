@@ -1,4 +1,4 @@
-"""Connects this command with the task of a one-off job, until the task ends."""
+"""Connects ``compose run`` with the task of the temporary service that it has created, until the task ends."""
 
 from __future__ import annotations
 
@@ -27,7 +27,9 @@ _REPORT_TIMEOUT_S = 30.0
 
 
 def attach_to(client: Client, name: str, *, with_input: bool, with_tty: bool) -> None:
-    """Attaches to the job's container, which starts it, and returns at the end of its output."""
+    """Attaches to the container of the ``compose run`` job ``name``, which starts the container, and returns at
+    the end of its output. Returns without attaching if the task ends before its container is ready.
+    """
     task = _wait_for(client, name, lambda state: state == "ready")
     if task["Status"]["State"] != "ready":
         return
@@ -38,7 +40,9 @@ def attach_to(client: Client, name: str, *, with_input: bool, with_tty: bool) ->
 
 
 def follow_log(client: Client, name: str) -> None:
-    """Prints the log of the job's task until the task ends. This serves users who may not attach to containers."""
+    """Prints the log of the task of the ``compose run`` job ``name`` until the task ends. This serves users who
+    may not attach to containers.
+    """
     task = _wait_for(client, name, lambda state: state == "running")
     if task["Status"].get("ContainerStatus", {}).get("ContainerID"):
         lines, query = LogLines(None, timestamps=False), {"stdout": "1", "stderr": "1", "follow": "1"}
@@ -49,8 +53,9 @@ def follow_log(client: Client, name: str) -> None:
 
 
 def exit_code(client: Client, name: str) -> int:
-    """Returns the exit code of the job's command. Call it once the command's output has ended. Raises CliError if
-    the task still runs, or did not end with an exit of its command.
+    """Returns the exit code of the command that the ``compose run`` job ``name`` has run. Call it once the
+    command's output has ended. Raises CliError if the task still runs after a short wait, or did not end with an
+    exit of its command.
     """
     deadline_s = time.monotonic() + _REPORT_TIMEOUT_S
     task = _wait_for(client, name, lambda _: time.monotonic() > deadline_s)
@@ -64,8 +69,8 @@ def exit_code(client: Client, name: str) -> int:
 
 
 def _wait_for(client: Client, name: str, is_reached: Callable[[str], bool]) -> Task:
-    """Returns the job's first task once the task has ended, or ``is_reached`` accepts its state. Meanwhile it
-    prints why the task is pending.
+    """Returns the first task of the ``compose run`` job ``name`` once the task has ended, or ``is_reached``
+    accepts its state. Meanwhile it prints why the task is pending.
     """
     shown_error = ""
     while True:

@@ -37,8 +37,8 @@ class ContentChanges(NamedTuple):
     is_certain: bool
 
     def outdated_in(self, spec: ServiceSpec) -> list[FileKey]:
-        """Returns the kinds and names of the secrets and configs of which a service with this spec does not have
-        the up-to-date version.
+        """Returns the kinds and names of the secrets and configs of which a service with this spec has another
+        content than the project's files now have.
         """
         used = {key: newest_version(reference) for key, reference in file_references(spec).items()}
         return sorted(key for key, version in used.items() if self.versions.get(key, version) != version)
@@ -85,8 +85,8 @@ def compare_contents(
 
 
 def _ask_leader(client: Client, files: list[StackFile], services: list[str]) -> tuple[set[FileKey], set[str]]:
-    """Returns the kinds and names of the files whose content has changed, and the names of the services whose
-    image was rebuilt.
+    """Asks the leader, and returns the kinds and names of the secrets and configs in ``files`` whose content has
+    changed, and the names of the ``services`` whose image was rebuilt.
     """
     changed: set[FileKey] = set()
     rebuilt: set[str] = set()
@@ -102,7 +102,9 @@ def _ask_leader(client: Client, files: list[StackFile], services: list[str]) -> 
 
 
 def _batches(files: list[StackFile]) -> Iterator[list[StackFile]]:
-    """Yields the files in batches that each fit into one request. Without files, it yields one empty batch."""
+    """Yields the secrets and configs in batches that each fit into one request. Without any, it yields one empty
+    batch.
+    """
     batch: list[StackFile] = []
     size_bytes = 0
     for file in files:

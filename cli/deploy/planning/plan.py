@@ -94,10 +94,11 @@ class Choices(NamedTuple):
 
 
 class ServiceChange(NamedTuple):
-    """How a plan changes one service: the action, the request to send, and why.
+    """How ``compose up`` changes one service: the action, the request to send, and why.
 
-    ``differences`` are those between the specs, and ``reasons`` are the causes of an update that the spec does not
-    show. The action ``replace`` removes and creates a service whose mode changes, as a mode cannot be updated.
+    ``differences`` are those between the deployed and the new spec, and ``reasons`` are the causes of an update
+    that the spec does not show, such as a new build of the image. The action ``replace`` removes and creates a
+    service whose mode changes, as a mode cannot be updated.
     """
 
     action: Literal["create", "update", "replace"]
@@ -111,8 +112,8 @@ class ProjectPlan(NamedTuple):
     """All that ``compose up`` is going to change in a project, with the warnings and the project's state
     ``before``.
 
-    ``steps`` has only the objects that change, and has passed the leader's check. ``services`` says by name why
-    each service in the steps changes.
+    ``steps`` has only the services, networks, secrets and configs that change, and the leader has checked that it
+    would accept them. ``services`` says by name why each service in the steps changes.
     """
 
     before: ProjectSnapshot
@@ -131,13 +132,15 @@ class ProjectPlan(NamedTuple):
 
     @property
     def edited_paths(self) -> list[str]:
-        """The directories and files, such as ``./src``, whose edits are sent."""
+        """The project's directories and files, such as ``./src``, whose local edits are sent to a volume or a
+        host.
+        """
         to_volumes = [edits.directory.portable for edits in self.edits if edits.decision.sent]
         return to_volumes + [edits.copy.portable for edits in self.live_edits if edits.sent]
 
     @property
     def is_empty(self) -> bool:
-        """Whether the swarm matches the files already."""
+        """Whether the plan changes nothing, as the swarm matches the Compose files already."""
         is_sent = bool(self.edited_paths)
         is_recorded = not any(recording.new for recording in self.recordings)
         return not any(self.steps) and not is_sent and not self.seeds and not self.volumes and is_recorded
@@ -254,10 +257,11 @@ class Planner:
         )
 
     def guard_data(self, plan: ProjectPlan) -> list[Rename]:
-        """Checks that no new image or new name would make a service start without its data, and updates ``moves``.
-        The plan's images must have been built.
+        """Checks that no new image or new name would make a service start without its data, and raises CliError if
+        the user first has to choose what becomes of such data. The plan's images must have been built.
 
-        Returns the renames: the services that must first get the volumes of the services that they replace.
+        Updates ``self.moves``, which says by service where the data at a former ``VOLUME`` path is mounted from
+        now on. Returns the renamed services, which must first get the volumes of the services that they replace.
         """
         requests = []
         for name, request in self._requests.items():
@@ -277,8 +281,8 @@ class Planner:
         return decision.renames
 
     def apply(self, plan: ProjectPlan) -> None:
-        """Carries out the plan: prepares the volumes, sends the edits of files, and creates, updates and removes
-        the swarm's objects. It does not wait for tasks.
+        """Carries out the plan: prepares the volumes, sends the user's edits in the project's directories, and
+        creates, updates and removes the swarm's objects. It does not wait for tasks.
         """
         update_volumes(self._client, [change for change in plan.volumes if not change.is_adoption])
         record_paths(self._client, plan.recordings)
@@ -297,7 +301,9 @@ class Planner:
         store_first_states(self._client, self._live_copies)
 
     def _earlier_moves(self, present: dict[str, Service]) -> dict[str, list[RemountedVolume]]:
-        """Returns for each service what earlier deployments did with data at paths that its image has given up."""
+        """Returns, by service, what earlier deployments have decided about data at paths that the service's image
+        no longer declares as a ``VOLUME``: where it is mounted now, or that it is left out.
+        """
         mounts = [mount for _, mount in recorded(self._volumes)]
         moves = {}
         for name, request in self._requests.items():
@@ -306,8 +312,9 @@ class Planner:
         return moves
 
     def _existing_directories(self, specs: dict[str, Spec], translation: Translation) -> list[Directory]:
-        """Returns the ``./directories`` that the selected services mount and that need no new volume. Their edits
-        may have to be sent."""
+        """Returns the project's directories, such as ``./data``, that the selected services mount as a volume
+        which exists already. The user's edits in them may have to be sent to those volumes.
+        """
         selected = specs.keys() - self._choices.left_out
         mounted = {volume for name in selected for volume in mounted_volumes(specs[name])}
         mounted -= {seed.directory.volume for seed in self._seeds}
@@ -332,8 +339,11 @@ class Planner:
         contents: ContentChanges,
         volumes: list[VolumeChange],
     ) -> DeploymentSteps:
-        """Returns the steps that deploy the changed ``services`` and files and remove the services ``gone``, once
-        the swarm's policy and the leader have accepted them.
+        """Returns the steps that deploy the changed ``services``, secrets and configs, and remove the services
+        ``gone``.
+
+        Raises CliError if the services need a permission that the swarm does not allow, if the leader would refuse
+        a step, or if a secret or config belongs to another stack and ``--take-over`` is not given.
         """
         if not services and not gone and all(file.key in contents.same for file in self._files):
             return DeploymentSteps([], [], [], [], [])
@@ -443,16 +453,16 @@ class Planner:
                 )
 
     def _unresolved(self, changed: Collection[str]) -> Iterator[str]:
-        """Yields the warnings about services that stay as they are although their registry did not answer. An
-        image without a digest never came from a registry, and gets no warning.
+        """Yields the warnings that a registry did not give the digest of an image, for the services that are not
+        ``changed``. An image without a digest never came from a registry, and gets no warning.
         """
         for name, request in self._requests.items():
             if name not in changed and "@" in image_of(request.spec):
                 yield from request.unresolved
 
     def _warnings(self, networks: list[Network], orphaned: list[Service], is_compared: bool) -> Iterator[str]:
-        """Yields the warnings about orphaned services, networks with other settings, and files that could not be
-        compared.
+        """Yields the warnings about services that the Compose files no longer define, networks that exist with
+        other settings, and secrets and configs that the managers could not compare.
 
         A network with other settings raises CliError instead, unless existing services are to stay as they are.
         """
@@ -468,8 +478,8 @@ class Planner:
 
 
 def _needed_files(files: list[StackFile], specs: list[Spec], left_out: Collection[str]) -> list[StackFile]:
-    """Returns the secrets and configs that the services use which are not ``left_out``. A new version of any other
-    file would restart a service that is left out.
+    """Returns those of the secrets and configs in ``files`` that a service uses which is not ``left_out``.
+    Updating any other would restart a service that is left out.
     """
     specs = [spec for spec in specs if spec["Name"] not in left_out]
     used = {key for spec in specs for key in file_references(spec)}

@@ -1,4 +1,6 @@
-"""Finds the domains that a deployment closes, or leaves with less protection."""
+"""Finds the domains and URL paths that lose their protection (a login or a list of allowed addresses) through a
+deployment, and those that the proxy then closes with the status 403.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +33,9 @@ _FIRST_CLOSING_RELEASE = (0, 5)
 def left_unprotected(
     client: Client, project: Project, present: Mapping[str, Service], steps: DeploymentSteps
 ) -> Iterator[str]:
-    """Yields a warning for each protected path that is exposed because its service is in the files, but will not
-    be in the swarm after the steps.
+    """Yields warnings about URL paths that the Compose files protect, by a login or a list of allowed addresses,
+    for a service that will not be in the swarm after the ``steps``. A path is named if its requests go to another
+    service that lacks this protection.
 
     ``present`` are the stack's services by name.
     """
@@ -47,8 +50,9 @@ def left_unprotected(
 
 
 def removed_protection(client: Client, present: Mapping[str, Service], steps: DeploymentSteps) -> Iterator[str]:
-    """Yields the warnings that the leader will give for the steps: about protection that services lose, and about
-    paths that are closed or exposed.
+    """Yields the warnings that the leader will give when the deployment's ``steps`` are carried out: about
+    services that lose a login or a limit on who reaches their domains or ports, and about protected URL paths that
+    lose their service. Such a path then answers 403, or goes to a service with less protection.
     """
     sites = _sites(_specs_after(present, steps).values())
     for spec in steps.services:
@@ -65,7 +69,9 @@ def removed_protection(client: Client, present: Mapping[str, Service], steps: De
 
 
 def _closed_paths(client: Client) -> list[Domain]:
-    """Returns the swarm's closed paths: protected paths that have lost their service, and answer 403."""
+    """Returns the URL paths at which the swarm's proxy answers 403, because they were protected, for example by a
+    login, and have lost their service.
+    """
     domains = client.get("/pyswarm/domains")
     return [Domain(domain["Name"], domain["Path"]) for domain in domains if domain["State"] == "closed"]
 

@@ -1,4 +1,4 @@
-"""Compares the specs of services with those from their files. Pure."""
+"""Compares the specs of deployed services with the specs that their Compose files describe. Pure."""
 
 from __future__ import annotations
 
@@ -59,7 +59,9 @@ def difference_line(difference: Difference) -> str:
 
 
 def _shown(path: tuple[str, ...]) -> list[str]:
-    """Returns the parts of a value's path that are shown to users."""
+    """Returns the parts of a field's path in a service's spec that are shown to users, without levels such as
+    ``TaskTemplate``. The container's labels are shown as ``ContainerLabels``.
+    """
     if path[:3] == ("TaskTemplate", "ContainerSpec", "Labels"):
         return ["ContainerLabels", *path[3:]]
     return [part for part in path[:-1] if part not in _LEFT_OUT] + [path[-1]]
@@ -118,8 +120,9 @@ def _port(port: Spec) -> str:
 
 
 def _values(path: tuple[str, ...], value: Any) -> Iterator[tuple[tuple[str, ...], str]]:
-    """Yields the path and the text of every single value in ``value``, whose own path is ``path``. A list counts
-    as one value, unless its items have keys.
+    """Yields the path (a tuple of field names) and the text of every single value in ``value``, a part of a
+    service's spec whose own path is ``path``. A list counts as one value, except lists such as ``Mounts``, whose
+    items are told apart by a field such as ``Target``.
     """
     if isinstance(value, dict):
         for name, member in value.items():

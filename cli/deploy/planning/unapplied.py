@@ -1,4 +1,4 @@
-"""Describes the parts of a project's files that a plan does not apply. Pure."""
+"""Describes the parts of a project's Compose files that ``compose up`` does not apply. Pure."""
 
 from __future__ import annotations
 
@@ -71,10 +71,10 @@ def network_differences(present: Network, wanted: Spec) -> list[str]:
 
 
 def nothing_to_do(project: str, snapshot: ProjectSnapshot, names: Collection[str], limits: Iterable[str]) -> str:
-    """Returns the line to print if the plan for the services ``names`` is empty.
+    """Returns the line to print if ``compose up`` finds nothing to change in the services ``names``.
 
-    The line calls the project up to date, unless an earlier update is unfinished or there are ``limits``, which
-    say what the plan has left out.
+    The line calls the project up to date, unless an earlier update is unfinished or there are ``limits``: caveats
+    such as "only the selected services were compared".
     """
     behind = [
         name

@@ -1,4 +1,6 @@
-"""Takes the backup of a project's data before ``up`` changes an image or runs a job."""
+"""Takes the backup of a project's data before ``up`` changes an image or runs a job (a service that runs to
+completion, such as a migration).
+"""
 
 import time
 from contextlib import suppress
@@ -19,9 +21,8 @@ _MAX_NAMED = 5
 
 
 def back_up_before(client: Client, project: str, plan: ProjectPlan) -> tuple[str, ...]:
-    """Backs up the project's data if the plan changes an image or runs a job, and returns the IDs of the backups.
-
-    The result is empty if no backup is made.
+    """Backs up the project's data if the plan of ``compose up`` gives a service a new image or runs a job (a
+    service that runs to completion), and returns the IDs of the backups. The result is empty if no backup is made.
     """
     specs = [change.request.spec for change in plan.services.values()]
     runs_job = any(is_job(mode_of(spec)) and not has_schedule(spec) for spec in specs)
@@ -33,10 +34,11 @@ def back_up_before(client: Client, project: str, plan: ProjectPlan) -> tuple[str
 
 
 def back_up_before_deployment(client: Client, project: str, *, until_stored: bool) -> tuple[str, ...]:
-    """Starts a backup of the project's data, and returns the IDs of the backups once the data is captured.
+    """Starts a backup of the project's data, and returns the IDs of the backups once the data is captured, so that
+    later writes no longer get into them.
 
-    The backups are stored in the background, unless ``until_stored`` says to wait for that. If no backup can be
-    made, this warns and returns no IDs: the deployment goes on, as it may be the repair.
+    The backups are written to the backup store in the background, unless ``until_stored`` says to wait for that.
+    If no backup can be made, this warns and returns no IDs: the deployment goes on, as it may be the repair.
     """
     until_s = time.monotonic() + MAX_WAIT_S
     try:
@@ -79,7 +81,8 @@ def back_up_before_deployment(client: Client, project: str, *, until_stored: boo
 
 
 def _wait_until_captured(client: Client, operation_ids: list[str], until_s: float) -> tuple[list[Any], str]:
-    """Waits until the backup operations have captured their data, and returns the operations and an empty text.
+    """Waits until the backup operations have captured their data, so that later writes no longer get into the
+    backups. Returns the operations and an empty text.
 
     If an operation fails or the deadline passes, returns an empty list and the reason.
     """

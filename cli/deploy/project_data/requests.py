@@ -1,4 +1,6 @@
-"""Asks the managers about a project's data. Their answers are those of ``common/types/project_data.py``."""
+"""Sends the requests for the backup and the restore of a project's data to the managers.
+``common/types/project_data.py`` has the types of their answers.
+"""
 
 import math
 import time
@@ -28,7 +30,7 @@ def ask_until_begun(client: Client, route: str, body: Any, until_s: float = math
     """Posts a request for a backup or a restore, and returns the managers' answer.
 
     While the managers wait for another backup or measure the data, it asks again, until the monotonic time
-    ``until_s``. An answer after that time may still have ``WaitsFor``.
+    ``until_s``. If the last answer still has ``WaitsFor``, which names what they wait for, nothing has begun.
     """
     announced = ""
     while True:
@@ -42,7 +44,7 @@ def ask_until_begun(client: Client, route: str, body: Any, until_s: float = math
 
 
 def operation(client: Client, operation_id: str) -> Any:
-    """Fetches an operation's present state from the managers."""
+    """Fetches the present state of an operation (long work on volumes, such as a backup) from the managers."""
     return client.get(f"/pyswarm/operations/{operation_id}")
 
 

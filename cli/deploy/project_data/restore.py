@@ -39,8 +39,9 @@ def plan_restore(
 ) -> RestorePlan:
     """Asks the managers what a restore of the project would do, and returns their plan without carrying it out.
 
-    The restore takes the backups ``backup_ids``, or the data that a restore has ``replaced`` at that time, or else
-    the newest backups up to ``at``, in seconds since 1970. Raises CliError if there is nothing to restore.
+    The restore takes the backups ``backup_ids``. With ``replaced``, the time stamp of an earlier restore, it
+    brings back the data which that restore has replaced. Otherwise it takes the newest backups, up to the time
+    ``at`` (in seconds since 1970) if that is given. Raises CliError if there is nothing to restore.
     """
     body = {"Backups": list(backup_ids), "Replaced": replaced} | ({"At": _rfc3339(at)} if at else {})
     answer = ask(client, project, "restore", body, plan="1")
@@ -86,8 +87,9 @@ def show(plan: RestorePlan) -> None:
 
 
 def show_stop(project: str, mount_points: Sequence[str]) -> None:
-    """Prints that a restore stops the project while its data is swapped, and longer for each of the
-    ``mount_points``.
+    """Prints that a restore stops the project while the restored data takes the place of the present data. For
+    each of the ``mount_points``, which are data paths that are mount points on their hosts, it adds that the stop
+    lasts while that backup is written.
 
     If ``project`` is empty, the text speaks of the service that uses the data.
     """
@@ -108,7 +110,8 @@ def _why_left_out(part: Any) -> str:
 
 
 def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
-    """Starts the planned restore, or joins the restore that is in progress, and waits until the data is swapped.
+    """Starts the planned restore of a project, or joins the restore that is in progress, and waits until the
+    restored data has taken the place of the present data.
 
     The managers finish the restore even if this command is interrupted.
     """
@@ -132,7 +135,7 @@ def show_replaced(project: str, time: str) -> None:
 
 def wait_until_restarted(client: Client, project: str) -> None:
     """Waits until the services that a restore has started again are up, and warns of the services that were
-    stopped before it.
+    stopped before it. Jobs (services that run to completion) are left out.
     """
     snapshot = take_snapshot(client, project)
     non_jobs = {

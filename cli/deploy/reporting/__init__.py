@@ -1,1 +1,1 @@
-"""Tells the user where the deployed services are reached, and which lost hosts they wait for."""
+"""Tells the user where the deployed services are reached, and which hosts that are down keep them from running."""

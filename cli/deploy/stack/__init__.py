@@ -1,1 +1,1 @@
-"""Sends a stack's objects to the swarm."""
+"""Creates, updates and removes a stack's services, networks, secrets and configs in the swarm."""

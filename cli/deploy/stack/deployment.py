@@ -68,8 +68,8 @@ class DeploymentSteps(NamedTuple):
 
 
 def allowed_by_policy(client: Client) -> list[str] | None:
-    """Returns the privileges that the swarm's policy allows, or None if the client cannot read a policy. The
-    managers' check applies the policy in any case.
+    """Returns the permissions, such as bind mounts, that the swarm's policy allows services to use, or None if the
+    client cannot read a policy. The managers apply the policy in any case.
     """
     swarm = swarm_if_admin(client)
     policy = None if swarm is None else (swarm["Spec"].get("Pyswarm") or {}).get("Policy")
@@ -97,7 +97,9 @@ class StackDeployer:
         self._files: dict[tuple[str, str], SecretOrConfig] = {}
 
     def check(self, wanted: Stack, files: list[StackFile], gone: list[Service]) -> DeploymentSteps:
-        """Returns the steps that deploy the stack ``wanted`` with its ``files``, and remove the services ``gone``.
+        """Returns the steps that deploy the stack ``wanted`` with its secrets and configs (``files``), and remove
+        the services ``gone``.
+
         Changes nothing, and raises CliError for a part that the cluster would refuse.
         """
         self._check_external(wanted.external_networks, wanted.external_files)
@@ -113,7 +115,11 @@ class StackDeployer:
         )
 
     def apply(self, steps: DeploymentSteps, request_of: RequestOf) -> list[str]:
-        """Carries out the steps; returns the ids of their services."""
+        """Carries out a deployment's ``steps``: updates and creates secrets and configs, removes services, creates
+        networks, and creates or updates services. Returns the ids of the created and updated services.
+
+        ``request_of`` makes the request for a service from its new and its present spec.
+        """
         if self._before_takeover(steps.networks, steps.services) != (steps.networks, steps.services):
             self._await_takeover(steps)
         self._update_files(steps.present_files)
@@ -134,16 +140,18 @@ class StackDeployer:
         return bool((self._files[file.key]["Spec"].get("Labels") or {}).get(STACK_LABEL) == self._stack)
 
     def _before_takeover(self, networks: list[Spec], services: list[Spec]) -> tuple[list[Spec], list[Spec]]:
-        """Returns the specs of the networks and services as the leader can check them while Docker Compose still
-        holds their ports and subnets. Without a takeover they are returned unchanged.
+        """Returns the specs of the networks and services without the ports, subnets and external bridge networks
+        that Docker Compose still holds, so that the leader can check the rest. If the deployment takes nothing
+        over from Docker Compose, the specs are returned unchanged.
         """
         if (takeover := self._takeover) is None:
             return networks, services
         return list(map(takeover.network_before, networks)), list(map(takeover.service_before, services))
 
     def _await_takeover(self, steps: DeploymentSteps) -> None:
-        """Waits until the leader accepts the steps with their ports and subnets, as the hosts take a moment to
-        report that these are free. Raises the leader's refusal after ``_REPORT_S``.
+        """Waits until the leader accepts a deployment's steps with the ports and subnets that Docker Compose has
+        just given up, as the hosts take a moment to report that these are free. Raises the leader's refusal after
+        ``_REPORT_S`` seconds.
         """
         until_s = time.monotonic() + _REPORT_S
         while True:
@@ -155,8 +163,9 @@ class StackDeployer:
             time.sleep(_POLL_S)
 
     def _check_external(self, networks: list[str], files: list[tuple[str, str]]) -> None:
-        """Raises CliError if an external network, secret or config is missing, or such a network is not the
-        swarm's. Notes the ids of the ``files``, which are kinds and names of secrets and configs.
+        """Raises CliError if an external network, secret or config is missing, or such a network does not have the
+        scope ``swarm``. ``files`` are the kinds and names of the external secrets and configs, whose ids it
+        remembers for the services' specs.
         """
         from pyswarm.cli.composefile.convert.stack import PREDEFINED_NETWORKS
 
@@ -185,7 +194,9 @@ class StackDeployer:
             self._file_ids[kind, name] = found["ID"]
 
     def _missing_files(self, files: list[StackFile]) -> list[StackFile]:
-        """Returns the secrets and configs that do not exist yet, and notes the stored objects of the others."""
+        """Returns those of the secrets and configs that do not exist in the swarm yet, and remembers the swarm's
+        objects for the others.
+        """
         for kind, spec, _ in files:
             found = self._found(f"{kind}s", spec["Name"])
             if found is not None:
@@ -236,7 +247,8 @@ class StackDeployer:
 
     def _update_files(self, files: list[StackFile]) -> None:
         """Updates existing secrets and configs. This comes before any other change, as managers of an earlier
-        release refuse changed content."""
+        pyswarm release refuse changed content, and nothing has changed then.
+        """
         # The files of other stacks come first: they may be refused, and then nothing has changed yet.
         for file in sorted(files, key=self.owns):
             kind, spec, found = file.kind, file.spec, self._files[file.key]
@@ -327,10 +339,11 @@ class StackDeployer:
 def _check_domain_secrets(
     missing: list[StackFile], files: list[StackFile], services: list[dict[str, Any]]
 ) -> None:
-    """Raises CliError if a secret that a service's domain labels name has invalid content. Certificates are
-    checked only if they are ``missing`` from the swarm, and password files always.
+    """Raises CliError if a secret that a service's labels name as the TLS certificate or the password file of its
+    domain has invalid content. Certificates are checked only if they are ``missing`` from the swarm, and password
+    files always.
 
-    The leader's check does not see the contents of files.
+    The leader's check of a deployment does not see the contents of secrets.
     """
     for spec in services:
         labels = spec.get("Labels") or {}

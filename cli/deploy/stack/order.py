@@ -16,10 +16,10 @@ Spec = dict[str, Any]
 
 
 def in_order(specs: list[Spec], present: Mapping[str, Service]) -> list[Spec]:
-    """Returns the specs in the order in which they are sent: each service after its dependencies.
+    """Returns the specs in the order in which a deployment sends them: each service after its dependencies.
 
-    Unless that makes a cycle, a service also comes after the services whose ports or domains it takes over, and a
-    sidecar after its owner. ``present`` are the stack's services by name.
+    Unless that makes a cycle, a service also comes after the services whose ports or domains it takes over, and
+    after the service whose network namespace it uses. ``present`` are the stack's services by name.
     """
     by_name = {spec["Name"]: spec for spec in specs}
     dependencies = {
@@ -50,8 +50,8 @@ def in_order(specs: list[Spec], present: Mapping[str, Service]) -> list[Spec]:
 
 
 def _claims(spec: Mapping[str, Any]) -> set[str]:
-    """Returns the published ports and the domains that a service occupies. A service with a domain also occupies
-    the proxy's ports.
+    """Returns the published ports, such as ``80/tcp``, and the domains that a service occupies. A service with a
+    domain also occupies the ports of the proxy that serves domains on each host.
     """
     ports = set()
     for port in (spec.get("EndpointSpec") or {}).get("Ports") or ():

@@ -1,4 +1,6 @@
-"""What a deployment sends for a service: its spec from the files, with the version of its image."""
+"""Builds the request with which a deployment creates or updates a service: its spec from the Compose files, with
+the digest of its image.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,9 @@ class ServiceRequest(NamedTuple):
 def service_request(
     spec: dict[str, Any], present: ServiceSpec | None, images: ImageResolver, resolve_image: str, auth: str
 ) -> ServiceRequest:
-    """Returns the request that gives ``spec`` to a service whose spec is ``present``, or None for a new service.
+    """Returns the request that gives a service the new ``spec``. ``present`` is the service's present spec, and is
+    None for a new service.
+
     The registry is asked for the image's digest as ``resolve_image``, a value of ``--resolve-image``, says.
     """
     image = image_of(spec)

@@ -20,14 +20,14 @@ class Takeover(NamedTuple):
     external: frozenset[str] = frozenset()
 
     def network_before(self, spec: Spec) -> Spec:
-        """Returns a network's spec as the leader can check it before ``vacate``: without its subnets, if a bridge
-        still holds them.
+        """Returns a network's spec without its subnets if a bridge of Docker Compose still holds them, so that the
+        leader can check the spec before they are freed.
         """
         return {key: value for key, value in spec.items() if key != "IPAM" or spec["Name"] not in self.networks}
 
     def service_before(self, spec: Spec) -> Spec:
-        """Returns a service's spec as the leader can check it before ``vacate``: without the ports that are still
-        taken, and the external networks that are still bridges.
+        """Returns a service's spec without the ports that Docker Compose's containers still hold, and without the
+        external networks that are still bridges. So the leader can check the spec before these are freed.
         """
         attached = spec["TaskTemplate"].get("Networks", [])
         if (existing := [network for network in attached if network["Target"] not in self.external]) != attached:

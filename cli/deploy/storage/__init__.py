@@ -1,1 +1,3 @@
-"""The steps of ``up`` for a project's data: choosing its hosts, guarding it, and sending its directories."""
+"""The steps of ``compose up`` for a project's data: choosing its hosts, keeping services from starting without it,
+and sending the project's directories to volumes.
+"""

@@ -1,11 +1,11 @@
 """Removes a project's volumes, for ``compose down -v`` and ``compose rm -v``.
 
-The managers list the project's volumes, with those that have moved in and without those that have moved out. These
-volumes stay all the same:
+The managers list the project's volumes, with those that were taken over from Docker Compose and without those that
+it has taken back. These volumes stay all the same:
 
 1. A volume that the project calls external, even if the project has once created it. Also a volume that was
    external at its first use, as the files that said so may be gone.
-2. A volume of Docker Compose while the project is not the swarm's, as after a move that has failed.
+2. A volume of Docker Compose while the project is not the swarm's, as after a failed ``up --move-in``.
 3. The volume of a ``./directory``. Docker Compose never deletes a bind mount's files, so scripts rely on that.
 4. What a restore or a failover has left behind, which may be the last copy of some data.
 """
@@ -68,9 +68,12 @@ def remove_volumes(
     external: Collection[str] = (),
     is_in_swarm: bool = True,
 ) -> list[str]:
-    """Removes the project's volumes whose names begin with one of the ``prefixes``, and returns the errors.
+    """Removes the project's volumes whose names begin with one of the ``prefixes``, and returns the error
+    messages.
 
-    ``is_in_swarm`` says whether the project had services until now, or has finished its move into the swarm.
+    The volumes in ``external`` stay. Others stay with a warning, such as the volume of a ``./directory`` and what
+    a restore or a failover has left behind. Docker Compose's volumes stay unless ``is_in_swarm``, which says that
+    the project had services until now, or that the swarm has finished taking it over.
     """
     found = client.get("/pyswarm/volumes", filters=json.dumps(filters_of(project)))
     volumes = [
@@ -117,8 +120,8 @@ def _description_if_kept(volume: Volume, project: str, *, is_in_swarm: bool) -> 
 def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: bool) -> None:
     """Removes a volume, and retries until ``until_s`` while a container uses it. Raises DaemonError.
 
-    ``give_up`` forces the removal, for the volume of a node that has left the swarm. Its standby and its last
-    backup stay.
+    ``give_up`` forces the removal, for the volume of a node that has left the swarm. Its standby copy on another
+    node and its last backup stay.
     """
     query = {"node": volume["Pyswarm"]["NodeID"], "warnings": "1"}
     if give_up:

@@ -40,13 +40,15 @@ class VolumeChange(NamedTuple):
 
     @property
     def is_conversion(self) -> bool:
-        """Whether the change gives a size to a volume that has none, for which the volume must be copied."""
+        """Whether the change gives a fixed size to a volume that has none, for which its data must be copied into
+        a file system of that size.
+        """
         return "size" in self.settings and "Usage" not in self.volume["Pyswarm"]
 
     @property
     def is_adoption(self) -> bool:
-        """Whether the change gives a synchronous standby to a volume, and does not also give the volume its first
-        size.
+        """Whether the change gives the volume a synchronous standby (a copy on another node that gets every
+        write), and does not also give the volume its first fixed size.
         """
         return is_sync(self.settings.get("standby", "")) and not self.is_conversion
 
@@ -86,9 +88,11 @@ def volume_changes(client: Client, specs: Iterable[Spec]) -> tuple[list[VolumeCh
 
 
 def before_conversions(spec: Spec, changes: Iterable[VolumeChange]) -> Spec:
-    """Returns the spec without the options of the volumes that are about to get their first size.
+    """Returns a service's spec without the ``VolumeOptions`` of the existing volumes that are about to get their
+    first fixed size.
 
-    The leader checks this spec beforehand, and would refuse a size for a volume that has none yet.
+    The leader checks this spec before the volumes are changed, and would refuse a size for a volume that has none
+    yet.
     """
     plain = {change.source for change in changes if change.is_conversion}
     if not plain:
@@ -123,7 +127,8 @@ def _settings_in_labels(mount: Spec) -> dict[str, str]:
 
 
 def _volumes_of_source(source: str, volumes: Sequence[Volume]) -> Iterator[Volume]:
-    """Returns the volumes that a mount's source names. They are several if the source is a template with the slot.
+    """Returns the volumes that a mount's source names. They are several if the source has the template
+    ``{{.Task.Slot}}``, which gives each replica its own volume.
 
     If services keep data in a volume, an unused volume of the same name on another host is a leftover, and is left
     out.

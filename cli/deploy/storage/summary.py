@@ -1,4 +1,6 @@
-"""Prints the line in which ``compose up`` says which backups and standbys protect a project's data."""
+"""Prints the line in which ``compose up`` says which backups and standbys (copies on other nodes that can take
+over) protect a project's data.
+"""
 
 from __future__ import annotations
 
@@ -37,8 +39,8 @@ _TEMPLATE = re.compile(r"\{\{.*?\}\}")
 
 
 def print_protection(client: Client, specs: Sequence[Json]) -> None:
-    """Prints a line that says which backups and standbys the services' data has. Prints nothing if they have no
-    data.
+    """Prints a line that says which backups and standbys (copies on other nodes that can take over) the services'
+    data has. Prints nothing if they have no data.
 
     Errors of the daemon are ignored.
     """
@@ -56,7 +58,9 @@ def print_protection(client: Client, specs: Sequence[Json]) -> None:
 
 
 def _path_uses(client: Client, specs: Sequence[Json]) -> dict[str, PathUse]:
-    """Returns how the deployed services use the paths of their hosts, by path, as their ``PATHS_LABEL`` says."""
+    """Returns what the label ``PATHS_LABEL`` of the deployed services says about each host path that they mount,
+    such as whether it is on a network file system. Only services that write to a host path are read.
+    """
     names = [spec["Name"] for spec in specs if _written_paths(spec)]
     services = client.listed("services", {"name": names}) if names else []
     uses: dict[str, PathUse] = {}
@@ -69,13 +73,13 @@ def _path_uses(client: Client, specs: Sequence[Json]) -> dict[str, PathUse]:
 def protection_line(
     specs: Sequence[Json], volumes: Sequence[Volume], default_s: int, uses: Mapping[str, PathUse] | None = None
 ) -> str:
-    """Returns the line "Data: ...", which lists the services' volumes and written paths by their kind of
-    protection.
+    """Returns the line "Data: ...", which lists the services' volumes and written host paths by their kind of
+    protection, such as a backup interval or "no copy on another host".
 
     The result is empty if there is no data. ``volumes`` are the services' volumes that exist by now, and
     ``default_s`` is the swarm's interval between backups. ``uses`` is what the services' labels say about paths. A
-    path on a network file system is not listed, as no host keeps it. A path that ``uses`` lacks counts as
-    unprotected even inside a recorded path, because a symbolic link leads out to it.
+    path on a network file system is not listed, as no host keeps it. A path that a non-empty ``uses`` lacks counts
+    as unprotected even inside a directory that has backups, because a symbolic link leads out to it.
     """
     unrecorded = [(path, _NO_COPY) for path in _unrecorded_paths(specs, volumes, uses or {})]
     names: dict[str, set[str]] = {}
@@ -92,7 +96,9 @@ def protection_line(
 
 
 def _unrecorded_paths(specs: Sequence[Json], volumes: Sequence[Volume], uses: Mapping[str, PathUse]) -> list[str]:
-    """Returns the host paths that the services write to, and that no record or network file system covers."""
+    """Returns the host paths that the services write to, and that are neither on a network file system nor part of
+    a path that the swarm tracks like a volume.
+    """
     covering_paths = [path for path, use in uses.items() if use.share] + [volume["Name"] for volume in volumes]
     paths = []
     for spec in specs:
@@ -118,8 +124,10 @@ def _protection_of_volume(volume: Volume) -> tuple[str, str]:
 
 
 def _may_be_too_large(volume: Volume) -> bool:
-    """Returns whether the default schedule may yet find the data too large: it was there before the swarm, and
-    has had no backup so far. A volume that the swarm has created starts empty."""
+    """Returns whether the swarm's default backup schedule applies to the volume, and may yet skip it as too large:
+    its data was there before the swarm, and has had no backup so far. A volume that the swarm has created starts
+    empty.
+    """
     extras = volume["Pyswarm"]
     has_own_schedule = bool(extras.get("Settings", {}).get("BackupEvery"))
     is_default = bool(extras.get("Protection", {}).get("BackupEvery")) and not has_own_schedule
@@ -129,8 +137,8 @@ def _may_be_too_large(volume: Volume) -> bool:
 def _protection_of_new_volumes(
     specs: Sequence[Json], volumes: Sequence[Volume], default_s: int
 ) -> Iterator[tuple[str, str]]:
-    """Yields the name and the future protection of each volume that the specs mount, but that no task has created
-    yet.
+    """Yields the name of each volume that the specs mount but that no task has created yet, with a phrase for the
+    backups and the standby copy that it will get.
     """
     known = {volume["Name"] for volume in volumes}
     started = {claim["ServiceName"] for volume in volumes for claim in volume["Pyswarm"]["Claims"]}
@@ -150,7 +158,9 @@ def _protection_of_new_volumes(
 
 
 def _protection_text(every_s: int, standby: str) -> str:
-    """Returns the phrase for a backup interval and a standby. Without either, it says that there is no copy."""
+    """Returns the phrase for a volume's protection, from its backup interval (0 for none) and the words for its
+    standby copy (empty for none). Without either, the phrase is "no copy on another host".
+    """
     parts = []
     if standby:
         parts.append(standby)

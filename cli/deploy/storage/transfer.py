@@ -1,5 +1,5 @@
-"""Reads and writes the archives of volumes on this machine, and transfers them while their operation's progress is
-shown.
+"""Reads and writes the tar archives of volumes on this machine, and transfers them while the progress of the
+backup or restore is shown.
 """
 
 import os
@@ -96,7 +96,8 @@ def _writing(path: str) -> Iterator[None]:
 
 
 def download(client: Client, operation: Any, write: Callable[[bytes], None]) -> None:
-    """Receives the archive that an operation produces, and passes its bytes to ``write``.
+    """Receives the tar archive that an operation (the backup of a volume) produces, and passes its bytes to
+    ``write``.
 
     Raises CliError if the operation fails, or if the archive is truncated or has a wrong checksum.
     """
@@ -118,15 +119,16 @@ def download(client: Client, operation: Any, write: Callable[[bytes], None]) -> 
 
 
 class TransferCutOff(CliError):
-    """An operation has failed, and the transfer of its archive through the managers was interrupted, as by an
-    election.
+    """An operation on a volume, such as a restore, has failed, and the transfer of its archive through the
+    managers was interrupted, as by a leader election.
     """
 
 
 def again_if_cut_off(begin_and_upload: Callable[[], None]) -> None:
-    """Calls ``begin_and_upload``, and retries if its upload was cut off, up to ``_UPLOAD_ATTEMPTS`` times in all.
+    """Calls ``begin_and_upload``, and retries if it raises TransferCutOff because its upload was interrupted, up
+    to ``_UPLOAD_ATTEMPTS`` times in all.
 
-    Each attempt begins a new operation, because an upload cannot be resumed.
+    Each attempt starts from the beginning, because an upload cannot be resumed.
     """
     for _ in range(_UPLOAD_ATTEMPTS - 1):
         try:
@@ -137,7 +139,8 @@ def again_if_cut_off(begin_and_upload: Callable[[], None]) -> None:
 
 
 def upload(client: Client, operation: Any, start: bytes, read: Callable[[int], bytes]) -> Any:
-    """Uploads the archive of a restore or a sync, and returns the finished operation.
+    """Uploads the tar archive for an operation that restores a volume or sends edited files to it, and returns the
+    finished operation.
 
     ``start`` are the first bytes, which were read already, and ``read`` returns the rest.
     """
@@ -156,11 +159,12 @@ def upload(client: Client, operation: Any, start: bytes, read: Callable[[int], b
 def _transfer_while_following(
     client: Client, operation: Any, transfer: Callable[[Client, str, dict[str, str]], Any]
 ) -> Any:
-    """Runs ``transfer`` in a thread while the operation's progress is shown, and returns the finished operation.
+    """Runs ``transfer``, the upload or download of an archive, in a thread while the progress of its operation
+    (such as a backup or a restore) is shown, and returns the finished operation.
 
     If the transfer fails for a reason on this machine, such as an unreadable file, that error is raised. Otherwise
-    the operation says whether the transfer has succeeded, and why not. If the user stops following, the operation
-    is cancelled.
+    the operation says whether the transfer has succeeded, and why not. If the user interrupts the command, the
+    operation is cancelled.
     """
     errors: list[CliError] = []
     was_cut_off = Event()

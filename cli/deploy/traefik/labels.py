@@ -41,8 +41,8 @@ def marked_if_traefik(spec: Spec) -> Spec:
 
 
 def networks_of(spec: Mapping[str, Any], specs: Mapping[str, Any], names: Mapping[str, str]) -> set[str]:
-    """Returns the names of a service's networks. A sidecar has the networks of its owner among ``specs``.
-    ``names`` maps network ids to names, as stored specs have ids.
+    """Returns the names of a service's networks. A service that runs in another service's network namespace has
+    the networks of that service among ``specs``. ``names`` maps network ids to names, as stored specs have ids.
     """
     owner = specs.get((spec["TaskTemplate"].get("Pyswarm") or {}).get("NetworkService", ""), spec)
     targets = (attachment["Target"] for attachment in owner["TaskTemplate"].get("Networks") or ())
@@ -53,8 +53,9 @@ def behind_traefik(spec: Spec, shared: Collection[str]) -> Spec:
     """Returns the spec with the container labels that Traefik needs to route to the service: one of the ``shared``
     networks, and Compose's names of the project and the service.
 
-    A task is also on the egress network, which Traefik cannot use but may choose. And Traefik names routers and
-    services by Compose's labels: by the names of containers, two tasks would conflict.
+    A task is also on ``docker_gwbridge``, its network for outgoing traffic, which Traefik cannot use but may
+    choose. And Traefik names routers and services by Compose's labels: by the names of containers, two tasks would
+    conflict.
     """
     labels, project = container_labels(spec), spec["Labels"][PROJECT_LABEL]
     if traefik_labels(labels).get(NETWORK_LABEL) not in shared:

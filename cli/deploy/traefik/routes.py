@@ -47,13 +47,16 @@ class _Projects:
 
 
 def _has_routes(spec: Any) -> bool:
-    """Returns whether a service has container labels that ask Traefik for routes, and is no job."""
+    """Returns whether a service has container labels that ask Traefik for routes, and is not a job (a service that
+    runs to completion).
+    """
     return is_routed(container_labels(spec)) and not is_job(mode_of(spec))
 
 
 def with_routes(client: Client, stack: Stack) -> tuple[Stack, list[str]]:
-    """Returns the stack with the labels that Traefik and the managers need, and a warning for each service whose
-    Traefik labels no Traefik would read. Changes nothing in the swarm.
+    """Returns the stack with the labels by which Traefik reaches its services and the managers recognize a
+    Traefik. Also returns a warning for each service whose Traefik labels no Traefik would read, unless the service
+    has a ``pyswarm.domain`` label. Changes nothing in the swarm.
     """
     specs = [marked_if_traefik(spec) for spec in stack.services]
     routed = [index for index, spec in enumerate(specs) if _has_routes(spec)]

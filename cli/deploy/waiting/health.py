@@ -1,8 +1,8 @@
-"""Decides from one snapshot after the other whether a project's services are up, on their way, or will never be
-up. Pure.
+"""Decides from successive snapshots of a project's services and tasks whether the services are up, on their way,
+or will never be up. Pure.
 
-A service is up by the strict rule in ``common/services/readiness.py``. A scheduled job is always up. A service has
-failed if:
+A service is up by the strict rule in ``common/services/readiness.py``. A scheduled job is always up. A slot is one
+replica, which successive tasks fill. A service has failed if:
 
 - it was removed or stopped,
 - its update is paused, or has been rolled back,
@@ -12,8 +12,8 @@ failed if:
   ``MAX_CRASH_TIMEOUT_S`` after its first crash, or
 - a task has failed its health check while no other service was starting.
 
-Crashes and rejections from before the deployment do not count. The project is stuck if a service is blocked and
-nothing has moved for ``BLOCKED_TIMEOUT_S``.
+Crashes and rejections from before the deployment do not count. The project is stuck if a service's tasks are
+pending or wait for another service, and no task has started or stopped for ``BLOCKED_TIMEOUT_S``.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ _PAUSED = {"paused": "its update is paused", "rollback_paused": "its rollback is
 
 
 class Phase(enum.Enum):
-    """How a service is doing."""
+    """How far a service has come while ``compose up`` waits for it."""
 
     UP = enum.auto()
     STARTING = enum.auto()
@@ -88,8 +88,8 @@ class Phase(enum.Enum):
 
 
 class ServiceProgress(NamedTuple):
-    """A service's phase, and a line that describes its progress. ``task`` is the task whose log may explain a
-    failure.
+    """A service's phase, such as ``STARTING`` or ``FAILED``, and a line that describes its progress. ``task`` is
+    the task whose log may explain a failure.
     """
 
     phase: Phase
@@ -98,8 +98,9 @@ class ServiceProgress(NamedTuple):
 
 
 class ProjectHealth:
-    """Tracks the phases of the services ``names`` over successive snapshots. Failures that the snapshot ``before``
-    the deployment shows already do not count.
+    """Tracks whether each of the services ``names`` is up, starting, restarting, blocked or has failed, over
+    successive snapshots of the project's services and tasks. Failures that the snapshot ``before`` the deployment
+    shows already do not count.
     """
 
     def __init__(self, names: Iterable[str], before: ProjectSnapshot, now: datetime) -> None:
@@ -108,7 +109,9 @@ class ProjectHealth:
         self.statuses: dict[str, ServiceProgress] = {}
 
     def observe(self, snapshot: ProjectSnapshot, now: datetime) -> None:
-        """Updates the phase and the progress line of each service in ``statuses`` from a new snapshot."""
+        """Updates ``statuses``, which has each service's phase (such as ``STARTING``) and progress line, from a
+        new snapshot of the project's services and tasks.
+        """
         starting = {name for name, status in self.statuses.items() if status.phase is Phase.STARTING}
         self.statuses = {
             name: service.observe(snapshot, now, others_start=bool(starting - {name}))
@@ -120,8 +123,8 @@ class ProjectHealth:
             self._moved_at = now
 
     def note_outage(self, duration_s: float) -> None:
-        """Extends the timeout for blocked services by the duration of an outage, as no task could move without a
-        leader.
+        """Extends the time after which waiting services count as stuck by the duration of an outage of the
+        managers, as no task could make progress without a leader.
         """
         self._moved_at += timedelta(seconds=duration_s)
 
@@ -130,7 +133,9 @@ class ProjectHealth:
         return [name for name, status in self.statuses.items() if status.phase is phase]
 
     def is_stuck(self, now: datetime) -> bool:
-        """Returns whether a service is blocked, and nothing in the project has moved for ``BLOCKED_TIMEOUT_S``."""
+        """Returns whether a service is blocked (its tasks are pending, or wait for another service), and for
+        ``BLOCKED_TIMEOUT_S`` no watched service has been starting or restarting, and no task has been stopping.
+        """
         return bool(self.in_phase(Phase.BLOCKED)) and (now - self._moved_at).total_seconds() >= BLOCKED_TIMEOUT_S
 
 
@@ -146,7 +151,9 @@ def halted(service: Service, snapshot: ProjectSnapshot) -> str:
 
 
 def is_complete_job(service: Service, snapshot: ProjectSnapshot) -> bool:
-    """Returns whether the service is a job whose present run has completed."""
+    """Returns whether the service is a job (``replicated-job`` or ``global-job``) whose present run has
+    completed.
+    """
     completed = _completed_slots(service, snapshot)
     return is_job(mode_of(service["Spec"])) and len(completed) >= _wanted_count(service, snapshot, completed)
 
@@ -162,8 +169,8 @@ def has_health_check(task: Task) -> bool:
 
 
 class _ServiceHealth:
-    """Tracks the failures and running times of one service's tasks, and derives the service's phase from each
-    snapshot.
+    """Tracks the failures and running times of one service's tasks, and derives the service's phase, such as
+    ``STARTING`` or ``FAILED``, from each snapshot of the project.
     """
 
     def __init__(self, name: str, before: ProjectSnapshot, now: datetime) -> None:
@@ -185,8 +192,8 @@ class _ServiceHealth:
         self._has_update_failed = False
 
     def observe(self, snapshot: ProjectSnapshot, now: datetime, *, others_start: bool) -> ServiceProgress:
-        """Counts the service's new failures, and returns its phase and progress line. ``others_start`` says
-        whether another service is starting, which excuses crashes.
+        """Counts the service's new failures, and returns its phase, such as ``STARTING``, and its progress line.
+        ``others_start`` says whether another service is starting, in which case crashes are tolerated for longer.
         """
         service = snapshot.services.get(self._name)
         if service is None:
@@ -206,8 +213,9 @@ class _ServiceHealth:
         return self._failure(service, snapshot) or self._progress(service, snapshot, now)
 
     def _count(self, task: Task, now: datetime) -> None:
-        """Records a newly failed task, and marks the service as hopeless if the task's slot has failed too often
-        or for too long.
+        """Notes a newly failed task, and marks the service as failed for good if the tasks of that replica were
+        rejected too often or have crashed for too long, or if the task was unhealthy while no other service was
+        starting.
         """
         self._counted.add(task["ID"])
         self._last_failed = task
@@ -283,7 +291,8 @@ class _ServiceHealth:
         """Returns the phase and the progress line of a service that lacks tasks, or still has outdated or surplus
         tasks.
 
-        ``waiting`` are the service's live, up-to-date tasks that do not serve. The line begins with ``count``.
+        ``waiting`` are the service's up-to-date tasks that have neither ended nor been told to stop, and do not
+        count as running yet. The line begins with ``count``, such as "1/3 running".
         """
         job = is_job(mode_of(service["Spec"]))
         if moving := next((task for task in waiting if _makes_progress(task, job)), None):
@@ -316,7 +325,9 @@ def _completed_slots(service: Service, snapshot: ProjectSnapshot) -> set[str]:
 
 
 def _wanted_count(service: Service, snapshot: ProjectSnapshot, completed: set[str]) -> int:
-    """Returns how many tasks must run or complete, given the slots whose tasks have ``completed``."""
+    """Returns how many of the service's tasks must run or complete. ``completed`` are the replicas, or the nodes
+    of a global service, whose tasks have completed.
+    """
     spec = service["Spec"]
     if mode_of(spec) == "replicated":
         return int(spec["Mode"]["Replicated"]["Replicas"])
@@ -327,7 +338,7 @@ def _wanted_count(service: Service, snapshot: ProjectSnapshot, completed: set[st
 
 
 def _given_up(service: Service, current: list[Task]) -> Task | None:
-    """Returns a failed task that is the newest of its slot and is not restarted, or None if there is none."""
+    """Returns a failed task that is the newest of its replica and is not restarted, or None if there is none."""
     newest = {slot_of(task): task for task in current if not is_being_removed(task)}
     return next(
         (task for task in newest.values() if reason_to_stay_ended(task) and _counts_as_failure(task, service)),
@@ -357,8 +368,9 @@ def _is_stopping(task: Task, snapshot: ProjectSnapshot) -> bool:
 
 
 def _makes_progress(task: Task, job: bool) -> bool:
-    """Returns whether a task that does not serve makes progress by itself, instead of being blocked. ``job`` says
-    whether the task belongs to a job.
+    """Returns whether a task that does not count as running yet will get on by itself, for example because it is
+    starting, instead of being pending or waiting for another service. ``job`` says whether the task belongs to a
+    job, whose running tasks count as making progress.
     """
     if state_of(task) == "ready":
         return task["DesiredState"] != "ready" or (

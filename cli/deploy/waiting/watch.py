@@ -91,9 +91,10 @@ def wait_until_up(
 
 def wait_until_settled(client: Client, names: list[str]) -> list[str]:
     """Waits until each of the services ``names``, of whichever stack, is up, has failed or is stuck. Returns the
-    error lines for the services that are not up.
+    error lines for the services that have failed or are blocked.
 
-    Jobs are not waited for, and failures from before the call do not count. Raises Detached for Ctrl-C.
+    Jobs (services that run to completion) are not waited for, and failures from before the call do not count.
+    Raises Detached for Ctrl-C.
     """
     display = Display(quiet=False)
     display.is_terminal &= len(names) < shutil.get_terminal_size().lines - 1
@@ -128,8 +129,8 @@ def wait_for(
     *,
     quiet: bool = False,
 ) -> ProjectSnapshot:
-    """Polls the stack until ``is_there`` has been true for each of the services ``names``, and returns the last
-    snapshot.
+    """Polls the stack until ``is_done`` has been true for each of the services ``names``, and returns the last
+    snapshot of its services and tasks.
 
     Raises CliError if one of these services fails or is stuck, by the rules of ``compose up``. Failures that the
     snapshot ``before`` shows already do not count. Progress goes only to standard error.

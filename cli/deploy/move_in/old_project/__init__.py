@@ -1,1 +1,3 @@
-"""Stops the containers of Docker Compose and replaces their bridges, and restores both if the move fails."""
+"""Stops the containers of Docker Compose and replaces their bridge networks when the swarm takes a project over,
+and restores both if that fails.
+"""

@@ -1,6 +1,7 @@
-"""Replaces a bridge that several projects share, such as ``proxy``, by an overlay network of the same name.
+"""Replaces a bridge network that several projects share, such as ``proxy``, by an overlay network of the same
+name, when the swarm takes one of them over from Docker Compose.
 
-An engine has one network of each name, so nothing may run on the bridge meanwhile. The record of the move has the
+An engine has one network of each name, so nothing may run on the bridge meanwhile. The ``MoveInRecord`` stores the
 request that creates the bridge again. Each step may be repeated.
 """
 
@@ -30,7 +31,9 @@ _EGRESS = "docker_gwbridge"
 
 
 def external_names(project: Project) -> set[str]:
-    """Returns the names of the networks that the project's services use, and that the project does not create."""
+    """Returns the names of the ``external`` networks that the project's services use, except Docker's predefined
+    networks such as ``host``.
+    """
     networks = project.model.get("networks", {})
     used = (networks[key] for service in project.model["services"].values() for key in service.get("networks", ()))
     return {network["name"] for network in used if network.get("external")} - set(PREDEFINED_NETWORKS)
@@ -52,7 +55,7 @@ def require_replaceable(host: ForeignHost, project: str, bridges: Sequence[Mappi
     """Raises CliError unless the host's ``bridges`` can be replaced by overlay networks now.
 
     They cannot while they belong to another project that has containers, or while containers outside the project
-    run on them. ``bridges`` are in the form in which a move records them.
+    run on them. Each of the ``bridges`` is the body of a ``POST /networks/create`` request.
     """
     present = {network.name: network for network in host.networks}
     names = sorted(present.keys() & {bridge["Name"] for bridge in bridges})
@@ -88,10 +91,10 @@ def _stop_commands(containers: Sequence[ForeignContainer]) -> list[str]:
 
 
 class SharedBridges:
-    """Replaces the bridges that a moving project shares with other containers by overlay networks, and undoes that
-    on failure.
+    """Replaces the bridge networks that a project shares with other containers by overlay networks while the swarm
+    takes the project over from Docker Compose, and undoes that on failure.
 
-    All methods raise CliError.
+    Failed requests raise CliError.
     """
 
     def __init__(self, client: Client, project: Project, move: MoveInRecord, hosts: Sequence[ForeignHost]) -> None:
@@ -105,8 +108,8 @@ class SharedBridges:
         self._converted = external_names(project) - self.external
 
     def plan_lines(self) -> Iterator[str]:
-        """Yields the lines of the move's plan that say what happens to the shared networks, and to other
-        containers on them.
+        """Yields the lines that tell the user, before the swarm takes a project over from Docker Compose, what
+        will happen to the shared networks and to other containers on them.
         """
         for name, bridge in sorted(self._bridges.items()):
             if name in self.external:
@@ -126,12 +129,18 @@ class SharedBridges:
                 yield f"The unused network {network.name} on {host.hostname} is removed, as tasks need its name."
 
     def _unused_namesakes(self, host: ForeignHost) -> list[ForeignNetwork]:
-        """Returns another host's networks that have the name of an external bridge, and no container."""
+        """Returns the networks of another host that no container is connected to, and that have the name of one of
+        the project's ``external`` bridge networks.
+        """
         unused_names = self.external - _networks_in_use(host)
         return [network for network in host.networks if network.name in unused_names]
 
     def convert(self) -> None:
-        """Replaces the external bridges by overlay networks. Call it once the old containers have stopped."""
+        """Replaces the project's ``external`` bridge networks by overlay networks of the same names, and removes
+        unused networks of those names from the other hosts. Also disconnects Docker Compose's containers of the
+        project from external networks that are overlay networks already. Call it once those containers have
+        stopped.
+        """
         for host in self._hosts:
             if host is self._server:
                 obsolete = [network for network in host.networks if network.name in self.external]
@@ -152,17 +161,18 @@ class SharedBridges:
                     self._disconnect(container.id, name)
 
     def attach_standalone(self) -> None:
-        """Connects the stopped containers that are in no project to the overlay networks, so that they can start
-        again. Call it after the move has succeeded."""
+        """Connects the stopped containers that are in no Compose project to the overlay networks that have
+        replaced their bridges, so that they can start again. Call it after the swarm has taken the project over.
+        """
         for container, network, settings in self._stopped_neighbours():
             if not container.project:
                 self._attach(container.id, container.name, network, settings)
 
     def revert(self) -> None:
-        """Removes the overlay networks that ``convert`` has created, and reconnects the old containers to earlier
-        overlay networks.
+        """Removes the overlay networks that ``convert`` has created in place of bridges, and reconnects Docker
+        Compose's containers of the project to the overlay networks that existed before.
 
-        Call it after a failure, before the bridges are created again.
+        Call it after taking the project over has failed, before the bridges are created again.
         """
         for overlay in filter(None, map(self._overlay, sorted(self.external))):
             if (overlay["Labels"] or {}).get(MOVED_IN_LABEL) == self._project:
@@ -172,8 +182,8 @@ class SharedBridges:
                 self._attach(container.id, container.name, name, container.networks[name])
 
     def reconnect_others(self) -> None:
-        """Connects the stopped containers outside the project to the bridges that were created again after a
-        failed move.
+        """Connects the stopped containers outside the project to the bridge networks that were created again after
+        the swarm failed to take the project over.
 
         A container remembers the IDs of its networks, and could not start otherwise.
         """
@@ -186,11 +196,12 @@ class SharedBridges:
                 warn(None, [escaped(text)])
 
     def _attach(self, container_id: str, container_name: str, network: str, settings: Mapping[str, Any]) -> None:
-        """Connects a container to an overlay network, and to the egress network if it needs that.
+        """Connects a container to an overlay network, and to ``docker_gwbridge`` if it needs that for outgoing
+        connections.
 
-        Only the gateway of the container's host can connect it to an overlay network. So on another host, and
-        after an error, this prints the command for the user. A fixed address was in the bridge's subnet, and is
-        dropped.
+        Only pyswarm's API on the container's own host can connect it to an overlay network. So if the client talks
+        to another host, and after an error, this prints the command for the user. A fixed IP address was in the
+        bridge's subnet, and is dropped.
         """
         aliases = sorted(set(settings.get("Aliases") or ()))
         reason = ""
@@ -218,8 +229,8 @@ class SharedBridges:
         warn(None, [escaped(f"{container_name} is not on the network {network}{reason}: {remedy}")])
 
     def _stopped_neighbours(self) -> Iterator[tuple[ForeignContainer, str, Mapping[str, Any]]]:
-        """Yields each stopped container outside the project that is on a bridge of the move, with that bridge's
-        name and the container's settings on it.
+        """Yields each stopped container outside the project that is on one of the project's bridge networks, with
+        that bridge's name and the container's settings on it.
         """
         for container in _neighbours(self._server, self._project, self._bridges):
             inspected = self._engine.inspect_container(container.id)

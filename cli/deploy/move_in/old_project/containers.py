@@ -31,7 +31,9 @@ _ENDPOINT_FIELDS = ("Aliases", "IPAMConfig", "Links", "DriverOpts", "GwPriority"
 
 
 def remember_container(project: Project, inspected: Mapping[str, Any]) -> OldContainer:
-    """Returns the state and settings of an inspected container that are needed to restore it if the move fails."""
+    """Returns the state and settings of an inspected container of Docker Compose that are needed to restore it if
+    the swarm fails to take its project over.
+    """
     service = inspected["Config"]["Labels"].get(COMPOSE_SERVICE_LABEL, "")
     fixed_macs = _mac_addresses_in_files(project, service)
     networks = {}
@@ -86,10 +88,10 @@ def _picked(given: Mapping[str, Any], fields: Iterable[str]) -> dict[str, Any]:
 
 
 class OldProject:
-    """Stops, restores or removes the containers that Docker Compose has made for a moving project, on their
-    server.
+    """Stops, restores or removes the containers that Docker Compose has made for a project which the swarm is
+    taking over.
 
-    Restoring also creates their bridges again. All methods raise CliError.
+    Restoring also creates their bridge networks again. All methods raise CliError.
     """
 
     def __init__(self, client: Client, project: Project, move: MoveInRecord) -> None:
@@ -154,7 +156,8 @@ class OldProject:
     def _restore_container(
         self, container: OldContainer, bridge_ids: Mapping[str, str], engine_api: str, replaced_ids: Sequence[str]
     ) -> str:
-        """Gives a container its networks and restart policy back, and starts it if it ran before the move.
+        """Gives a container of Docker Compose its networks and restart policy back, and starts it if it ran before
+        the swarm began to take its project over.
 
         Returns the container's ID, or the name of its replacement if it had to be created again.
         """
@@ -232,7 +235,9 @@ def _stale_networks(
 
 
 def _in_start_order(project: Project, containers: Sequence[OldContainer]) -> list[list[OldContainer]]:
-    """Returns the containers in groups, each after the groups that it depends on. The loader refuses cycles."""
+    """Returns the containers in batches, each after the batches that it depends on by ``depends_on``. There are no
+    cycles, as loading the Compose files refuses them.
+    """
     sorter = TopologicalSorter({container.service: () for container in containers})
     for key, service in project.all_services.items():
         sorter.add(key, *service.get("depends_on", ()))

@@ -1,8 +1,10 @@
-"""Describes the container that replaces an old container when a failed move returns to Docker Compose. Pure.
+"""Builds the request for a container that replaces one of Docker Compose's, when the swarm has failed to take a
+project over and gives it back. Pure.
 
-The return connects the old containers to their new bridges. Engines from 25.0 to 29.2 keep a fixed MAC address
-with the connection, and accept one only when a container is created. There, a container with such an address is
-created again with all its settings and volumes, and so are the containers that use its network.
+Giving it back connects the old containers to bridge networks that were created again. Engines from 25.0 to 29.2
+keep a fixed MAC address with the connection, and accept one only when a container is created. There, a container
+with such an address is created again with all its settings and volumes, and so are the containers that use its
+network namespace.
 """
 
 import posixpath
@@ -31,7 +33,9 @@ def loses_mac_address(container: OldContainer, networks: Collection[str], engine
 
 
 def network_owner_id(inspected: Mapping[str, Any]) -> str:
-    """Returns the ID of the container whose network an inspected container uses, or an empty text."""
+    """Returns the ID of the container whose network namespace an inspected container uses (``--network
+    container:ID``), or an empty text.
+    """
     kind, _, container_id = str(inspected["HostConfig"].get("NetworkMode", "")).partition(":")
     return container_id if kind == "container" else ""
 

@@ -1,4 +1,6 @@
-"""Undoes a move that is not finished, so that Docker Compose has the project again. Each step may be repeated."""
+"""Undoes an unfinished ``compose up --move-in``, so that Docker Compose has the project again. Each step may be
+repeated.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -19,7 +21,8 @@ from pyswarm.common.docker.recorded_paths import is_within
 
 
 def go_back(client: Client, project: Project, move: MoveInRecord, hosts: Sequence[ForeignHost]) -> str:
-    """Undoes a move: restores the old containers and their networks, and deletes the record of the move.
+    """Undoes an unfinished ``compose up --move-in``: restores Docker Compose's containers and their networks, and
+    deletes ``move``, the swarm's stored record of them.
 
     Returns a line about the outcome. Call it once the project's services are removed. Raises CliError.
     """
@@ -39,7 +42,8 @@ def go_back(client: Client, project: Project, move: MoveInRecord, hosts: Sequenc
 
 
 def has_left(client: Client, project: str, server: ForeignHost) -> bool:
-    """Returns whether the project's services now keep data of the old containers on another host than the server.
+    """Returns whether the project's services now keep data of Docker Compose's old containers on another host than
+    ``server``, which has those containers.
 
     That happens after a failover, for example.
     """
@@ -57,7 +61,9 @@ def has_left(client: Client, project: str, server: ForeignHost) -> bool:
 
 
 def _require_tasks_ended(client: Client, project: str, server: ForeignHost, hostnames: Mapping[str, str]) -> None:
-    """Raises CliError while a task of the project may still write to the old containers' data."""
+    """Raises CliError while a task of the project may still write to the data of Docker Compose's old containers
+    on the host ``server``.
+    """
     for task in listed(client, "tasks", project):
         node_id = task.get("NodeID", "")
         # A task on another host that is down may still write to a network file system.

@@ -1,1 +1,3 @@
-"""Plans a move, and writes the plan that the user confirms."""
+"""Plans how the swarm takes a project over from Docker Compose, and writes the text of the plan that the user
+confirms.
+"""

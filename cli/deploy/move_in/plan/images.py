@@ -1,4 +1,6 @@
-"""Pins each service to the image that its old container runs, whatever the image's name means by now."""
+"""Keeps each service of a project that is taken over from Docker Compose on the image that its old container runs,
+whatever the image's name means by now.
+"""
 
 import time
 from collections.abc import Mapping
@@ -22,10 +24,10 @@ _MAX_TAG_CHARS = 100
 
 
 class Pin(NamedTuple):
-    """The image that a service keeps when it moves in: its ID on the old host, and the ``name`` under which the
-    service runs it.
+    """The image that a service keeps when the swarm takes it over from Docker Compose: its ID on the old
+    container's host, and the ``name`` under which the service runs it.
 
-    ``is_new`` says that the name is a tag that the move must still create.
+    ``is_new`` says that the name is a tag that must still be created.
     """
 
     image_id: str
@@ -36,11 +38,13 @@ class Pin(NamedTuple):
 def choose_pin(
     registries: ImageResolver, name: str, image: Mapping[str, Any], node_id: str, all_images: list[Any]
 ) -> Pin:
-    """Returns the name under which a service runs exactly the image of its old container.
+    """Returns a ``Pin`` with the image name under which a service runs exactly the image of its old container of
+    Docker Compose.
 
-    The first choice is a digest that the image's registry gives the swarm. The second is the name in the files, if
-    the image is from no registry and the name means this image on every host that has it. The last is a new tag.
-    ``image`` is as its engine inspects it, and ``all_images`` are the images of all hosts.
+    The first choice is a name with a digest: ``name`` (the name in the Compose files) if it has the image's
+    digest, or else a digest that the image's registry still serves. The second is ``name``, if the image is from
+    no registry and the name means this image on every host that has it. The last is a new tag. ``image`` is as its
+    engine inspects it, and ``all_images`` are the images of all hosts.
     """
     name = with_tag(name)
     digests = image.get("RepoDigests") or ()
@@ -62,10 +66,12 @@ def choose_pin(
 
 
 def with_pins(translation: Translation, pins: Mapping[str, Pin]) -> Translation:
-    """Returns the translation with each pinned image in the spec of its service.
+    """Returns the ``translation`` (a project's swarm specs) with the image of each service in ``pins`` replaced by
+    the image that its old container of Docker Compose runs.
 
-    ``pins`` are by the services' names in the swarm. A pinned digest lasts as long as any other digest does. A new
-    tag lasts until the next ``up``, which must see a new image under the name in the files.
+    ``pins`` are by the services' names in the swarm. A digest stays in the spec as long as any other resolved
+    digest does. A newly made tag stays until the next ``up``, which must see a new image under the name in the
+    Compose files.
     """
 
     def pinned(spec: dict[str, Any]) -> dict[str, Any]:
@@ -86,7 +92,9 @@ def with_pins(translation: Translation, pins: Mapping[str, Pin]) -> Translation:
 
 
 def name_images(engine: NodeEngine, pins: Mapping[str, Pin]) -> None:
-    """Creates the pins' new tags on the old host's engine."""
+    """Creates the new tags in ``pins`` on the engine that has Docker Compose's containers. Such a tag lets a
+    service run exactly the image of its old container.
+    """
     for pin in {pin for pin in pins.values() if pin.is_new}:
         repository, _, tag = pin.name.rpartition(":")
         engine.post(f"/images/{pin.image_id}/tag", repo=repository, tag=tag)

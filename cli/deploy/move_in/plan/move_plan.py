@@ -1,4 +1,6 @@
-"""Plans what a move does with a project's images, data and ports, and prepares what needs no downtime."""
+"""Plans what taking a project over from Docker Compose does with its images, data and ports, and prepares what
+needs no downtime.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -22,7 +24,9 @@ from pyswarm.common.command_lines import quoted_command
 
 
 class AnonymousVolume(NamedTuple):
-    """An anonymous volume at an image's ``VOLUME``, and the slot that gets it, such as ``shop_db.1``."""
+    """An anonymous volume at an image's ``VOLUME`` path ``target``, and the replica (``slot``) that gets it, such
+    as ``shop_db.1``.
+    """
 
     name: str
     slot: str
@@ -40,8 +44,8 @@ class MeshPort(NamedTuple):
 
 
 class MovePlan(NamedTuple):
-    """The plan for moving a project in from Docker Compose: the services to deploy, their images, and the volumes
-    to record.
+    """The plan for taking a project over from Docker Compose: the services to deploy, their images, and the
+    existing volumes that the swarm has to adopt.
     """
 
     found: FoundProject
@@ -56,8 +60,8 @@ class MovePlan(NamedTuple):
 
     @property
     def old_ports(self) -> frozenset[tuple[str, int]]:
-        """The protocols and ports that the old containers publish. A range counts as its first port, which a
-        service takes.
+        """The protocols and host ports that Docker Compose's containers publish. A range counts as its first port,
+        which is the port that the service will publish.
         """
         ports = set()
         for container in self.found.containers:
@@ -77,7 +81,9 @@ class MovePlan(NamedTuple):
 
     @property
     def services_with_data(self) -> set[str]:
-        """The names in the swarm of the services whose data holds them to the server."""
+        """The swarm names of the services that have volumes or writable host paths, and so stay on the host where
+        Docker Compose ran them.
+        """
         names = {volume.slot.rpartition(".")[0] for volume in self.image_volumes}
         for group in self.translation.storage.groups:
             if group.volumes or any(group.paths.values()):
@@ -86,9 +92,10 @@ class MovePlan(NamedTuple):
 
 
 def plan_move(client: Client, found: FoundProject, project: Project, translation: Translation) -> MovePlan:
-    """Returns the plan for moving a project in. The mounts of ``project`` must point at the server's data already.
+    """Returns the plan for taking a project over from Docker Compose. The mounts of ``project`` must already point
+    at the data of the old containers.
 
-    It changes nothing, and raises CliError if the project cannot move in.
+    It changes nothing, and raises CliError if the project cannot be taken over.
     """
     require_no_writers(found.hosts, query_of(translation), project.model["services"])
     require_replaceable(found.server, project.name, found.move.bridges)
@@ -113,8 +120,8 @@ def plan_move(client: Client, found: FoundProject, project: Project, translation
 
 
 def leading_containers(project: Project, found: FoundProject) -> dict[str, ServiceContainer]:
-    """Returns one old container for each active service that has any, by the service's key. A running container is
-    preferred.
+    """Returns one container of Docker Compose for each service that has any and that no profile disables, by the
+    service's name in the Compose files. A running container is preferred.
     """
     leading = {}
     for container in sorted(found.containers, key=lambda container: container.listed.is_running):
@@ -124,9 +131,10 @@ def leading_containers(project: Project, found: FoundProject) -> dict[str, Servi
 
 
 def _require_free_ports(plan: MovePlan) -> None:
-    """Raises CliError if a program on another host listens on a port that the project will open on every host.
+    """Raises CliError if a port that Docker Compose's containers publish now will open on every host, and a
+    program on another host listens on it.
 
-    The leader could check the old containers' ports only after they have stopped.
+    The leader could check these ports only after the containers have stopped.
     """
     opened = {(port.protocol, port.number) for port in plan.mesh_ports} & plan.old_ports
     for host in plan.found.hosts:
@@ -139,8 +147,9 @@ def _require_free_ports(plan: MovePlan) -> None:
 
 
 def _unrecorded_volumes(client: Client, found: FoundProject, translation: Translation) -> list[str]:
-    """Returns the names of the project's volumes on the server that have no record. Raises CliError if the swarm
-    keeps other data under one of the names."""
+    """Returns the names of the project's volumes that exist on the host where Docker Compose ran it, and that the
+    swarm does not track yet. Raises CliError if the swarm tracks a volume of such a name on another host.
+    """
     names = {name for group in translation.storage.groups for name in group.volumes}
     volumes = [volume for volume in client.get("/pyswarm/volumes")["Volumes"] if volume["Name"] in names]
     on_server = {volume["Name"] for volume in volumes if volume["Pyswarm"]["NodeID"] == found.server.id}
@@ -156,10 +165,11 @@ def _unrecorded_volumes(client: Client, found: FoundProject, translation: Transl
 
 
 def _image_volumes(found: FoundProject, translation: Translation) -> Iterator[AnonymousVolume]:
-    """Yields each anonymous volume that an old container has for a ``VOLUME`` of its image, with the slot that
-    gets it.
+    """Yields each anonymous volume that a container of Docker Compose has for a ``VOLUME`` of its image, with the
+    replica that gets it, such as ``shop_db.1``.
 
-    Slots are numbered from 1, even if the containers' numbers have gaps. Services that are caches are left out.
+    Replicas are numbered from 1, even if the containers' numbers have gaps; a global service gets 0. Services that
+    declare such volumes to be disposable (``cache``) are left out.
     """
     specs = {spec["Name"]: spec for spec in translation.stack.services}
     counts: Counter[str] = Counter()
@@ -175,8 +185,8 @@ def _image_volumes(found: FoundProject, translation: Translation) -> Iterator[An
 
 
 def prepare(client: Client, plan: MovePlan) -> None:
-    """Does the part of a move that needs no downtime: records the server's volumes, tags its images, and
-    distributes them.
+    """Does the part of taking a project over from Docker Compose that needs no downtime: has the swarm adopt the
+    existing volumes, tags the old containers' images, and distributes them.
 
     Only the images of services without data are brought to the other hosts.
     """

@@ -1,7 +1,8 @@
-"""Writes the plan of a move, which the user confirms. Pure.
+"""Writes the text of the plan that the user confirms before the swarm takes a project over from Docker Compose.
+Pure.
 
-Everything that the move stops, removes or changes has a line here. If a change can be avoided, avoid it and do not
-list it. ``tests/e2e/test_before_and_after.py`` fails for a difference that has no line.
+Everything that the takeover stops, removes or changes must have a line in the plan. If a change can be avoided,
+avoid it and do not list it. ``tests/e2e/test_before_and_after.py`` fails for a difference that has no line.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -40,7 +41,9 @@ def section(heading: str, lines: Iterable[str]) -> list[str]:
 
 
 def plan_lines(plan: MovePlan) -> Iterator[str]:
-    """Yields the lines of the plan that say what becomes of the project's containers, data and ports."""
+    """Yields the lines that tell the user what becomes of a project's containers, data and ports when the swarm
+    takes it over from Docker Compose.
+    """
     found, hostname = plan.found, plan.found.server.hostname
     verb = "goes on moving" if found.is_resumed else "moves"
     yield f"The project {plan.project.name} {verb} in from Docker Compose on {hostname}."
@@ -67,7 +70,9 @@ def _is_failing(container: ServiceContainer) -> bool:
 
 
 def _kept_data(plan: MovePlan) -> Iterator[str]:
-    """Yields a line for each path and volume that stays where it is on the server."""
+    """Yields a line for each path and volume that stays where it is, on the host where Docker Compose ran the
+    project.
+    """
     found, hostname = plan.found, plan.found.server.hostname
     for portable, path in sorted(found.move.paths.items()):
         yield f"{on_host(hostname, path)}, as {portable}"
@@ -86,8 +91,8 @@ def _kept_data(plan: MovePlan) -> Iterator[str]:
 
 
 def _copies(plan: MovePlan) -> Iterator[str]:
-    """Yields a line for each path, secret and config of which the services get a copy, in place of the server's
-    own files.
+    """Yields a line for each path, secret and config that Docker Compose has mounted from its host, and of which
+    the swarm's services get a copy instead.
     """
     project, found = plan.project, plan.found
     for portable, path in sorted(found.move.copied_paths.items()):
@@ -144,7 +149,9 @@ def difference_lines(plan: MovePlan, placed_specs: Sequence[Spec], lacking_comma
 
 
 def _is_held_by_partner(plan: MovePlan, key: str, specs: Mapping[str, Spec]) -> bool:
-    """Returns whether a service shares its network with another service that has to stay on the server."""
+    """Returns whether the service ``key`` shares its network namespace with another service that has to stay on
+    Docker Compose's host, because of that host's programs, devices or published ports.
+    """
     services = plan.project.model["services"]
     for other in services:
         if other != key and owner_of(other, services) == owner_of(key, services):
@@ -180,7 +187,8 @@ def _replica_changes(
 
 
 def _host_changes(plan: MovePlan, key: str, spec: Spec) -> Iterator[str]:
-    """Yields the plan's texts on where a service without data on the server will run. Yields nothing with a single
+    """Yields the texts that tell the user on which host a service will run once it is taken over from Docker
+    Compose. Yields nothing if the service has data or was given a host for its data, or if the swarm has a single
     host.
     """
     if spec["Name"] in plan.services_with_data or HOST_LABEL in spec["Labels"] or len(plan.found.hosts) == 1:
@@ -234,7 +242,9 @@ def _container_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[
 
 
 def _port_changes(plan: MovePlan, container: ServiceContainer, spec: Spec) -> Iterator[str]:
-    """Yields a text for each address and port at which the container answers now, and its service will not."""
+    """Yields a text for each published port that a container of Docker Compose has now and its service will not
+    have, or will not serve over IPv6.
+    """
     published = {
         (port.get("Protocol", "tcp"), port.get("PublishedPort", 0)): port
         for port in spec.get("EndpointSpec", {}).get("Ports", ())
@@ -253,9 +263,11 @@ def _port_changes(plan: MovePlan, container: ServiceContainer, spec: Spec) -> It
 
 
 def _replaced_on_failure(plan: MovePlan) -> list[str]:
-    """Returns the names of the containers that would have to be created again if the move fails.
+    """Returns the names of Docker Compose's containers that would have to be created again if the swarm fails to
+    take their project over.
 
-    These are the containers that would lose a fixed MAC address, and the containers that use their network.
+    These are the containers that would lose a fixed MAC address, and the containers that use their network
+    namespace.
     """
     found = plan.found
     bridges = {bridge["Name"] for bridge in found.move.bridges}

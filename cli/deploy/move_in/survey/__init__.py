@@ -1,1 +1,3 @@
-"""Finds a project of Docker Compose on the hosts, and compares it with the files. Changes nothing."""
+"""Finds a project of Docker Compose on the hosts, and compares its containers with the Compose files. Changes
+nothing.
+"""

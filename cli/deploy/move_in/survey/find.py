@@ -1,4 +1,6 @@
-"""Finds the containers of a project, checks that it can move in, and makes the record of its move."""
+"""Finds Docker Compose's containers of a project, checks that the swarm can take the project over, and builds the
+``MoveInRecord`` that is stored for that.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from http import HTTPStatus
@@ -37,7 +39,7 @@ _ContainersByHost = Mapping[str, list[ForeignContainer]]
 
 
 class FoundProject(NamedTuple):
-    """A project that Docker Compose runs, and that can move in."""
+    """A project that Docker Compose runs and that the swarm can take over, with its host and containers."""
 
     hosts: list[ForeignHost]
     #: The one of the ``hosts`` that has the project.
@@ -56,11 +58,12 @@ class FoundProject(NamedTuple):
 def find_project(
     client: Client, project: Project, live_spellings: Sequence[str] = ()
 ) -> FoundProject | MoveInRecord:
-    """Finds the project's containers of Docker Compose on the hosts, checks them against the files, and returns
-    what was found.
+    """Finds the project's containers of Docker Compose on the hosts, checks them against the Compose files, and
+    returns what was found.
 
-    If the project has moved in already, returns the record of that move instead. ``live_spellings`` are the paths
-    of ``--keep-live``. Raises CliError if the project cannot move in.
+    If an earlier takeover by the swarm has finished, or has no old containers left, returns its stored
+    ``MoveInRecord`` instead. ``live_spellings`` are the paths that ``--keep-live`` names, such as ``./certs``.
+    Raises CliError if the project cannot be taken over.
     """
     swarm = swarm_if_admin(client)
     if swarm is None:
@@ -118,10 +121,12 @@ def _new_record(
     interrupted: MoveInRecord | None,
     live_spellings: Sequence[str],
 ) -> MoveInRecord:
-    """Builds the record of the move from what the server has. ``inspected`` are all of the project's containers,
-    by their ID.
+    """Builds the record that is stored when the swarm takes a project over: Docker Compose's containers and
+    networks on the host ``server``, and the data locations and settings that the project keeps. ``inspected`` are
+    all of the project's containers, by their ID.
 
-    An interrupted move has changed containers and removed networks, so its record wins over what the server shows.
+    ``interrupted`` is the record of an unfinished earlier attempt. That attempt has changed containers and removed
+    networks, so its record wins over what the host shows.
     """
     earlier = interrupted or MoveInRecord(server.id, (), (), {}, {}, ())
     remembered = {container.id: container for container in earlier.containers}
@@ -153,11 +158,11 @@ def _new_record(
 
 
 def _is_over(move: MoveInRecord, hosts: list[ForeignHost], by_host: _ContainersByHost) -> bool:
-    """Returns whether a recorded move leaves nothing to do: it has finished, or a user has removed the old
-    containers.
+    """Returns whether a recorded takeover of a project from Docker Compose leaves nothing to do: it has finished,
+    or a user has removed the old containers.
 
-    A finished move does not count if Docker Compose has made new containers since. Raises CliError if the server
-    of an unfinished move does not answer.
+    A finished takeover does not count if Docker Compose has made new containers since. Raises CliError if the
+    takeover is unfinished and the old containers' host does not answer.
     """
     if move.is_finished:
         present_ids = {container.id for containers in by_host.values() for container in containers}
@@ -169,7 +174,9 @@ def _is_over(move: MoveInRecord, hosts: list[ForeignHost], by_host: _ContainersB
 
 
 def _only_server(project: str, hosts: list[ForeignHost], by_host: _ContainersByHost) -> ForeignHost:
-    """Returns the host with the project's containers. Raises CliError unless there is exactly one."""
+    """Returns the host that has Docker Compose's containers of the project. Raises CliError unless there is
+    exactly one such host.
+    """
     servers = [host for host in hosts if host.id in by_host]
     if len(servers) > 1:
         hostnames = abridged([server.hostname for server in servers], MAX_NAMED)
@@ -192,8 +199,8 @@ def _only_server(project: str, hosts: list[ForeignHost], by_host: _ContainersByH
 
 
 def _require_no_half_replaced(interrupted: MoveInRecord, containers: Sequence[ForeignContainer]) -> None:
-    """Raises CliError if the return to Docker Compose was interrupted while it replaced a container, which may
-    then exist twice.
+    """Raises CliError if giving a project back to Docker Compose was interrupted while it created one of the old
+    containers again. The container may then exist twice, and is recognized by its changed name.
     """
     names = {container.id: container.name for container in interrupted.containers}
     for container in containers:
@@ -204,10 +211,10 @@ def _require_no_half_replaced(interrupted: MoveInRecord, containers: Sequence[Fo
 def _of_defined_services(
     project: Project, server: ForeignHost, containers: list[ForeignContainer]
 ) -> Iterator[ForeignContainer]:
-    """Yields the containers that belong to services in the files.
+    """Yields the containers that belong to services in the Compose files, except those of ``docker compose run``.
 
-    Raises CliError if a container of the project runs that no service would replace: a container of ``docker
-    compose run``, or of a service that the move would not start.
+    Raises CliError if a container of the project runs that no swarm service would replace: a container of ``docker
+    compose run``, or of a service that the files lack or a profile disables.
     """
     for container in containers:
         is_one_off = container.labels.get(COMPOSE_ONE_OFF_LABEL) == "True"
@@ -230,11 +237,12 @@ def _service_container(
     container: ForeignContainer,
     inspected: Mapping[str, Any],
 ) -> ServiceContainer:
-    """Returns an old container with its image, and with its mounts matched to those in the files.
+    """Returns a container of Docker Compose with its image, and with its mounts matched to those in the Compose
+    files.
 
     With containerd's image store, a new build deletes the image of a running container. The service then starts
-    with the image that has its name now, as it would at the next ``up`` of Docker Compose. Raises CliError if an
-    active service has no image at all.
+    with the image that has its name now, as it would at the next ``up`` of Docker Compose. Raises CliError if a
+    service that is to be started has no image at all.
     """
     image_name = inspected["Config"]["Image"]
     image = _first_image(engine, (inspected["Image"], image_name, project.image_of(container.service)))
@@ -269,8 +277,10 @@ def _require_same_files(
     *,
     is_resumed: bool,
 ) -> None:
-    """Raises CliError if the files would give a service other variables, secrets or data than its container has.
-    The error names what differs, and never the values."""
+    """Raises CliError if the Compose files would give a service other environment variables, secrets, configs or
+    mounts than its container of Docker Compose has, or another value for a key that is written with ``${...}``.
+    The error names what differs, and never the values.
+    """
     by_service: dict[str, str] = {}
     for container in containers:
         parts = []
@@ -298,8 +308,8 @@ def _require_same_files(
 
 
 def _has_dollar_sign(containers: Sequence[ServiceContainer]) -> bool:
-    """Returns whether a variable of the containers has a ``$``, which Docker Compose 2 and later take for a
-    reference.
+    """Returns whether an environment variable of the containers contains a ``$``, which Docker Compose 2 and later
+    take for a reference to another variable.
     """
     return any("$" in text for container in containers for text in container.inspected["Config"].get("Env") or ())
 
@@ -307,7 +317,10 @@ def _has_dollar_sign(containers: Sequence[ServiceContainer]) -> bool:
 def _differing_secrets(
     client: Client, project: Project, server: ForeignHost, container: ServiceContainer
 ) -> Iterator[str]:
-    """Yields the keys of the secrets and configs whose content differs from what the container has."""
+    """Yields the names, as in the Compose files, of the service's secrets and configs whose content differs from
+    the file in the container. Only those with ``file`` or ``environment`` are compared, and only if the
+    container's file can be read.
+    """
     for target, kind, key in file_references(project, container.service):
         declared = project.model.get(kind, {}).get(key, {})
         if declared.get("file"):
@@ -321,7 +334,9 @@ def _differing_secrets(
 
 
 def _directory_on_server(containers: Sequence[ServiceContainer]) -> str:
-    """Returns the project's directory on the server, or an empty text if no container names it."""
+    """Returns the directory in which Docker Compose ran the project, from the containers' labels; empty if no
+    container names it.
+    """
     for container in containers:
         directory = container.listed.labels.get(COMPOSE_DIRECTORY_LABEL, "")
         if directory.startswith("/"):
@@ -330,8 +345,11 @@ def _directory_on_server(containers: Sequence[ServiceContainer]) -> str:
 
 
 def _anonymous_volumes(server: ForeignHost, containers: Sequence[ServiceContainer]) -> dict[str, dict[str, str]]:
-    """Returns the names of the anonymous volumes in the files, by service and target. Raises CliError for any
-    anonymous volume that has no single place in the swarm."""
+    """Returns the engine's names for the anonymous volumes that the Compose files declare, by service and target.
+
+    Raises CliError if the containers of one service each have such a volume of their own, or if two services share
+    the volume for a ``VOLUME`` of an image.
+    """
     volumes: dict[str, dict[str, str]] = {}
     owners: dict[str, str] = {}
     for container in containers:

@@ -1,7 +1,9 @@
-"""Finds the DNS names that the containers of Docker Compose have and that the files do not give them. Pure.
+"""Finds the DNS names that the containers of Docker Compose have and that the Compose files do not give them.
+Pure.
 
 These are the container's own name (``shop-db-1``, or ``shop_db_1`` with Docker Compose 1), the short names that a
-link adds (``db-1``, ``db_1``), and aliases from ``docker network connect``. The services keep them as aliases.
+link adds (``db-1``, ``db_1``), and aliases from ``docker network connect``. The swarm's services keep them as
+aliases.
 """
 
 from collections import defaultdict
@@ -18,8 +20,9 @@ Aliases = dict[str, dict[str, tuple[str, ...]]]
 
 
 def find_aliases(project: Project, containers: Sequence[ServiceContainer]) -> Aliases:
-    """Returns the DNS names that the old containers have and the files do not give them, which their services keep
-    as aliases.
+    """Returns the DNS names that Docker Compose's containers have and the Compose files do not give them, by
+    service and network. The swarm's services keep them as aliases, so names that are not valid aliases are left
+    out.
     """
     aliases: Aliases = {}
     for (service, network), names in sorted(_extra_names(project, containers).items()):
@@ -29,9 +32,10 @@ def find_aliases(project: Project, containers: Sequence[ServiceContainer]) -> Al
 
 
 def lost_names(project: Project, containers: Sequence[ServiceContainer]) -> Iterator[tuple[str, str]]:
-    """Yields a service and a DNS name for each name that stops resolving after the move.
+    """Yields a service and a DNS name for each name that stops resolving once the swarm has taken the project over
+    from Docker Compose.
 
-    Such a name is not a valid alias, or is the alias of the service's link to a container of another project.
+    Such a name is not a valid alias, or is the alias of the service's link to a container outside the project.
     """
     for (service, _), names in sorted(_extra_names(project, containers).items()):
         for name in sorted(names):
@@ -46,8 +50,8 @@ def lost_names(project: Project, containers: Sequence[ServiceContainer]) -> Iter
 
 
 def _extra_names(project: Project, containers: Sequence[ServiceContainer]) -> dict[tuple[str, str], set[str]]:
-    """Returns the DNS names that the old containers have and the files do not give them, by service and
-    network.
+    """Returns the DNS names that Docker Compose's containers have and the Compose files do not give them, by
+    service and network.
     """
     services = {container.listed.name: container.service for container in containers}
     names: dict[tuple[str, str], set[str]] = defaultdict(set)
@@ -64,8 +68,8 @@ def _extra_names(project: Project, containers: Sequence[ServiceContainer]) -> di
 
 
 def _names_in_files(project: Project, key: str) -> set[str]:
-    """Returns the DNS names that the files give a service. They are not recorded, so that an edit can remove
-    them.
+    """Returns the DNS names that the Compose files give a service. They are not stored with the aliases that are
+    kept from Docker Compose, so that an edit of the files can remove them.
     """
     service = project.all_services[key]
     names = {key, service.get("container_name", key)}

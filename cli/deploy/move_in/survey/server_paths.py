@@ -1,12 +1,14 @@
-"""Decides which relative paths, such as ``./data``, stay the server's paths, and which become copies.
+"""Decides for a project that is taken over from Docker Compose which relative paths, such as ``./data``, are still
+mounted from the server (the host on which Docker Compose ran it), and which become copies of the user's files.
 
 1. A path that a service writes to stays the server's path, and so does every path inside or around it.
 2. A path that is only read becomes a copy, which each ``up`` sends. Its services can then run on any host, and a
    rollback brings back the earlier files.
-3. A path that is only read stays the server's path if ``--keep-live`` names it, if this copy of the project has
-   other files there, or if it is too large to send. Such a live path is backed up like a written one.
+3. A path that is only read stays the server's path if ``--keep-live`` names it, if the user's checkout of the
+   project has other files there, or if it is too large to send. Such a *live path* is backed up like a written
+   one.
 
-``--keep-live`` also turns a copy into a live path after the move.
+``--keep-live`` also turns a copy into a live path later.
 """
 
 import os
@@ -36,11 +38,11 @@ _MAX_SUGGESTED = 10
 
 
 class ServerPaths(NamedTuple):
-    """The decision on which relative paths stay the server's paths (``kept``), and which become copies
-    (``copied``).
+    """The decision on which of a project's relative paths are still mounted from the host where Docker Compose ran
+    it (``kept``), and which are replaced by copies of the user's files that ``up`` sends (``copied``).
 
-    Both map a spelling such as ``./data`` to the path on the server. ``live`` are the kept paths on the server
-    that services only read.
+    Both map a relative path such as ``./data`` to the absolute path on that host. ``live`` are the absolute paths
+    of those in ``kept`` that services only read.
     """
 
     kept: dict[str, str]
@@ -57,11 +59,11 @@ def choose_paths(
     directory: str,
     must_stay: Collection[str],
 ) -> ServerPaths:
-    """Returns which of the project's relative paths stay the server's paths, and which become copies that ``up``
-    sends.
+    """Returns which of the project's relative paths, such as ``./data``, are still mounted from ``server``, the
+    host where Docker Compose ran it, and which are replaced by copies of the user's files that ``up`` sends.
 
-    ``directory`` is the project's directory on the server, and ``must_stay`` are the spellings of paths that are
-    not to be copied. Raises CliError.
+    ``directory`` is the project's directory on the server, and ``must_stay`` are relative paths that are not to be
+    copied. Raises CliError.
     """
     mounts = [mount for container in containers for mount in container.mounts.relative]
     _require_one_source(mounts, server)
@@ -94,7 +96,9 @@ def _require_one_source(mounts: Sequence[RelativeMount], server: ForeignHost) ->
 
 
 def _has_same_files(client: Client, server: ForeignHost, mount: RelativeMount) -> bool:
-    """Returns whether this copy of the project has the files that the container sees, and can send them."""
+    """Returns whether the mount's source on this machine has the same files as the container sees at the mount's
+    target, and is small enough to be sent to a service.
+    """
     files = local_files(mount.local_path)
     return files is not None and files == container_files(client, server.id, mount.container.id, mount.target)
 
@@ -102,10 +106,11 @@ def _has_same_files(client: Client, server: ForeignHost, mount: RelativeMount) -
 def _paths_without_container(
     client: Client, project: Project, server: ForeignHost, containers: Sequence[ServiceContainer], directory: str
 ) -> dict[str, str]:
-    """Returns the server's paths with data that belong to writable relative mounts of services without a
-    container.
+    """Returns the non-empty paths on the host ``server`` that services without a container mount writable by a
+    relative path. The result maps the relative path, such as ``./data``, to the absolute one.
 
-    Such a service may be of another profile. The result is by spelling, such as ``./data``.
+    Such a service may be of another profile. ``directory`` is the project's directory on that host; if it is
+    unknown (empty), so is the result.
     """
     with_container = {container.service for container in containers}
     paths = {}
@@ -117,8 +122,9 @@ def _paths_without_container(
 
 
 def _ask_server(client: Client, node_id: str, paths: list[str]) -> tuple[str, dict[str, str]]:
-    """Returns the server's name, and ``data``, ``empty`` or ``missing`` for each of its paths. Raises CliError
-    unless the server can keep paths and run tasks."""
+    """Returns the node's hostname, and ``data``, ``empty`` or ``missing`` for each of the ``paths`` on it. Raises
+    CliError if the node has left the swarm, does not answer, runs a release before 0.5, or takes no tasks.
+    """
     nodes: list[Mapping[str, Any]] = client.post("/pyswarm/stacks/hosts", {"Paths": paths})
     node = next((node for node in nodes if node["ID"] == node_id), None)
     if node is None:
@@ -134,7 +140,9 @@ def _ask_server(client: Client, node_id: str, paths: list[str]) -> tuple[str, di
 
 
 def _relative_mounts(project: Project) -> Iterator[tuple[str, Declared, str]]:
-    """Yields the service, the mount and the spelling of its source, for each mount of a relative path."""
+    """Yields a tuple for each bind mount of a relative path: the service's name, the mount, and its source in a
+    form such as ``./data``.
+    """
     for service in project.all_services:
         for mount in declared_by(project, service):
             if mount.mount["type"] == "bind" and (portable := portable_of(project, mount.mount["source"])):
@@ -142,8 +150,12 @@ def _relative_mounts(project: Project) -> Iterator[tuple[str, Declared, str]]:
 
 
 def live_spellings(project: Project, arguments: Sequence[str]) -> list[str]:
-    """Returns the spelling, such as ``./certs``, of each path that ``--keep-live`` names. A relative argument is
-    relative to the project's directory, as in the files. Raises CliError for a path that cannot be live."""
+    """Returns each path that ``--keep-live`` names in a form such as ``./certs``. The option has such a path
+    mounted from the host where Docker Compose ran the project, instead of copied.
+
+    A relative argument is relative to the project's directory, as in the Compose files. Raises CliError if no
+    service mounts the path as a relative path, or if a service that runs on several hosts mounts it.
+    """
     paths = client_paths(project)
     mounts = list(_relative_mounts(project))
     by_local_path = {os.path.normpath(mount.mount["source"]): portable for _, mount, portable in mounts}
@@ -164,10 +176,12 @@ def live_spellings(project: Project, arguments: Sequence[str]) -> list[str]:
 def with_live_paths(
     client: Client, move: MoveInRecord, spellings: Sequence[str]
 ) -> tuple[MoveInRecord, list[str]]:
-    """Returns the record with these relative paths turned from copies into live paths of the server, as
-    ``--keep-live`` asks.
+    """Returns ``move``, the record of a project's takeover from Docker Compose, changed as ``--keep-live`` asks:
+    the relative paths ``spellings`` are mounted from the host where Docker Compose ran the project, instead of
+    copied.
 
-    Also returns a line for the plan about each path that changes. Raises CliError unless the server has the paths.
+    Also returns a line for the user about each path that changes. Raises CliError if such a path is missing on
+    that host, or its place there is unknown, or the host cannot be used.
     """
     added = {}
     for spelling in spellings:

@@ -1,8 +1,9 @@
-"""Compares a service's variables and settings in the files with those of its container. Pure.
+"""Compares a service's environment variables and settings in the Compose files with those of its container of
+Docker Compose. Pure.
 
-A copy of the project that lacks the server's ``.env`` would start the services with other passwords, or with none.
-So a difference that a variable may have caused stops the move. Any other difference is an edit that the move
-applies, and that its plan lists.
+A checkout of the project that lacks the server's ``.env`` would start the services with other passwords, or with
+none. So a difference that a variable may have caused stops ``compose up --move-in``. Any other difference is an
+edit, which that command lists in its plan and applies.
 """
 
 from collections.abc import Iterable, Mapping
@@ -21,10 +22,11 @@ _AFFINITY_VARIABLE = "affinity:container"
 
 
 def differing_variables(project: Project, container: ServiceContainer) -> list[str]:
-    """Returns the names of the environment variables that differ between the files and the container.
+    """Returns the names of the environment variables that differ between the Compose files and a container of
+    Docker Compose.
 
-    It adds a phrase such as "those in its command" for each other key that differs and is written with ``${...}``.
-    Variables that differ only because the service gets another image are left out.
+    It adds a phrase such as "those in its command" for each other compared key, such as ``command``, that differs
+    and is written with ``${...}``. Variables that differ only because the service gets another image are left out.
     """
     in_files = project.model["services"][container.service].get("environment", {})
     in_image = environment_of(container.image.get("Config"))
@@ -40,21 +42,25 @@ def differing_variables(project: Project, container: ServiceContainer) -> list[s
 
 
 def edited_keys(project: Project, container: ServiceContainer) -> list[str]:
-    """Returns the service's keys, such as ``command``, that differ from its container and use no variables, and so
-    were edited.
+    """Returns those of the keys ``image``, ``command``, ``entrypoint``, ``user``, ``labels`` and ``ports`` that
+    were edited in the Compose files since the container was made: they differ from the container, and use no
+    ``${...}``.
     """
     keys = _differing_keys(project, container)
     return [key for key in keys if not _has_variables(project.position("services", container.service, key))]
 
 
 def variables_of_new_image(project: Project, container: ServiceContainer) -> list[str]:
-    """Returns the names of the variables that change because the service starts with another image."""
+    """Returns the names of the environment variables that change if the container's image was deleted, so that its
+    service starts with another image. The list is empty if the image still exists.
+    """
     return _changing_variables(project, container) if container.has_lost_image else []
 
 
 def _changing_variables(project: Project, container: ServiceContainer) -> list[str]:
     """Returns the names of the environment variables that would have another value in the service's tasks than in
-    the container.
+    its container of Docker Compose. Variables that Docker Compose adds by itself, such as ``HTTP_PROXY``, and
+    those that the container has explicitly unset, count only if the Compose files set them.
     """
     config = container.inspected["Config"]
     in_files = project.model["services"][container.service].get("environment", {})
@@ -69,7 +75,9 @@ def _changing_variables(project: Project, container: ServiceContainer) -> list[s
 
 
 def _differing_keys(project: Project, container: ServiceContainer) -> list[str]:
-    """Returns the keys that the files give the service, and whose values differ from the container's."""
+    """Returns those of the keys ``image``, ``command``, ``entrypoint``, ``user``, ``labels`` and ``ports`` that
+    the Compose files give the service, and whose values differ from the container's.
+    """
     service, config = project.model["services"][container.service], container.inspected["Config"]
     labels = config.get("Labels") or {}
     # A container that a failed move had to create again may name its image by the ID.
@@ -87,7 +95,9 @@ def _differing_keys(project: Project, container: ServiceContainer) -> list[str]:
 
 
 def _bindings(ports: Iterable[Mapping[str, Any]]) -> set[tuple[str, str]]:
-    """Returns the host's address and port for each port of a service."""
+    """Returns the host's address and port for each entry of a service's ``ports``. The defaults are ``0.0.0.0``
+    and ``0``.
+    """
     return {(port.get("host_ip") or _ANY_ADDRESS, str(port.get("published") or 0)) for port in ports}
 
 

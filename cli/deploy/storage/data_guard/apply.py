@@ -1,6 +1,8 @@
-"""Carries out renames: removes the former services, and gives their volumes to their successors.
+"""Carries out the renaming of services: removes the services with the old names, and gives their volumes to the
+services with the new names.
 
-Moved volumes need no request of their own. ``moved_volumes.with_moves`` writes them into the services' specs.
+Data that is only mounted at another path needs no request of its own. ``moved_volumes.with_moves`` writes that
+into the services' specs.
 """
 
 from __future__ import annotations
@@ -26,7 +28,9 @@ _POLL_S = 1.0
 
 
 def apply_renames(client: Client, renames: Sequence[Rename], before: ProjectSnapshot) -> None:
-    """Removes the former services, and returns once their successors can use their volumes. Raises CliError."""
+    """Removes the old service of each renamed service, gives its volumes to the service with the new name, and
+    returns once that service can use them. Raises CliError.
+    """
     deadline_s = time.monotonic() + _STOP_TIMEOUT_S
     deployed_renames = [rename for rename in renames if rename.old in before.services]
     for rename in deployed_renames:

@@ -1,8 +1,10 @@
-"""Finds the data that services would start without, and decides what becomes of it. Pure.
+"""Finds the data that services would start without after a change of image or name, and decides what becomes of
+it. Pure.
 
 The rules:
 
-1. A service is checked when it is created or gets another image. Caches and one-off jobs are not checked.
+1. A service is checked when it is created or gets another image. Services whose label declares the data disposable
+   (``cache``), and the jobs of ``compose run``, are not checked.
 2. Data is left behind if the new image no longer has a ``VOLUME`` at its path. That applies to the image's own
    volumes, and to mounts of the Compose file that were at a ``VOLUME`` of the former image. The swarm records
    those mounts, because that image cannot be read after ``down``, or by a user who is no admin.
@@ -10,8 +12,8 @@ The rules:
    files. The new service then counts as renamed (``renames.py``).
 4. ``up`` is refused until the user has chosen ``--keep-data`` or ``--start-empty``. One option decides for all
    services, so the refusal names all data. Neither option deletes anything.
-5. The choice for a path is a ``MovedVolume``, which a label of the service keeps (``moved_volumes.py``). The user
-   is not asked again while it applies.
+5. The choice for a path is a ``RemountedVolume``, which a label of the service's containers keeps
+   (``moved_volumes.py``). The user is not asked again while it applies.
 6. If the manager cannot read the new image, the paths are marked as unchecked. The node that gets the image then
    refuses to start the task if a ``VOLUME`` has moved.
 """
@@ -49,7 +51,9 @@ from pyswarm.common.docker.labels import ONE_OFF_LABEL
 
 @dataclass
 class GuardDecision:
-    """What becomes of the data that the checked services would start without."""
+    """What becomes of the data that services would start without after a change of image or name: where it is
+    mounted (``moves``), which services count as renamed, and what the user is asked or told.
+    """
 
     #: All choices that apply to a service from now on, by the service's name.
     moves: dict[str, list[RemountedVolume]] = field(default_factory=dict)
@@ -60,10 +64,11 @@ class GuardDecision:
 
 
 def decide(project: ProjectFacts, services: Iterable[ServiceFacts]) -> GuardDecision:
-    """Returns what becomes of the data that the services would start without.
+    """Returns what becomes of the data that the services would start without after a change of image or name.
 
-    The decision counts only once ``require_answer`` accepts it. Raises CliError if it is unclear which service was
-    renamed, or if the user's choice cannot be carried out.
+    The decision may be applied only once ``require_answer`` has found that the user has made any choice that it
+    needs. Raises CliError if it is unclear which service was renamed, or if the user's choice cannot be carried
+    out.
     """
     decision = GuardDecision()
     for service in services:
@@ -73,7 +78,9 @@ def decide(project: ProjectFacts, services: Iterable[ServiceFacts]) -> GuardDeci
 
 
 def require_answer(project: ProjectFacts, decision: GuardDecision) -> None:
-    """Raises CliError if data would be left behind, and the user has not said what is to become of it."""
+    """Raises CliError if a service would start without its data, and the user has given neither ``--keep-data``
+    nor ``--start-empty``.
+    """
     if decision.problems and not project.choice.answer:
         keep_data = quoted_command(project.choice.command, option("--keep-data"))
         start_empty = quoted_command(project.choice.command, option("--start-empty"))
@@ -84,15 +91,15 @@ def require_answer(project: ProjectFacts, decision: GuardDecision) -> None:
 
 
 def needs_running_image(project: ProjectFacts, service: ServiceFacts) -> bool:
-    """Returns whether the data guard must read the image of the service's running container before it can
-    decide.
+    """Returns whether the image of the service's running container must be read to decide if the service would
+    start without its data.
     """
     return _is_checked(service) and bool(_filled_mounts(project, service))
 
 
 def needs_new_image(project: ProjectFacts, service: ServiceFacts) -> bool:
-    """Returns whether the data guard must read the service's new image before it can decide. Read the running
-    image first.
+    """Returns whether the service's new image must be read to decide if the service would start without its data.
+    Fill in ``service.running_image`` first.
     """
     if not _is_checked(service):
         return False
@@ -101,9 +108,10 @@ def needs_new_image(project: ProjectFacts, service: ServiceFacts) -> bool:
 
 
 def needs_deployed_image(project: ProjectFacts, service: ServiceFacts) -> bool:
-    """Returns whether the data guard must read the image in the deployed spec before it can decide.
+    """Returns whether the image in the service's deployed spec must be read to decide if the service would start
+    without its data.
 
-    Read the running and the new image first.
+    Fill in ``service.running_image`` and ``service.new_image`` first.
     """
     deployed = project.deployed.get(service.name)
     if deployed is None or service.new_image is None or _former_image(service) is not None:
@@ -118,12 +126,17 @@ def needs_deployed_image(project: ProjectFacts, service: ServiceFacts) -> bool:
 
 
 def _is_checked(service: ServiceFacts) -> bool:
-    """Returns whether the service's data is guarded. That of caches and one-off jobs is not."""
+    """Returns whether ``up`` checks that the service does not start without its data. It does not if a label
+    declares the data disposable (``cache``), or for a job of ``compose run``.
+    """
     return not is_cache(service.spec) and ONE_OFF_LABEL not in service.spec["Labels"]
 
 
 def _check_service(project: ProjectFacts, service: ServiceFacts, decision: GuardDecision) -> None:
-    """Adds a service's renames, moves, problems and warnings to the decision. Raises CliError."""
+    """Finds the data that one service would start without, and adds the outcome to ``decision``: the former
+    services that it replaces under a new name, where such data is mounted from now on, the questions to the user,
+    and warnings. Raises CliError.
+    """
     moves = _checked_moves(service)
     volumes = project.image_volumes.get(service.name, ())
     for rename in _find_renames(project, service, decision):
@@ -149,8 +162,9 @@ def _check_service(project: ProjectFacts, service: ServiceFacts, decision: Guard
 
 
 def _find_renames(project: ProjectFacts, service: ServiceFacts, decision: GuardDecision) -> list[Rename]:
-    """Returns the renames of former services to this service, and adds warnings to the decision. Raises
-    CliError.
+    """Returns a ``Rename`` for each piece of data that this new service takes over from a service which is gone
+    from the Compose files, and adds warnings to the decision. Raises CliError if it is unclear which service was
+    renamed, or if ``--keep-data`` cannot be carried out.
     """
     renames = renames_by_anonymous_volumes(project, service, decision.renames)
     if may_inherit_image_volumes(project, service):
@@ -170,10 +184,11 @@ def _new_moves(
     moves: Sequence[RemountedVolume],
     decision: GuardDecision,
 ) -> list[RemountedVolume]:
-    """Returns a move for each path with data that ``image`` no longer uses, and that ``moves`` do not cover.
+    """Returns a ``RemountedVolume`` for each path with data that the service's new ``image`` no longer uses, and
+    that the earlier choices in ``moves`` do not cover.
 
-    A move says where the data is mounted from now on, or that it is left out. Each such path is also added to the
-    decision's problems. Raises CliError if ``--keep-data`` cannot be carried out.
+    Each says where the data is mounted from now on, or that it is left out. A sentence about each such path is
+    added to ``decision.problems``. Raises CliError if ``--keep-data`` cannot be carried out.
     """
     empty_paths = _empty_paths(project, service, image, volumes, moves)
     sources = _mounts_at_risk(project, service)
@@ -203,9 +218,11 @@ def _new_moves(
 def _unchecked_moves(
     project: ProjectFacts, service: ServiceFacts, volumes: Sequence[ImageVolume], moves: Sequence[RemountedVolume]
 ) -> list[RemountedVolume]:
-    """Returns a move with the target ``UNCHECKED`` for each path with data, for a new image that was not read.
+    """Returns a ``RemountedVolume`` with the target ``UNCHECKED`` for each path at which a service has the data of
+    a ``VOLUME``, if its new image was not read. Paths that the earlier choices in ``moves`` cover are left out.
 
-    The node that gets the image then checks these paths. The result is empty with ``--start-empty``.
+    The node that gets the image then checks whether the image still uses these paths. The result is empty with
+    ``--start-empty``.
     """
     if project.choice.answer == "empty":
         return []
@@ -222,16 +239,17 @@ def _unchecked_moves(
 
 
 def _checked_moves(service: ServiceFacts) -> list[RemountedVolume]:
-    """Returns the user's earlier choices about the service's data, without the moves that only mark a path as
-    unchecked.
+    """Returns the user's earlier choices about where the service's data is mounted after an image has moved its
+    ``VOLUME``. Entries that only say that the image could not be read (``UNCHECKED``) are left out.
     """
     return [move for move in service.earlier_moves if move.target != UNCHECKED]
 
 
 def _former_image(service: ServiceFacts) -> ImagePaths | None:
-    """Returns the paths at which the service has kept data so far, or None if they are unknown.
+    """Returns the container paths at which the service has kept data so far, or None if they are unknown.
 
-    They are the paths of its running container, and the paths that an earlier ``up`` has marked as unchecked.
+    They are the ``VOLUME`` paths of its running container, and the data paths that an earlier ``up`` has noted
+    because it could not read the new image.
     """
     unchecked_paths = frozenset(move.path for move in service.earlier_moves if move.target == UNCHECKED)
     if not unchecked_paths:
@@ -298,7 +316,9 @@ def _empty_paths(
 
 
 def _refuse_impossible_keep(project: ProjectFacts, volumes: Iterable[ImageVolume]) -> None:
-    """Raises CliError if the user has chosen ``--keep-data``, but these volumes cannot be taken along now."""
+    """Raises CliError if the user has chosen ``--keep-data``, but the data in these volumes cannot be kept now: a
+    volume's host is down, or a host's release of pyswarm is too old.
+    """
     if project.choice.answer != "keep":
         return
     for volume in volumes:

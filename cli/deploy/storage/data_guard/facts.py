@@ -38,7 +38,8 @@ class ImageVolume(NamedTuple):
 
 
 class ProjectFacts(NamedTuple):
-    """A project's services and volumes in the swarm, and the user's options, from which the data guard decides.
+    """A project's services and volumes in the swarm, and the user's options, from which ``up`` decides whether a
+    service would start without its data.
 
     All services are known by their names in the swarm.
     """
@@ -62,9 +63,10 @@ class ProjectFacts(NamedTuple):
 
 
 class ServiceFacts(NamedTuple):
-    """The spec and the images' data paths of a service that is created or gets another image.
+    """The spec of a service that is created or gets another image, with the paths at which its running, new and
+    deployed image keep data.
 
-    An image is None if it was not needed or cannot be read.
+    Each ``*_image`` field is None if that image was not needed or cannot be read.
     """
 
     spec: Spec

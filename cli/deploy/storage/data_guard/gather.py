@@ -30,7 +30,10 @@ if TYPE_CHECKING:
 def project_facts(
     name: str, snapshot: ProjectSnapshot, volumes: Sequence[Volume], defined: Collection[str], choice: DataChoice
 ) -> ProjectFacts:
-    """Returns the facts about a project, from a snapshot of its services and the list of the swarm's volumes."""
+    """Returns what ``up`` must know of a project to decide whether a service would start without its data: the
+    deployed specs, the volumes with data at an image's ``VOLUME``, and the user's options. ``defined`` are the
+    services in the Compose files.
+    """
     ready_nodes = {node["ID"]: node for node in snapshot.nodes.values() if node["Status"]["State"] == "ready"}
     image_volumes: dict[str, list[ImageVolume]] = {}
     for volume, mount in recorded(volumes):
@@ -60,10 +63,11 @@ def service_facts(
     request: ServiceRequest,
     earlier_moves: Sequence[RemountedVolume],
 ) -> ServiceFacts:
-    """Returns the facts about a service that is created or gets another image.
+    """Returns the spec of a service that is created or gets another image, with the paths at which its running,
+    new and deployed image keep data.
 
-    It reads the service's running, new and deployed image as far as the decision needs them, which may pull
-    images.
+    It reads only the images that are needed to decide whether the service would start without its data, which may
+    pull them.
     """
     service = ServiceFacts(request.spec, earlier_moves)
     may_pull = project.choice.may_pull
@@ -79,7 +83,9 @@ def service_facts(
 
 
 def _running_image(client: Client, snapshot: ProjectSnapshot, name: str) -> ImagePaths | None:
-    """Returns the data paths of a running container of the service, or None if no container can be read."""
+    """Returns the ``VOLUME`` paths and ``PGDATA`` of the service's first running container, or None if none runs
+    or that container cannot be read.
+    """
     if name not in snapshot.services:
         return None
     tasks = snapshot.running(snapshot.services[name])
@@ -90,7 +96,9 @@ def _running_image(client: Client, snapshot: ProjectSnapshot, name: str) -> Imag
 
 
 def _old_hostname(nodes: Collection[Node]) -> str:
-    """Returns the name of a node whose release cannot mount a volume at another path, or an empty text."""
+    """Returns the name of a node whose pyswarm release is too old to mount the volume of an image's ``VOLUME`` at
+    another path, or an empty text.
+    """
     for node in nodes:
         description = msgspec.convert(node["Description"], NodeDescription)
         if read_by(description) < features.MOVED_VOLUMES:

@@ -24,7 +24,8 @@ def guard_services(
     it.
 
     The services are those that are created or get another image. It may pull images and print warnings, and
-    changes nothing else. Raises CliError if the user has to choose ``--keep-data`` or ``--start-empty`` first.
+    changes nothing else. Raises CliError if the user has to choose ``--keep-data`` or ``--start-empty`` first, if
+    that choice cannot be carried out, or if it is unclear which service was renamed.
     """
     services = []
     for request in requests:

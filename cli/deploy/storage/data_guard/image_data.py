@@ -97,8 +97,8 @@ def _notices_of_replaced_volumes(spec: Json, deployed_spec: Json, volumes: Seque
 
 
 def _settled_volumes(client: Client, new: Mapping[str, Json]) -> list[Volume]:
-    """Returns the swarm's volumes, after waiting for hosts to remove the unrecorded volumes of the ``new``
-    services.
+    """Returns the swarm's volumes. First waits for the hosts to remove the volumes that were made for a ``VOLUME``
+    of the ``new`` services' images and never got data, which happens a moment after ``down``.
 
     The wait ends when no such volume is left, one poll after no container uses any of them, or at the timeout.
     """
@@ -114,10 +114,10 @@ def _settled_volumes(client: Client, new: Mapping[str, Json]) -> list[Volume]:
 
 
 def recorded(volumes: Sequence[Volume]) -> Iterator[tuple[Volume, ImageMount]]:
-    """Yields each volume that the swarm has recorded for a ``VOLUME`` of an image, with its service, slot and
-    path.
+    """Yields each volume that the swarm tracks as the data of a ``VOLUME`` of an image, with its service, replica
+    number and path in the container.
 
-    Such a volume is recorded only once it has data.
+    The swarm tracks such a volume only once it has data.
     """
     for volume in volumes:
         if "ImageMount" in volume["Pyswarm"]:
@@ -125,11 +125,11 @@ def recorded(volumes: Sequence[Volume]) -> Iterator[tuple[Volume, ImageMount]]:
 
 
 def _unrecorded_volumes(volumes: Sequence[Volume], new: Mapping[str, Json]) -> Iterator[tuple[Volume, ImageMount]]:
-    """Yields each volume that was made for an image's ``VOLUME`` of one of the ``new`` services, but has no
-    record.
+    """Yields each volume that was made for an image's ``VOLUME`` of one of the ``new`` services, but that the
+    swarm does not track as that service's data. Each comes with its service, replica number and path.
 
-    That happens in a swarm that was restored from an earlier backup. A volume is left out if its slot has a
-    recorded volume at the same path, or if the new spec mounts something else there.
+    That happens in a swarm that was restored from an earlier backup. A volume is left out if its replica has a
+    tracked volume at the same path, or if the new spec mounts something else there.
     """
 
     def place(volume: Volume, mount: ImageMount) -> tuple[ImageMount, str]:
@@ -148,7 +148,8 @@ def _unrecorded_volumes(volumes: Sequence[Volume], new: Mapping[str, Json]) -> I
 def _check_recorded_volume(
     volume: Volume, path: str, spec: Json, deployed_spec: Json | None, volume_names: set[str]
 ) -> Iterator[str]:
-    """Checks the recorded volume of an image's ``VOLUME`` at ``path`` against the new spec of its service.
+    """Checks the volume in which a service has had the data of its image's ``VOLUME`` at ``path`` against the
+    service's new ``spec``.
 
     Raises CliError if the service would go back to older data in the volume, or would get a new, empty volume in
     its place. Otherwise yields a notice if the service no longer uses the volume. The deployed spec is None for a
@@ -201,5 +202,7 @@ def _is_of_stack(volume: Volume, spec: Json) -> bool:
 
 
 def volume_ref(volume: Volume) -> str:
-    """Returns a volume's name as commands take it: ``HOST/NAME``, or ``HOST:/PATH`` for a recorded path."""
+    """Returns a volume's name as commands take it: ``HOST/NAME``, or ``HOST:/PATH`` for a host path that the swarm
+    tracks like a volume.
+    """
     return on_host(volume["Pyswarm"]["Hostname"], volume["Name"])

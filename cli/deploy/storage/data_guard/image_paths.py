@@ -47,7 +47,7 @@ def container_paths(client: Client, container_id: str) -> ImagePaths | None:
     """Returns the paths at which a container keeps its data, from the container's own configuration.
 
     This works even if the manager lacks the image, or if a later build has taken the image's name. Returns None if
-    the container's host does not answer, and for users who are not admins.
+    the container cannot be inspected, for example because its host does not answer or the user is no admin.
     """
     with closing(client.another(_CONTAINER_LIMIT_S)) as own_client:
         try:
@@ -58,7 +58,9 @@ def container_paths(client: Client, container_id: str) -> ImagePaths | None:
 
 
 def _paths(config: Any) -> ImagePaths | None:
-    """Returns the data paths in the ``Config`` of an image or a container, or None if there is no ``Config``."""
+    """Returns the ``VOLUME`` paths and ``PGDATA`` in the ``Config`` of an image or a container, or None if there
+    is no ``Config``.
+    """
     if config is None:
         return None
     return ImagePaths(frozenset(map(clean_path, config.get("Volumes") or ())), pgdata_in(config.get("Env")))

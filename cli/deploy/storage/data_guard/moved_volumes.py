@@ -50,18 +50,19 @@ def written_mounts(spec: Json) -> dict[str, str]:
 
 
 def of_source(volumes: Iterable[Volume], source: str) -> list[Volume]:
-    """Returns the volumes that a mount's source names. They are several if the source is a template with the
-    slot.
+    """Returns the volumes that a mount's source names. They are several if the source has the template
+    ``{{.Task.Slot}}``, which gives each replica its own volume.
     """
     pattern = re.compile("[0-9]+".join(map(re.escape, source.split(SLOT))))
     return [volume for volume in volumes if pattern.fullmatch(volume["Name"])]
 
 
 def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]) -> list[RemountedVolume]:
-    """Returns the moves in the deployed service's label that still apply to the new ``spec``.
+    """Returns the earlier choices about data at a former ``VOLUME`` path (where it is mounted, or that it is left
+    out) that still apply to the new ``spec``. They are read from a label of the deployed ``service``.
 
-    A move applies while its path has the same source as before. ``recorded`` are the paths at which the service
-    has recorded volumes of its image.
+    A choice applies while its path has the same mount source as before. ``recorded`` are the paths at which the
+    service has data in volumes of its image.
     """
     labels = container_of(service["Spec"]).get("Labels") if service is not None else None
     mounts = mounts_of(spec)
@@ -74,10 +75,12 @@ def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]
 
 
 def with_moves(spec: dict[str, Any], moves: Sequence[RemountedVolume]) -> dict[str, Any]:
-    """Returns the spec with the moves in its label, and with the Compose file's mounts changed as the moves say.
+    """Returns the spec with ``moves`` applied and stored in a container label. Each move says that the data at a
+    path is mounted at another path, is left out, or comes from the volume of a renamed service.
 
-    The volumes of an image are not in the spec, so nodes move those by the label. If PostgreSQL's data stays at
-    its former path, ``PGDATA`` is set to that path. The argument is not changed.
+    The Compose file's mounts are changed in the spec. The volumes of an image are not in the spec, so nodes
+    remount those by the label. If PostgreSQL's data stays at its former path and the spec has no ``PGDATA``, that
+    is set to the path. The argument is not changed.
     """
     if not moves:
         return spec
@@ -102,8 +105,8 @@ def with_moves(spec: dict[str, Any], moves: Sequence[RemountedVolume]) -> dict[s
 def with_shared(
     moves: Mapping[str, list[RemountedVolume]], specs: Mapping[str, Json]
 ) -> dict[str, list[RemountedVolume]]:
-    """Returns each service's moves, extended so that all users of a renamed service's anonymous volume keep that
-    volume.
+    """Returns ``moves`` (the changes to each service's data mounts), extended so that all users of a renamed
+    service's anonymous volume keep that volume.
 
     Other services mount such a volume through ``volumes_from``. Both arguments and the result are by the name of a
     service.
@@ -125,10 +128,11 @@ def with_shared(
 
 
 def still_needed(moves: Iterable[RemountedVolume], image: ImagePaths) -> list[RemountedVolume]:
-    """Returns the moves that still apply to a service with this image.
+    """Returns those of the ``moves`` (choices to mount the data of a former ``VOLUME`` path elsewhere, or to leave
+    it out) that still apply to a service with this image.
 
     A move is dropped if the image has a ``VOLUME`` at the former path again, or no longer has one at the path to
-    which the data was moved. A move for a renamed service always stays.
+    which the data was moved. A move that gives a renamed service its old volume always stays.
     """
     needed = []
     for move in moves:
@@ -156,7 +160,9 @@ def declared_mounts(spec: Json, volumes: Iterable[Volume]) -> set[str]:
 
 
 def _has_data_in(mount: Json, volume: Volume) -> bool:
-    """Returns whether a mount shows the files of a volume or of a recorded path."""
+    """Returns whether a mount shows the files of ``volume``, which is a volume or a host path that the swarm
+    tracks like one.
+    """
     if not is_path(volume["Name"]):
         return bool(of_source([volume], mount["Source"]))
     driver = (mount.get("VolumeOptions") or {}).get("DriverConfig") or {}
@@ -167,11 +173,12 @@ def _has_data_in(mount: Json, volume: Volume) -> bool:
 def left_mounts(
     spec: Json, image: ImagePaths, former: ImagePaths | None, new: Collection[str], declared: Collection[str]
 ) -> Iterator[str]:
-    """Yields the paths of the Compose file's writable mounts at which ``image`` no longer keeps its data.
+    """Yields the paths of the Compose file's writable mounts at which the service's new ``image`` no longer keeps
+    its data.
 
-    ``new`` are the paths at which the image would get an empty volume, and ``declared`` is the result of
-    ``declared_mounts``. If nothing is known of the ``former`` image, a mount counts if it lies below one of the
-    ``new`` paths.
+    ``new`` are the paths at which the image would get an empty volume, and ``declared`` are the mounts' paths that
+    were a ``VOLUME`` of the image when the service last ran. If nothing is known of the ``former`` image, a mount
+    also counts if it lies below one of the ``new`` paths.
     """
     for path in written_mounts(spec).keys() - image.volumes:
         if path == FORMER_PGDATA and image.pgdata:
@@ -201,9 +208,10 @@ def kept_at(path: str, left: Collection[str], new: Collection[str]) -> str:
 
 
 def move_notices(name: str, moves: Iterable[RemountedVolume]) -> Iterator[str]:
-    """Yields a notice for each mount of the Compose file that a move has put at another path or has left out.
+    """Yields a notice for each mount of the Compose file that ``moves`` put at another path or leave out, because
+    the service's image no longer uses the mount's path.
 
-    The notice asks the user to change the file, because ``down`` forgets the move.
+    The notice asks the user to change the file, because ``down`` forgets these choices.
     """
     for path, source, target, _ in moves:
         if source and target not in (path, UNCHECKED):

@@ -29,7 +29,9 @@ class Rename(NamedTuple):
 
 
 def may_inherit_image_volumes(project: ProjectFacts, service: ServiceFacts) -> bool:
-    """Returns whether the service is new and has no data, while a service with data is gone from the files."""
+    """Returns whether the service is new and has no data in volumes of its image's ``VOLUME`` paths, while a
+    service with such data is gone from the Compose files. The new service may then be that service, renamed.
+    """
     is_new = service.name not in project.deployed and service.name not in project.image_volumes
     return is_new and bool(project.former_services())
 
@@ -37,9 +39,11 @@ def may_inherit_image_volumes(project: ProjectFacts, service: ServiceFacts) -> b
 def rename_by_image_volumes(
     project: ProjectFacts, service: ServiceFacts, other_renames: Sequence[Rename]
 ) -> Rename | None:
-    """Returns the rename from a former service that has data where the new service's image keeps its data.
+    """Recognizes a new service as a renamed one: returns a ``Rename`` if a service that is gone from the Compose
+    files has data where the new service's image has a ``VOLUME``.
 
-    Returns None if there is no such service. Raises CliError if it is unclear which service was renamed to which.
+    Returns None if there is no such service, and with ``--start-empty``. Raises CliError if it is unclear which
+    service was renamed to which.
     """
     if project.choice.answer == "empty":
         return None
@@ -62,7 +66,8 @@ def rename_by_image_volumes(
 
 
 def unreadable_image_warnings(project: ProjectFacts, service: ServiceFacts) -> list[str]:
-    """Returns a warning for each former service that cannot be compared with the new service at all.
+    """Returns a warning for each service with data that is gone from the Compose files, if it cannot be told
+    whether the new ``service`` is that service, renamed.
 
     That is so if the new image cannot be read, and ``compose down`` has removed the former service's spec.
     """
@@ -80,7 +85,8 @@ def unreadable_image_warnings(project: ProjectFacts, service: ServiceFacts) -> l
 def renames_by_anonymous_volumes(
     project: ProjectFacts, service: ServiceFacts, other_renames: Sequence[Rename]
 ) -> list[Rename]:
-    """Returns a rename for each anonymous volume of a new service that a former service had at the same path.
+    """Returns a ``Rename`` for each anonymous volume of a new service at whose path a service that is gone from
+    the Compose files had one. The result is empty with ``--start-empty``.
 
     The name of an anonymous volume is derived from its service's name, so it changes with a rename. Raises
     CliError if it is unclear which service was renamed to which.
@@ -104,7 +110,8 @@ def renames_by_anonymous_volumes(
 def _image_data_paths(project: ProjectFacts, service: ServiceFacts) -> frozenset[str]:
     """Returns the ``VOLUME`` paths of the service's image.
 
-    If the image cannot be read, they are the paths at which former services of the same repository have data.
+    If the image cannot be read, returns the data paths of the deployed services that are gone from the Compose
+    files and have an image of the same repository.
     """
     if service.new_image is not None:
         return service.new_image.volumes
@@ -117,7 +124,8 @@ def _image_data_paths(project: ProjectFacts, service: ServiceFacts) -> frozenset
 
 
 def _former_anonymous_sources(project: ProjectFacts, name: str, path: str, source: str) -> dict[str, str]:
-    """Returns the sources of the existing anonymous volumes that former services had at the path, by service.
+    """Returns the mount sources of the existing anonymous volumes that services which are gone from the Compose
+    files had at ``path``, by service.
 
     The result is empty unless ``source`` is an anonymous volume of the service ``name`` that does not exist yet.
     """
@@ -145,7 +153,9 @@ def _possible_former_names(project: ProjectFacts) -> list[str]:
 
 
 def _anonymous_prefix(project: ProjectFacts, name: str, path: str) -> str:
-    """Returns the name of a service's anonymous volume at the path, without any suffix for the slot."""
+    """Returns the name of a service's anonymous volume at the path, without any suffix for the replica's
+    number.
+    """
     return anonymous_name(project.name, name.removeprefix(f"{project.name}_"), path)
 
 

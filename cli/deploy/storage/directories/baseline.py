@@ -1,4 +1,5 @@
-"""Decides which edits in a client's directory are sent to its volume. Pure.
+"""Decides which of the user's edits in a project directory, such as ``./data``, are sent to the volume that stands
+for it. Pure.
 
 A *baseline* is the swarm's record of the files that ``up`` has put into the volume. It tells an edit on the client
 from a change that a container has made. The rules:
@@ -49,10 +50,11 @@ Local = Mapping[bytes, DirectoryEntry]
 
 
 class BaselineFile(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
-    """What the swarm remembers of one file, link or directory: its version on the client, and in the volume.
+    """What the swarm remembers of one file, link or directory in a project directory that ``up`` copies to a
+    volume: its content on the client, and in the volume.
 
-    ``digest`` and ``mode`` are those on the client at the last ``up``. They are empty for a leftover, which only
-    the volume still has.
+    ``digest`` and ``mode`` are those on the client at the last ``up``. They are empty for a file that the client
+    has removed, and that only the volume still has.
     """
 
     digest: bytes = ABSENT
@@ -73,13 +75,13 @@ class BaselineFile(msgspec.Struct, frozen=True, array_like=True, omit_defaults=T
 
     @property
     def in_volume(self) -> bytes:
-        """The digest that the volume should have."""
+        """The digest that the file has in the volume, unless a container has changed it."""
         return self.digest if self.held is None else self.held
 
 
 class DirectoryBaseline(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The swarm's record of the files that ``up`` has put into a directory's volume. Clients of later releases
-    read this too.
+    """The swarm's record of the files that ``up`` has copied from a project directory into its volume, which tells
+    the user's later edits from the containers' writes. Clients of later releases read this too.
     """
 
     files: dict[bytes, BaselineFile] = {}
@@ -94,8 +96,8 @@ class DirectoryBaseline(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class EditDecision(NamedTuple):
-    """The decision about a directory's edits: which files are sent to the volume, which are not, and the new
-    baseline.
+    """The decision about the user's edits in a project directory: which files are sent to its volume, which are
+    not, and the new baseline (the swarm's record of the files that were sent).
     """
 
     #: The baseline to store before any file is sent.
@@ -144,10 +146,11 @@ def is_empty(local: Local) -> bool:
 
 
 def is_unchanged(baseline: DirectoryBaseline, local: Local, epoch: int) -> bool:
-    """Returns whether the volume need not be compared, as nothing has changed since the last ``up``.
+    """Returns whether a project directory need not be compared with its volume, as nothing has changed since the
+    last ``up``.
 
-    That is so if the client's files and the volume's epoch are as in the baseline, and no file is still being
-    sent.
+    That is so if the client's files and the volume's ``epoch`` (a number that each restore or failover raises) are
+    as ``baseline`` has recorded them, and no file is still being sent.
     """
     last = {name: file.entry for name, file in baseline.files.items() if file.digest != ABSENT}
     has_pending_file = any(file.is_pending for file in baseline.files.values())
@@ -166,12 +169,13 @@ def outdated(baseline: DirectoryBaseline) -> list[bytes]:
 
 
 def first(local: Local, found: Differences, epoch: int, *, is_original: bool) -> DirectoryBaseline:
-    """Returns the first baseline for a volume that has none. ``found`` is how the volume differs from ``local``.
+    """Returns the first baseline (the record of the files that were sent) for the volume of a project directory
+    that has none. ``found`` is how the volume differs from the client's files ``local``.
 
-    The baseline says that the volume is data if it has no content, or if a container may have changed a file. Only
-    the times of the files tell an edit on the client from a container's change. They are compared with the time at
-    which the volume was made, which proves something only while the volume ``is_original``: still the copy that
-    was filled at that time.
+    The baseline marks the volume as the containers' data, which gets no edits, if it has no content, or if a
+    container may have changed a file. Only the times of the files tell an edit on the client from a container's
+    change. They are compared with the time at which the volume was made, which proves something only while the
+    volume ``is_original``: still the copy that was filled at that time.
     """
     held = {name: found.digests.get(name, entry.digest) for name, entry in local.items()}
     if not any(_is_content(name, digest) for name, digest in held.items()):
@@ -189,11 +193,12 @@ def first(local: Local, found: Differences, epoch: int, *, is_original: bool) ->
 
 
 def to_compare(baseline: DirectoryBaseline, local: Local, *, resend: bool = False) -> dict[bytes, bytes]:
-    """Returns the digests that the volume has unless a container has changed it, for all names that ``decide``
-    needs.
+    """Returns, by file name, the digests that a project directory's volume has unless a container has changed it.
+    The volume is compared with them before edits are sent.
 
-    Besides the files of the baseline and of the client, these are the SQLite journals of the files that would be
-    sent. A directory that would get its first content is expected to be empty.
+    The names are those of the files that ``up`` has sent (``baseline``), of the client's new files, and of the
+    SQLite journals of the files that would be sent. A directory that would get its first content is expected to be
+    empty.
     """
     files = baseline.files
     expected = dict.fromkeys(local.keys() - files.keys(), ABSENT)
@@ -214,10 +219,12 @@ def to_compare(baseline: DirectoryBaseline, local: Local, *, resend: bool = Fals
 def decide(
     baseline: DirectoryBaseline, local: Local, found: Mapping[bytes, bytes], epoch: int, *, resend: bool = False
 ) -> EditDecision:
-    """Returns which of the client's edits are sent to the volume, which are not, and the new baseline.
+    """Returns which of the client's edits in a project directory are sent to its volume, which are not, and the
+    new baseline (the record of the files that were sent).
 
-    ``found`` has the digests in which the volume differs from the result of ``to_compare``. With ``resend``, files
-    of which the volume has an earlier version are sent too.
+    ``found`` has the volume's digests where they differ from those that ``to_compare`` expects. An ``epoch`` other
+    than the baseline's means that the volume was restored or has failed over. With ``resend``, files of which the
+    volume has an earlier version are sent too.
     """
     is_restored = epoch != baseline.epoch
     volume_digests = {**to_compare(baseline, local, resend=resend), **found}
@@ -259,7 +266,9 @@ def decide(
 
 
 def _delivered_entries(baseline: DirectoryBaseline) -> dict[bytes, DirectoryEntry]:
-    """Returns the client's entries at the last ``up``, with the volume's earlier version for each pending file."""
+    """Returns the digest that each file had on the client at the last ``up``. A file whose upload was not
+    confirmed has the digest that the volume had before it.
+    """
     entries = {}
     for name, file in baseline.files.items():
         entries[name] = DirectoryEntry(file.in_volume if file.is_pending else file.digest)
@@ -274,7 +283,8 @@ def _has_kept_owner(files: Mapping[bytes, BaselineFile], name: bytes) -> bool:
 def _updated_record(
     name: bytes, before: BaselineFile, entry: DirectoryEntry, volume_digest: bytes, unsent: _UnsentNames
 ) -> BaselineFile:
-    """Returns the new record of a file that no container has made, from the client's and the volume's versions.
+    """Returns the ``BaselineFile`` that the swarm is to remember for a file that no container has made, from the
+    client's ``entry`` and the file's digest in the volume.
 
     Adds the name to ``unsent`` if a directory is in the file's way, or if the client has removed the file.
     """
@@ -289,7 +299,9 @@ def _updated_record(
 
 
 def written(baseline: DirectoryBaseline) -> DirectoryBaseline:
-    """Returns the baseline to store once its pending files have arrived in the volume."""
+    """Returns the baseline (the record of the files sent to a volume) to store once the files that it marks as
+    being sent have arrived.
+    """
     files = {}
     for name, file in baseline.files.items():
         files[name] = BaselineFile(*file.entry, file.earlier) if file.is_pending else file
@@ -297,7 +309,8 @@ def written(baseline: DirectoryBaseline) -> DirectoryBaseline:
 
 
 def without_history(baseline: DirectoryBaseline) -> DirectoryBaseline:
-    """Returns the baseline without the digests of earlier versions, to make it smaller.
+    """Returns the baseline (the record of the files sent to a volume) without the digests of the files' earlier
+    versions, to make it smaller.
 
     An earlier version that a restore brings back then counts as a container's change.
     """
@@ -305,7 +318,9 @@ def without_history(baseline: DirectoryBaseline) -> DirectoryBaseline:
 
 
 def _data_baseline(why: str, local: Local) -> DirectoryBaseline:
-    """Returns the baseline of a volume that is data, to which nothing is sent any more."""
+    """Returns the record for a project directory whose volume now holds the containers' own data, so that no edits
+    are sent to it any more. It has only the reason ``why``, and a hash of the client's files.
+    """
     return DirectoryBaseline(data=why, fingerprint=fingerprint(local))
 
 
@@ -316,7 +331,9 @@ def _why_data(
     is_restored: bool,
     resend: bool,
 ) -> str:
-    """Returns why the volume now counts as data, such as "a container has changed NAME". Empty if it does not."""
+    """Returns why the volume of a project directory now counts as the containers' own data, to which no edits are
+    sent any more, such as "a container has changed NAME". Empty if it does not.
+    """
     for name, file in baseline.files.items():
         if file.is_kept or file.in_volume == ABSENT:
             continue
@@ -375,12 +392,16 @@ def _is_made_by_container(file: BaselineFile, found: bytes, is_restored: bool) -
 
 
 def _is_due(before: BaselineFile, entry: DirectoryEntry, resend: bool) -> bool:
-    """Returns whether the client has the file, and it has changed, is still pending, or ``resend`` is set."""
+    """Returns whether a file may have to be sent to the volume: the client has it, and it has changed since the
+    last ``up``, or its last upload was not confirmed, or ``resend`` is set.
+    """
     return entry.digest != ABSENT and (entry != before.entry or before.is_pending or resend)
 
 
 def _is_sent(before: BaselineFile, file: BaselineFile, resend: bool) -> bool:
-    """Returns whether the file is sent in this ``up``. ``before`` and ``file`` are its old and its new record."""
+    """Returns whether this ``up`` sends the file to the volume. ``before`` and ``file`` are what the swarm has
+    remembered of it so far, and what it is to remember now.
+    """
     if not _is_due(before, file.entry, resend):
         return False
     if file.held is not None:
@@ -393,8 +414,8 @@ def _is_sent(before: BaselineFile, file: BaselineFile, resend: bool) -> bool:
 
 
 def _as_pending(file: BaselineFile, before: BaselineFile) -> BaselineFile:
-    """Returns the file's record marked as being sent, with the versions that it replaces added to its earlier
-    ones.
+    """Returns ``file`` marked as being sent to the volume. The digests that it replaces are added to its
+    ``earlier`` ones, which a restore or a failover may bring back.
     """
     versions = dict.fromkeys((*file.earlier, before.digest, file.in_volume))
     return replace(file, earlier=tuple(versions)[-_MAX_EARLIER:], is_pending=True)
@@ -417,7 +438,9 @@ def _parents(name: bytes) -> Iterator[bytes]:
 
 
 def _owners(name: bytes) -> list[bytes]:
-    """Returns the names that a file belongs to: its directory, and for a SQLite journal also its database."""
+    """Returns the name of a file's directory and, if the file is a SQLite journal, also the name of its
+    database.
+    """
     return [posixpath.dirname(name), *(name.removesuffix(end) for end in _JOURNALS if name.endswith(end))]
 
 

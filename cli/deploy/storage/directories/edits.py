@@ -43,12 +43,12 @@ _MAX_LISTED = 50
 
 
 class Edits(NamedTuple):
-    """The plan for one directory: the files that ``up`` sends to its volume, the baseline to store, and the
-    warnings.
+    """The plan for one project directory, such as ``./data``: the edited files that ``up`` sends to its volume,
+    the baseline (the record of the files that were sent) to store, and the warnings.
 
-    ``content`` is the packed baseline to store in place of the stored ``version``, and is empty if nothing has
-    changed. ``users`` are the services that mount the volume, and ``reruns`` are the jobs among them that have not
-    run with its new files.
+    ``content`` is the serialized baseline, and is empty if nothing has changed. ``version`` is the version number
+    of the stored baseline that it replaces. ``users`` are the services that mount the volume, and ``reruns`` are
+    the job services among them that have not run with its new files.
     """
 
     directory: Directory
@@ -103,7 +103,8 @@ class Editor:
         self._keep = keep
 
     def plan(self, directory: Directory, *, is_new: bool = False) -> Edits:
-        """Compares a directory with its baseline and its volume, and returns what to send. It changes nothing.
+        """Compares a project directory with its volume and with the swarm's record of the files that were sent
+        there, and returns which edits to send. It changes nothing.
 
         ``is_new`` says that the volume was just filled, and that no container has seen it. If edits cannot be
         sent, the result usually has only a warning that says why.
@@ -150,7 +151,8 @@ class Editor:
         return self._plan_for(directory, info, local, stored, decision)
 
     def apply(self, edits: Edits) -> None:
-        """Stores the baseline and sends the planned files, which restarts the tasks that use the volume.
+        """Sends the planned files to the directory's volume, which restarts the tasks that use it, and stores the
+        baseline (the record of the files that were sent).
 
         If the volume or its baseline has changed meanwhile, or the upload was cut off, the edits are planned and
         sent again, up to ``_ATTEMPTS`` times in all.
@@ -172,14 +174,17 @@ class Editor:
         raise CliError(f"volume {directory.volume} keeps changing, so nothing was sent: run this command again")
 
     def record_new(self, directories: Iterable[Directory]) -> None:
-        """Stores the baselines of volumes that were just filled."""
+        """Stores, for each directory whose volume was just filled, the record of the files that were sent. It
+        later tells the user's edits from the containers' writes.
+        """
         for directory in directories:
             edits = self.plan(directory, is_new=True)
             warn(None, [escaped(warning) for warning in edits.warnings])
             self.apply(edits)
 
     def _try_to_apply(self, edits: Edits) -> bool:
-        """Makes one attempt to store the baseline and send the files.
+        """Makes one attempt to send the edited files to the volume, and to store the record of the files that were
+        sent. Returns True on success.
 
         Returns False if nothing was written, because the volume has changed since it was compared.
         """
@@ -202,8 +207,8 @@ class Editor:
         return True
 
     def _plan_first_baseline(self, directory: Directory, info: BaselineInfo, local: Scan, is_new: bool) -> Edits:
-        """Returns the plan for a volume that has no baseline yet. The plan stores a first baseline, if possible,
-        and sends nothing.
+        """Returns the plan for a directory whose volume has no baseline (the record of the files that were sent)
+        yet. The plan stores a first baseline, if possible, and sends nothing.
         """
         found = Differences()
         if not rules.is_empty(local.entries):
@@ -232,7 +237,9 @@ class Editor:
         stored: DirectoryBaseline | None,
         decision: EditDecision,
     ) -> Edits:
-        """Returns the plan that carries out a decision, with its warnings and the services that it restarts."""
+        """Returns the plan that carries out the ``decision`` on which of a directory's edits are sent to its
+        volume, with its warnings and the services that it restarts.
+        """
         users = {}
         for name, service in self._deployed.items():
             if directory.volume in mounted_volumes(service["Spec"]):
@@ -297,8 +304,8 @@ def _route(directory: Directory, action: str) -> str:
 
 
 def _packed_baseline(baseline: DirectoryBaseline) -> bytes:
-    """Returns the packed baseline. If it would be too large to store, the earlier versions of its files are left
-    out.
+    """Serializes a baseline (the record of the files sent to a volume). If it would be too large to store, the
+    digests of its files' earlier versions are left out.
     """
     content = packed(baseline)
     return content if len(content) <= MAX_BASELINE_BYTES else packed(rules.without_history(baseline))

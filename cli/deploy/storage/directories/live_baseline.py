@@ -1,8 +1,10 @@
-"""Tells the user's edits in a copy of a live path from what the application has written to the path itself. Pure.
+"""Tells the user's edits in a local copy of a live path from what the application has written to the path itself.
+Pure.
 
-A live path is a ``./directory`` or file that has stayed a path of a host when its project moved in. Other copies
-of the project may have it too, and theirs soon differs from the host's without any edit. So the swarm remembers,
-for each file, the versions that are *accepted*: those that a copy had at the move, or that were found on the host.
+A live path is a ``./directory`` or file that services still mount from the host on which Docker Compose ran the
+project before the swarm took it over (the *move*). Other checkouts of the project may have it too, and theirs soon
+differs from the host's without any edit. So the swarm remembers, for each file, the versions that are *accepted*:
+those that a copy had at the move, or that were found on the host.
 
 1. A file that has its last accepted version is no edit, whatever the host has. The host is not even asked.
 2. A file that is the same on the host is no edit, and its version is accepted.
@@ -23,10 +25,11 @@ _MAX_VERSIONS = 8
 
 
 class LiveState(msgspec.Struct, frozen=True):
-    """What the swarm remembers of a live path: when it moved in, and the versions of its files that are no edits.
+    """What the swarm remembers of a ``./directory`` or file that services still mount from the host where Docker
+    Compose ran the project: when the swarm began to track it, and the digests of the file versions that do not
+    count as the user's edits (``accepted``).
 
-    A live path is a ``./directory`` or file that has stayed a path of a host. Clients of later releases read this
-    too.
+    Clients of later releases read this too.
     """
 
     #: When the path was recorded, in seconds since 1970.
@@ -35,20 +38,24 @@ class LiveState(msgspec.Struct, frozen=True):
     accepted: dict[bytes, tuple[bytes, ...]] | None = None
 
     def versions(self, name: bytes) -> tuple[bytes, ...]:
-        """Returns the accepted versions of a file, which are none if the file is unknown."""
+        """Returns the digests of a file's versions that do not count as the user's edits, the newest last. The
+        result is empty if the file is unknown.
+        """
         return (self.accepted or {}).get(name, ())
 
 
 class LiveBaseline(msgspec.Struct, frozen=True):
-    """What the swarm stores with a recorded path: the state of each live path in it, by a spelling such as
-    ``./conf``.
+    """What the swarm stores with a host path that it tracks like a volume: for each project path in it, such as
+    ``./conf``, the file versions that do not count as the user's edits.
     """
 
     paths: dict[str, LiveState] = {}
 
 
 class LocalFile(NamedTuple):
-    """A file or symbolic link in this copy of the project."""
+    """The digest and the time of the last change of a file or symbolic link in the user's checkout of the
+    project.
+    """
 
     digest: bytes
     #: When the file was last written, or came into this copy.
@@ -56,8 +63,8 @@ class LocalFile(NamedTuple):
 
 
 class HostFile(NamedTuple):
-    """The digest that the host has at a file's name, and whether the file was modified since the project moved
-    in.
+    """The digest that a file has on the host from which services mount it, and whether the file was modified there
+    since the swarm took the project over from Docker Compose.
     """
 
     digest: bytes
@@ -65,8 +72,9 @@ class HostFile(NamedTuple):
 
 
 class Edit(NamedTuple):
-    """A file that the user has changed or added in this copy of the project, and of which the host lacks this
-    version.
+    """A file that the user has changed or added in their checkout of the project, and of which the host that
+    mounts it lacks this version. ``is_conflict`` says that sending it may replace what the application has
+    written.
     """
 
     name: bytes
@@ -74,7 +82,8 @@ class Edit(NamedTuple):
 
 
 def names_to_compare(state: LiveState, local: Mapping[bytes, LocalFile]) -> list[bytes]:
-    """Returns the names of the local files that differ from their last accepted version, and so may be edits.
+    """Returns the names of the local files that may be the user's edits: ``state`` does not know them, or they
+    differ from the last version that it lists as unedited.
 
     ``find_edits`` needs the host's versions of these files.
     """
@@ -89,7 +98,10 @@ def names_to_compare(state: LiveState, local: Mapping[bytes, LocalFile]) -> list
 def find_edits(
     state: LiveState, local: Mapping[bytes, LocalFile], on_host: Mapping[bytes, HostFile]
 ) -> tuple[list[Edit], LiveState]:
-    """Returns the edits in this copy, and the state with the versions that are accepted from now on."""
+    """Returns the user's edits among the ``local`` files of a path that services mount from a host, given the
+    host's versions of the files. Also returns ``state`` with the local versions added that have turned out not to
+    be edits.
+    """
     edits = []
     accepted = {}
     for name in sorted(names_to_compare(state, local)):
@@ -103,7 +115,9 @@ def find_edits(
 
 
 def with_accepted(state: LiveState, digests: Mapping[bytes, bytes]) -> LiveState:
-    """Returns the state in which these digests are the last accepted versions of their files."""
+    """Returns ``state`` with these ``digests``, by file name, added as the newest versions that do not count as
+    the user's edits.
+    """
     accepted = dict(state.accepted or {})
     for name, digest in digests.items():
         earlier = [version for version in state.versions(name) if version != digest]
@@ -117,8 +131,10 @@ def conflicts_in(edits: Collection[Edit]) -> list[bytes]:
 
 
 def _is_from_before_move(state: LiveState, file: LocalFile, host_file: HostFile) -> bool:
-    """Returns whether a local file without accepted versions is taken to be unedited since the project moved in.
+    """Returns whether a local file that ``state`` does not know, and that differs from the host's, is taken to be
+    unedited since the swarm took the project over from Docker Compose.
 
-    It is called for files that differ from the host's.
+    That is so if the local file has not changed since then. It is also so if the host's file has changed, and no
+    checkout of the project has been compared before.
     """
     return file.changed_at_s <= state.moved_at_s or (state.accepted is None and host_file.is_modified_since_move)

@@ -1,7 +1,7 @@
-"""Finds the live paths of a project that has moved in, and reads this machine's copies of them.
+"""Finds a project's live paths, and reads this machine's copies of them.
 
-A live path is a ``./directory`` or file of the project that has stayed a path of a host when the project moved in
-from Docker Compose.
+A live path is a ``./directory`` or file of the project that services still mount from the host on which Docker
+Compose ran the project before the swarm took it over.
 """
 
 from __future__ import annotations
@@ -27,7 +27,9 @@ if TYPE_CHECKING:
 
 
 class LiveCopy(NamedTuple):
-    """This machine's copy of a ``./directory`` or file that the services use as a path of a host."""
+    """This machine's copy of a live path: a ``./directory`` or file of the project that the services mount from
+    its place on a host.
+    """
 
     #: The path as the Compose file spells it, such as ``./conf``.
     portable: str
@@ -44,32 +46,40 @@ class LiveCopy(NamedTuple):
 
     @property
     def ref(self) -> str:
-        """The live path in the form ``HOST:/PATH``."""
+        """The place from which the services mount the directory or file, as ``HOST:/PATH``."""
         return on_host(self.hostname, self.host_path)
 
     def is_on(self, hostname: str) -> bool:
-        """Returns whether this machine is the host ``hostname``, and the copy lies at the same path as the live
-        path.
+        """Returns whether this machine is the host ``hostname``, and ``local_path`` is the same path as
+        ``host_path``, which the services mount.
         """
         is_same_path = os.path.realpath(self.local_path) == os.path.realpath(self.host_path)
         return is_same_path and socket.gethostname() == hostname
 
     def local_path_of(self, name: bytes) -> str:
-        """Returns where this machine has a file of the copy. The empty name is the copy itself."""
+        """Returns the path on this machine of the file ``name`` below ``local_path``. The empty name gives
+        ``local_path`` itself, with links resolved.
+        """
         return os.path.join(self.local_path, os.fsdecode(name)) if name else os.path.realpath(self.local_path)
 
     def portable_of(self, name: bytes) -> str:
-        """Returns a file of the copy as the user would write it, such as ``./conf/app.conf``."""
+        """Returns the path of the file ``name`` in this directory as the user would write it, such as
+        ``./conf/app.conf``.
+        """
         return posixpath.join(self.portable, os.fsdecode(name)) if name else self.portable
 
     def name_in_record(self, name: bytes) -> bytes:
-        """Returns a file's name relative to the recorded path, which is how the host knows it."""
+        """Returns a file's name relative to ``record``, the host path that the swarm tracks like a volume and that
+        is or contains ``host_path``. The host knows the file by that name.
+        """
         prefix = os.fsencode(self.host_path.removeprefix(self.record).lstrip("/"))
         return b"/".join(part for part in (prefix, name) if part)
 
 
 class _Record(NamedTuple):
-    """A path of a host that is recorded as a volume. ``is_new`` says that this ``up`` records it."""
+    """A path of a host that the swarm tracks like a volume. ``is_new`` says that the tracking begins with this
+    ``up``.
+    """
 
     hostname: str
     path: str
@@ -85,10 +95,11 @@ def live_copies(
     recordings: Sequence[Recording],
 ) -> list[LiveCopy]:
     """Returns this machine's copy of each live path that a service in ``specs`` mounts, even if the copy does not
-    exist.
+    exist. A live path is a ``./directory`` or file that services still mount from the host where Docker Compose
+    ran the project.
 
-    ``host_paths`` are all live paths of the project, by their spelling in the Compose file. ``volumes`` are the
-    swarm's volumes, and ``recordings`` are the paths that this ``up`` records.
+    ``host_paths`` maps each live path, such as ``./conf``, to its absolute path on that host. ``volumes`` are the
+    swarm's volumes, and ``recordings`` are the host paths that this ``up`` has the swarm track like volumes.
     """
     local_paths = {portable: storage.paths.absolute(portable) for portable in host_paths}
     copies = []
@@ -114,7 +125,8 @@ def live_copies(
 
 
 def read_files(copy: LiveCopy) -> dict[bytes, LocalFile]:
-    """Returns the files and links of the copy by name. Raises ValueError if the copy is too large to compare.
+    """Returns the files and links in ``copy``, this machine's version of a project path that services mount from a
+    host, by relative name. Raises ValueError if they are too many or too large to compare.
 
     Files that cannot be read are left out, as the user cannot have edited them.
     """
@@ -135,12 +147,16 @@ def read_files(copy: LiveCopy) -> dict[bytes, LocalFile]:
 
 
 def has_files(copy: LiveCopy) -> bool:
-    """Returns whether the copy has any file in which the user could have made an edit."""
+    """Returns whether ``copy``, this machine's version of a project path that services mount from a host, has any
+    file in which the user could have made an edit.
+    """
     return next(_walk(copy), None) is not None
 
 
 def _walk(copy: LiveCopy) -> Iterator[tuple[bytes, os.stat_result]]:
-    """Yields the name and status of each file and link of the copy, without repositories and placeholders."""
+    """Yields the relative name and the ``lstat`` result of each file and link at or below ``copy.local_path``.
+    Leaves out ``.git``, placeholders such as ``.gitkeep``, the ``other_paths``, and what cannot be read.
+    """
     pending = [b""]
     while pending:
         name = pending.pop()
@@ -162,8 +178,8 @@ def _walk(copy: LiveCopy) -> Iterator[tuple[bytes, os.stat_result]]:
 def _records_of(
     users: Collection[str], volumes: Sequence[Volume], recordings: Sequence[Recording]
 ) -> list[_Record]:
-    """Returns the recorded paths that the services ``users`` use or that are on their host, and those that this
-    ``up`` records.
+    """Returns the host paths that the swarm tracks like volumes and that the services ``users`` use or have on
+    their host, and those that this ``up`` begins to track for them.
     """
     own_recordings = [recording for recording in recordings if not recording.services.keys().isdisjoint(users)]
     # After ``compose down`` the records name no service, and only the placement knows their host.

@@ -1,8 +1,8 @@
 """Warns of the edits in this machine's copies of live paths, and sends the edits that ``--send`` asks for.
 
-A live path is a ``./directory`` or file that has stayed a path of a host when its project moved in. ``up`` never
-sends edits there by itself, because the path may hold the application's data. ``live_baseline.py`` has the rules
-that say what an edit is.
+A live path is a ``./directory`` or file that services still mount from the host on which Docker Compose ran the
+project before the swarm took it over. ``up`` never sends edits there by itself, because the path may hold the
+application's data. ``live_baseline.py`` has the rules that say what an edit is.
 """
 
 import base64
@@ -40,8 +40,9 @@ _MAX_NAMED = 5
 
 
 class LiveEdits(NamedTuple):
-    """The plan for this machine's copy of a live path: the warnings to print, the files to send, the state to
-    store.
+    """The plan for this machine's copy of a ``./directory`` or file that services mount from a host: the warnings
+    to print, the edited files to send, and the ``state`` to store, which lists the file versions that are not
+    edits.
     """
 
     copy: LiveCopy
@@ -57,7 +58,9 @@ class LiveEdits(NamedTuple):
 
 
 class _NotComparable(Exception):
-    """The copy cannot be compared with the live path. The text says why."""
+    """This machine's copy of a project path cannot be compared with the host's path that the services mount. The
+    text says why.
+    """
 
 
 def plan_live_edits(
@@ -67,8 +70,8 @@ def plan_live_edits(
     hostnames: Collection[str],
     command: str,
 ) -> list[LiveEdits]:
-    """Compares this machine's copies with the live paths on their hosts, and returns the warnings and the files to
-    send.
+    """Compares this machine's ``copies`` of project paths, such as ``./conf``, with the paths that the services
+    mount from their hosts. Returns the warnings about edits, and the files to send.
 
     It changes nothing. ``requested`` are the local paths that ``--send`` names, ``hostnames`` are those of all
     nodes, and ``command`` is ``up`` as the user has typed it. Raises CliError if a requested path cannot be sent.
@@ -99,8 +102,8 @@ def plan_live_edits(
 
 
 def apply_live_edits(client: Client, edits: LiveEdits) -> None:
-    """Sends the planned files to the host, which restarts the tasks that mount them, and stores the path's new
-    state.
+    """Sends the planned files to the host's path, which restarts the tasks that mount them, and stores in the
+    swarm which file versions no longer count as edits.
 
     Raises CliError.
     """
@@ -112,9 +115,10 @@ def apply_live_edits(client: Client, edits: LiveEdits) -> None:
 
 
 def store_first_states(client: Client, copies: Iterable[LiveCopy]) -> None:
-    """Stores the first state of each live path that this ``up`` has recorded.
+    """Stores the present versions of the files in this machine's ``copies`` of project paths, so that they do not
+    count as edits later. Does so only for the paths on hosts that this ``up`` has begun to track.
 
-    The present versions of the copy's files are accepted, so that they do not count as edits later.
+    If this machine is that host itself, only the time at which the tracking began is stored.
     """
     for copy in copies:
         if not copy.is_new:
@@ -131,7 +135,10 @@ def store_first_states(client: Client, copies: Iterable[LiveCopy]) -> None:
 
 
 def _copy_with(path: str, copies: Iterable[LiveCopy]) -> LiveCopy:
-    """Returns the copy that contains a path which ``--send`` names. Raises CliError if there is none."""
+    """Returns the innermost of the ``copies`` (this machine's versions of project paths that services mount from a
+    host) that contains a path which ``--send`` names. Raises CliError if there is none, or if the path does not
+    exist.
+    """
     containing = [copy for copy in copies if is_within(path, copy.local_path)]
     if not containing:
         raise CliError(f"--send {path}: that is in no path which has stayed on a host when the project moved in")
@@ -143,10 +150,12 @@ def _copy_with(path: str, copies: Iterable[LiveCopy]) -> LiveCopy:
 def _plan(
     client: Client, copy: LiveCopy, requested: Sequence[bytes], command: str, *, is_outdated_copy: bool
 ) -> LiveEdits:
-    """Compares a copy with its live path, and returns the warnings, the requested files to send and the state to
-    store.
+    """Compares this machine's copy of a project path with the host's path that the services mount. Returns the
+    warnings, the ``requested`` files to send, and the file versions that do not count as edits, if they must be
+    stored.
 
-    ``is_outdated_copy`` says that this copy was the live path itself, before the path moved to another host.
+    ``is_outdated_copy`` says that the services used to mount this very copy, before their data moved to another
+    host.
     """
     info = _baseline_info(client, copy)
     stored = _baseline_of(info).paths.get(copy.portable)
@@ -250,7 +259,9 @@ def _send(client: Client, edits: LiveEdits, state: LiveState) -> None:
 
 
 def _archive_entry(copy: LiveCopy, name: bytes) -> Found:
-    """Returns the name, path and status of a file of the copy, in the form that an archive is made from."""
+    """Returns the name, local path, mode and ``lstat`` result of the file ``name`` below ``copy.local_path``, from
+    which its member in a tar archive is made.
+    """
     path = copy.local_path_of(name)
     status = os.lstat(path)
     return Found(os.fsdecode(name), path, status.st_mode, status)
@@ -266,7 +277,10 @@ def _read_copy(copy: LiveCopy) -> dict[bytes, LocalFile]:
 def _host_files(
     client: Client, copy: LiveCopy, local: Mapping[bytes, LocalFile], names: Sequence[bytes], state: LiveState
 ) -> dict[bytes, HostFile]:
-    """Returns what the host has at these names and at the directories above them, by their names in the copy."""
+    """Returns what the host has in its version of the project path ``copy``, at these ``names`` and at the
+    directories above them: each digest, and whether the file was modified since ``state.moved_at_s``. Raises
+    _NotComparable if the host cannot say.
+    """
     if not names:
         return {}
     wanted = _with_parents({name: local[name].digest for name in names})
@@ -304,7 +318,10 @@ def _route(copy: LiveCopy, action: str) -> str:
 
 
 def _baseline_info(client: Client, copy: LiveCopy) -> BaselineInfo:
-    """Fetches the stored baseline of the recorded path that contains the live path. Raises _NotComparable."""
+    """Fetches what the swarm has stored about the files of the tracked host path ``copy.record``: the serialized
+    ``LiveBaseline``, its version number, and any operation in progress. Raises _NotComparable if the path is not
+    tracked or the data cannot be fetched.
+    """
     if not copy.record:
         raise _NotComparable("the swarm keeps no record of that path")
     too_old = f"{copy.hostname} or a manager runs an earlier release of pyswarm"
@@ -319,7 +336,9 @@ def _baseline_info(client: Client, copy: LiveCopy) -> BaselineInfo:
 
 
 def _baseline_of(info: BaselineInfo) -> LiveBaseline:
-    """Returns the stored baseline. One that cannot be read counts as missing, and is replaced."""
+    """Decodes the stored list of the file versions of a host path that do not count as edits. A list that cannot
+    be read counts as empty, and is replaced.
+    """
     try:
         return unpacked(info.content, LiveBaseline)
     except InvalidArgument:
@@ -327,16 +346,17 @@ def _baseline_of(info: BaselineInfo) -> LiveBaseline:
 
 
 def _post_state(client: Client, action: str, copy: LiveCopy, info: BaselineInfo, state: LiveState) -> Any:
-    """Posts the recorded path's baseline, with ``state`` for this live path, to the route ``action``. Returns the
-    answer.
+    """Posts the stored list of a host path's unedited file versions, with ``state`` as the part for the project
+    path ``copy``, and returns the answer. The ``action`` ``baseline`` only stores the list, and ``sync`` also
+    begins an upload of files.
     """
     baseline = LiveBaseline({**_baseline_of(info).paths, copy.portable: state})
     return client.post(_route(copy, action), packed(baseline), version=str(info.version))
 
 
 def _store_if_possible(client: Client, copy: LiveCopy, state: LiveState) -> None:
-    """Stores the live path's state in the swarm. A failure is ignored, as the next ``up`` then compares the same
-    files again.
+    """Stores in the swarm which file versions of the project path ``copy`` do not count as edits. A failure is
+    ignored, as the next ``up`` then compares the same files again.
     """
     try:
         _post_state(client, "baseline", copy, _baseline_info(client, copy), state)
@@ -345,7 +365,9 @@ def _store_if_possible(client: Client, copy: LiveCopy, state: LiveState) -> None
 
 
 def _not_sent(copy: LiveCopy) -> str:
-    """Returns the first words of a warning that the copy's edits are not sent."""
+    """Returns the first words of a warning that the local edits in a project path, such as ``./conf``, are not
+    sent to the host that has its data.
+    """
     return f"edits in {copy.portable} are not sent, as it is live data at {copy.ref}"
 
 
@@ -375,7 +397,9 @@ def _scp_advice(copy: LiveCopy) -> str:
 
 
 def _shown(copy: LiveCopy, names: Sequence[bytes]) -> str:
-    """Returns the names of a few of the copy's files, as a list for a message."""
+    """Returns the first few of the file ``names``, as a list for a message. An empty name stands for the project
+    path ``copy`` itself.
+    """
     return abridged(
         [name.decode(errors="replace") or posixpath.basename(copy.portable) for name in names], _MAX_NAMED
     )

@@ -1,4 +1,5 @@
-"""Reads a directory of the client, to compare it with its baseline.
+"""Reads a project directory on the client, to compare it with the swarm's record of the files that were sent to
+its volume.
 
 Files are compared by their digests, because each clone of a repository has its own modification times.
 """
@@ -19,10 +20,11 @@ _MODE_BITS = stat.S_IXUSR | stat.S_IROTH
 
 
 class Scan(NamedTuple):
-    """The files, links and directories in a client's directory: their digests in ``entries``, and their paths in
-    ``found``.
+    """The files, links and directories in a project directory on the client: their digests in ``entries``, and
+    their paths and ``stat`` results in ``found``.
 
-    Both are by relative name. They leave out the top, ``.git``, and the directories that are volumes themselves.
+    Both are by relative name. They leave out the directory itself, ``.git``, and the subdirectories that have
+    volumes of their own.
     """
 
     entries: dict[bytes, DirectoryEntry]

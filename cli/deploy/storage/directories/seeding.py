@@ -35,9 +35,10 @@ _END = bytes(2 * tarfile.BLOCKSIZE)
 
 
 def seed_volumes(client: Client, project: str, seeds: list[Seed]) -> None:
-    """Creates a volume for each seed on the seed's host, and fills it with the files of the client's directory.
+    """Creates a volume for each of the ``seeds`` (a project directory with the host that was chosen for it), and
+    fills the volume with the files of the client's directory.
 
-    Raises CliError. If a file cannot be read, that happens before any volume is made.
+    Raises CliError. If a file cannot be opened, that happens before any volume is made.
     """
     sizes = [_readable_bytes(seed.directory) for seed in seeds]
     if seeds:
@@ -62,7 +63,8 @@ def _seed_volume(client: Client, project: str, seed: Seed) -> None:
 
 
 def upload_pieces(client: Client, operation: Any, pieces: Iterator[bytes]) -> Any:
-    """Uploads an archive, given in pieces, to the operation that waits for it. Returns the finished operation.
+    """Uploads a tar archive, given in pieces, to the operation (the restore or update of a volume) that waits for
+    it. Returns the finished operation.
 
     The operation is cancelled if the first piece cannot be read.
     """
@@ -89,10 +91,11 @@ def archive(directory: Directory) -> Iterator[bytes]:
 
 
 def changes_archive(directory: Directory, expected: bytes, changed: list[Found]) -> Iterator[bytes]:
-    """Yields a tar archive with edited files in pieces, in the form that ``agent/volumes/sync`` takes.
+    """Yields, in pieces, the tar archive with which a node updates edited files in a volume
+    (``agent/volumes/sync``).
 
-    Its first member is ``expected``, a packed ``Expected``. The ``changed`` files follow, named by their
-    positions.
+    Its first member is ``expected``, a serialized ``Expected``: the names of the files, and the digests that the
+    volume must still have. The ``changed`` files follow, named by their positions in the list.
     """
     member = tarfile.TarInfo(EXPECTED_NAME)
     member.size = len(expected)
@@ -190,9 +193,10 @@ def _reading(directory: Directory) -> Iterator[None]:
 
 
 def _await_interrupted(client: Client, volumes: set[str]) -> None:
-    """Waits until earlier restores of these volumes have ended.
+    """Waits until the restores of these volumes that are still in progress have ended.
 
-    The restore of an ``up`` that was interrupted takes a moment to remove what it has written.
+    ``up`` fills a new volume by a restore. If that ``up`` was interrupted, the restore takes a moment to remove
+    what it has written.
     """
     for operation in client.get("/pyswarm/operations"):
         is_ours = operation["Kind"] == "restore" and operation["Name"].rpartition("/")[2] in volumes

@@ -1,4 +1,6 @@
-"""Applies a decision of placement: writes it into the services' specs, and has the managers record paths."""
+"""Applies the decision on which hosts a project's data belongs: writes it into the services' specs, and has the
+managers track the host paths that services write to like volumes.
+"""
 
 from collections.abc import Iterable
 from typing import Any
@@ -17,8 +19,8 @@ Spec = dict[str, Any]
 
 
 def with_placement(stack: Stack, decision: PlacementDecision) -> Stack:
-    """Returns the stack with the decision's constraints, labels and ``PlacedWith`` lists in its services'
-    specs.
+    """Returns the stack with the decision on where its data belongs written into its services' specs: placement
+    constraints, labels, and ``PlacedWith`` (the services that a service's first task must be placed with).
     """
     specs = []
     for spec in stack.services:
@@ -38,9 +40,10 @@ def with_placement(stack: Stack, decision: PlacementDecision) -> Stack:
 
 
 def record_paths(client: Client, recordings: Iterable[Recording]) -> None:
-    """Has the managers record paths as volumes. Raises CliError.
+    """Has the managers track bind-mounted paths of hosts like volumes, so that they can back them up and move
+    them. Raises CliError.
 
-    Call it before the services are sent, because only the records keep them on the host of their paths.
+    Call it before the services are sent, because only that tracking keeps the services on the host of their paths.
     """
     for recording in recordings:
         for ref in recording.new_refs:

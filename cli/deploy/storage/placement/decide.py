@@ -1,24 +1,28 @@
 """Decides on which hosts a project's data and services belong. Pure.
 
-The rules:
+A *record* is the managers' entry for a volume, or for a host path that they track like a volume. The rules:
 
 1. Services that share a volume, a written path or a network namespace form a group, and a group has one host. A
    path on a network file system keeps no services together (``groups.py``).
-2. The managers choose the host of a group that has only volumes. The client then names each service's partners, so
-   that the first task gets a host that suits them all.
-3. The client chooses the host of any other group, and chooses the host that has the group's data: the server from
-   which the project is moving in, or the host with the records of its paths (``required_host.py``), or else the
-   host with its volumes and files (``host_choice.py``).
-4. ``up`` is refused if that host is in doubt, is ruled out by constraints, or has only an outdated copy. No
-   service starts empty while its data may exist.
+2. The managers usually choose the host of a group that has only volumes. The client then names each service's
+   partners (the services that it must be placed with), so that the first task gets a host that suits them all.
+3. The client chooses the host of any other group, and chooses the host that has the group's data: the host from
+   which the project is being taken over from Docker Compose, or the host with the records of its paths
+   (``required_host.py``), or else the host with its volumes and files (``host_choice.py``).
+4. ``up`` is refused if that host is in doubt, is ruled out by constraints, or has only a copy from before a move
+   or a failover. No service starts empty while its data may exist.
 5. A written directory of the client becomes a volume on the group's host. The volume is filled only once.
 6. A written path of the host is recorded as a volume, and a label of the service names it (``path_records.py``).
    The managers then keep the service with the path, and can move both.
-7. A group is pinned to its host by a constraint only for data that the managers cannot follow (``pins.py``): a
-   written path without a record, a path that other hosts lack, a shared tmpfs, or any shared volume while a
-   manager of release 0.3 may lead.
-8. A service that has moved in stays on its server if its ports answer only there, as on 127.0.0.1. A label says so
-   (``port_hosts.py``), and new data of the service is put on that host.
+7. A group is pinned to its host by a constraint only for data that the managers cannot follow (``pins.py``,
+   ``_must_be_pinned``). That is a path without a record that is written, that other hosts lack, or that contains a
+   path which is to be recorded. If several tasks share the group's data or network, it is also a tmpfs volume, or
+   a volume that stays without a record because several hosts have one of that name or the release is too old.
+   While a manager of release 0.3 may lead, every such sharing group is pinned, and so is a group that joins a
+   volume of other services. An existing pin for a path without a record also stays while such a manager may lead,
+   or a candidate host does not answer.
+8. A service that was taken over from Docker Compose stays on its old host if its ports answer only there, as on
+   127.0.0.1. A label says so (``port_hosts.py``), and new data of the service is put on that host.
 9. The same files and the same swarm give the same specs, because a changed constraint restarts a service.
 """
 
@@ -62,7 +66,9 @@ class Seed(NamedTuple):
 
 
 class Recording(NamedTuple):
-    """A request to the managers to record the paths of some services on a host."""
+    """A request to the managers to track the paths that some services bind-mount on a host like volumes, so that
+    they can back them up and move them.
+    """
 
     host: PlacementHost
     #: The value of each service's ``PATHS_LABEL``, by the service's name.
@@ -74,14 +80,14 @@ class Recording(NamedTuple):
 
     @property
     def new_refs(self) -> list[str]:
-        """The new paths in the form ``HOST:/PATH``."""
+        """The host paths that the managers do not track yet, in the form ``HOST:/PATH``."""
         return [on_host(self.host.name, path) for path in self.new]
 
 
 @dataclass
 class PlacementDecision:
-    """Where ``up`` puts a project's data: the constraints and labels to add, the volumes to fill, the paths to
-    record.
+    """Where ``up`` puts a project's data: the constraints and labels to add, the volumes to fill from the client's
+    directories (``seeds``), and the host paths that the managers are to track like volumes (``recordings``).
 
     The dictionaries are by the name of a service.
     """
@@ -100,10 +106,10 @@ class PlacementDecision:
 
 
 def decide(facts: PlacementFacts) -> PlacementDecision:
-    """Decides on which hosts the project's data belongs, and returns the constraints, labels, seeds and records
-    for that.
+    """Decides on which hosts the project's data belongs. Returns the constraints and labels for the services, the
+    volumes to fill from the client's directories, and the host paths that the managers are to track like volumes.
 
-    Raises CliError if a service could start without its data.
+    Raises CliError if the data cannot be placed, for example because a service could start without its data.
     """
     decision = PlacementDecision(partners=_earlier_partners(facts), notices=_notices_of_left_out_paths(facts))
     decision.port_hosts = port_hosts(facts)
@@ -123,9 +129,11 @@ def decide(facts: PlacementFacts) -> PlacementDecision:
 
 
 def groups_needing_room(facts: PlacementFacts) -> list[ServiceGroup]:
-    """Returns the groups that have no host yet, and for which the client chooses among several candidates.
+    """Returns the groups of services that must share a host but have none yet, and for which the client chooses
+    among several hosts.
 
-    The client must ask which hosts have room for these groups.
+    The client must ask which hosts have room for their tasks. The result is empty while a manager of release 0.3
+    may lead.
     """
     if not facts.managers_keep_groups:
         return []
@@ -140,9 +148,9 @@ def groups_needing_room(facts: PlacementFacts) -> list[ServiceGroup]:
 
 
 def _refuse_groups_that_need_hosts(facts: PlacementFacts) -> None:
-    """Raises CliError if the client would have to choose a host for any group.
+    """Raises CliError if any services share data or have mounts for which the client would have to choose a host.
 
-    It is called when the facts have no hosts, as with managers that are too old to list them.
+    It is called when ``facts`` lists no hosts, as with managers that are too old to list them.
     """
     for group in groups_to_place(facts):
         if needs_host(facts, group):
@@ -156,10 +164,12 @@ def _place_group(
     shares: Mapping[str, str],
     volume_counts: Counter[str],
 ) -> list[PathRecords]:
-    """Chooses a group's host, and adds the group's seeds, records, pins and partners to the decision.
+    """Chooses the host of a group of services that share data, and adds to the decision what follows from that:
+    the volumes to fill, the host paths to track like volumes, and the constraints or ``PlacedWith`` lists.
 
-    Returns the records of the group's paths. The result is empty if the choice of the host is left to the
-    managers. Raises CliError.
+    Returns a ``PathRecords``, which tells which paths are tracked, for each part of the group that can move
+    separately. The result is empty if no host is chosen: the choice is left to the managers, or no host meets the
+    constraints and the data needs none. Raises CliError.
     """
     candidates = candidate_hosts(facts, group, shares)
     required = required_host(facts, group, candidates)
@@ -187,7 +197,8 @@ def _place_group(
 
 
 def _seeds(facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> list[Seed]:
-    """Returns a seed on ``host`` for each of the group's directories that has no volume yet.
+    """Returns a ``Seed`` (an order to fill a new volume on ``host``) for each directory of the client that the
+    group's services mount and that has no volume yet.
 
     Raises CliError if a required directory is missing, or if the host's release cannot fill volumes.
     """
@@ -207,10 +218,10 @@ def _seeds(facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> l
 def _add_records(
     facts: PlacementFacts, decision: PlacementDecision, records: PathRecords, required: PlacementHost | None
 ) -> None:
-    """Adds to the decision the labels that name a group's recorded paths, and the request that has the managers
-    record them.
+    """Adds to the decision how each service in ``records.group`` uses the host paths that the managers track like
+    volumes, which becomes a label, and the request that has the managers track those paths.
 
-    Raises CliError if the group has more paths than can be recorded on one host.
+    Raises CliError if the services have more such paths than one host may have.
     """
     labels = {}
     claimed_paths: set[str] = set()
@@ -236,8 +247,8 @@ def _add_records(
 
 
 def _must_be_pinned(facts: PlacementFacts, records: PathRecords, candidates: Sequence[PlacementHost]) -> bool:
-    """Returns whether a group needs a constraint to stay on its host, as it has data there that the managers do
-    not know.
+    """Returns whether a group of services that share data needs a placement constraint to stay on its host, as it
+    has data there with which the managers would not keep it by themselves.
     """
     unrecorded = records.unrecorded_paths()
     if needs_pin(facts, records.group._replace(paths=unrecorded)):
@@ -254,7 +265,9 @@ def _must_be_pinned(facts: PlacementFacts, records: PathRecords, candidates: Seq
 def _add_pin(
     facts: PlacementFacts, decision: PlacementDecision, records: PathRecords, candidates: Sequence[PlacementHost]
 ) -> None:
-    """Pins a group to its host, with a notice that names the data and any labels that would avoid the pin."""
+    """Adds to the decision a placement constraint that keeps the services in ``records.group`` on their host, and
+    a notice that names their data and any labels that would avoid the constraint.
+    """
     group, host, unrecorded = records.group, records.host, records.unrecorded_paths()
     for name in facts.wanted_names(group):
         decision.pins[name] = host.constraint
@@ -278,9 +291,11 @@ def _shown_volume(facts: PlacementFacts, volume: str) -> str:
 def _leave_unpinned(
     facts: PlacementFacts, decision: PlacementDecision, records: PathRecords, candidates: Sequence[PlacementHost]
 ) -> None:
-    """Handles a group that needs no constraint: adds its services' partners to the decision.
+    """Handles a group of services that needs no placement constraint for its data: adds to the decision which
+    services each one's first task must be placed with, if the managers support that.
 
-    It also adds a notice if records of paths replace a constraint that an earlier ``up`` has added.
+    It also adds a notice if a constraint that an earlier ``up`` has added is dropped, because the managers now
+    track the services' paths.
     """
     group = records.group
     if facts.managers_keep_groups:
@@ -295,10 +310,10 @@ def _leave_unpinned(
 
 
 def _new_partners(facts: PlacementFacts, group: ServiceGroup) -> dict[str, list[str]]:
-    """Returns the partners of each service of the group whose first task will create a volume.
+    """Returns, for each service of the group whose first task will create a volume, the services that this task
+    must be placed with: those that share one of its volumes or run in its network namespace.
 
-    Partners are the services that share one of its volumes or run in its network namespace. Services are created
-    one after the other, and the first must not get a host that suits only itself.
+    Services are created one after the other, and the first must not get a host that suits only itself.
     """
     sent_names = [name for name in facts.wanted_names(group) if facts.wanted[name].is_sent]
     partners: dict[str, list[str]] = {}
@@ -315,10 +330,11 @@ def _new_partners(facts: PlacementFacts, group: ServiceGroup) -> dict[str, list[
 
 
 def _earlier_partners(facts: PlacementFacts) -> dict[str, list[str]]:
-    """Returns the partners (``PlacedWith``) that deployed services keep once their volumes exist, so that no spec
-    changes.
+    """Returns, by service, the ``PlacedWith`` list (the services that its first task had to be placed with) that a
+    deployed service keeps once its volumes exist, so that its spec does not change.
 
-    A partner that has left the group is dropped, or tasks would wait for it after the volumes were removed.
+    A service that no longer shares data with it is dropped from the list, or tasks would wait for that service
+    after the volumes were removed.
     """
     partners = {}
     for group in facts.storage.groups:
@@ -332,7 +348,9 @@ def _earlier_partners(facts: PlacementFacts) -> dict[str, list[str]]:
 
 
 def _creates_volume(facts: PlacementFacts, group: ServiceGroup, name: str) -> bool:
-    """Returns whether the service mounts a volume of the group that neither exists nor will be seeded."""
+    """Returns whether the service ``name`` mounts one of the volumes in ``group`` that neither exists nor will be
+    filled from a directory of the client, so that its first task creates it.
+    """
     volumes = facts.wanted[name].mount_sources.intersection(group.volumes)
     return any(volume not in facts.copies and volume not in facts.storage.directories for volume in volumes)
 
@@ -340,8 +358,8 @@ def _creates_volume(facts: PlacementFacts, group: ServiceGroup, name: str) -> bo
 def _add_share_uses(
     facts: PlacementFacts, decision: PlacementDecision, split: SplitGroup, backup_notices: Notices
 ) -> None:
-    """Adds the paths that are on network file systems to the decision's ``path_uses``, from which the labels are
-    made.
+    """Notes in ``decision.path_uses``, which becomes a label of each service, the mounted paths that are on
+    network file systems.
 
     Each such path that is written also gets a notice that it has no backups.
     """
@@ -357,7 +375,9 @@ def _add_share_uses(
 
 
 def _add_backup_notices(facts: PlacementFacts, records: PathRecords, backup_notices: Notices) -> None:
-    """Adds a notice for each path that gets no backups because of the host on which it is."""
+    """Adds a notice for each bind-mounted path that gets no backups for a reason that its host has reported, or
+    because pyswarm's release on that host or a manager is too old.
+    """
     host, mounts = records.host, records.mounts_without_backups()
     for mount in mounts:
         notice = records.left_out_notice_of(mount)

@@ -1,7 +1,7 @@
-"""The facts from which ``up`` places a project's data. Pure.
+"""The facts from which ``up`` chooses the hosts of a project's data. Pure.
 
-A group lists its services by their keys in the Compose file, such as ``db``. Everything else here uses their names
-in the swarm, such as ``shop_db``.
+A ``ServiceGroup`` (services that must share a host) lists its services by their names in the Compose file, such as
+``db``, which are called keys. Everything else here uses their names in the swarm, such as ``shop_db``.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -32,7 +32,9 @@ class PlacementHost(NamedTuple):
     can_record_paths: bool
 
     def details(self, path: str) -> PathDetails:
-        """Returns what the swarm knows about a path of this host, such as its record."""
+        """Returns what the swarm knows about a path of this host, such as whether it is tracked like a volume or
+        lies on a network file system.
+        """
         return self.path_details.get(path) or PathDetails()
 
     def has_data(self, path: str) -> bool:
@@ -44,13 +46,15 @@ class PlacementHost(NamedTuple):
         return self.path_states.get(path) is PathState.EMPTY
 
     def lacks_data(self, path: str) -> bool:
-        """Returns whether the host has reported that the path is missing or empty. A silent host may have data."""
+        """Returns whether the host has reported that the path is missing or empty. Returns False if the host did
+        not answer, as it may have data.
+        """
         return self.path_states.get(path) in (PathState.MISSING, PathState.EMPTY)
 
 
 class PortHostCandidate(NamedTuple):
-    """The name and state of a node that may become a port host: the node on which a moved-in service stays for its
-    ports.
+    """The name and state of a node on which a service that was taken over from Docker Compose may have to stay,
+    because clients expect its ports at that node's address.
     """
 
     name: str
@@ -60,7 +64,9 @@ class PortHostCandidate(NamedTuple):
 
 
 class VolumeOnNode(NamedTuple):
-    """A volume or a recorded path on one node. Several nodes can have a volume of the same name."""
+    """A volume on one node, or a path of that node which the managers track like a volume. Several nodes can have
+    a volume of the same name.
+    """
 
     node_id: str
     hostname: str
@@ -86,7 +92,10 @@ class WantedService(NamedTuple):
 
     @property
     def claims_data(self) -> bool:
-        """Whether this ``up`` makes the service an owner of its paths. A one-off job only visits others' data."""
+        """Whether this ``up`` registers the service as a user of its host paths, which keeps it with them. It does
+        not for a service that it neither creates nor updates, or for the job of ``compose run``, which only visits
+        other services' data.
+        """
         return self.is_sent and not self.is_one_off
 
 
@@ -131,44 +140,60 @@ class PlacementFacts(NamedTuple):
         return service_name(self.project, key)
 
     def all_names(self, group: ServiceGroup) -> list[str]:
-        """Returns the names of all the group's services, including those of inactive profiles."""
+        """Returns the swarm names of all services in ``group`` (services that must share a host), including those
+        of inactive profiles.
+        """
         return [self.name_of(key) for key in group.services]
 
     def wanted_keys(self, group: ServiceGroup) -> list[str]:
-        """Returns the keys of the group's services that are active in this ``up``."""
+        """Returns the Compose file's names of the services in ``group`` (services that must share a host) that are
+        active in this ``up``.
+        """
         return [key for key in group.services if self.name_of(key) in self.wanted]
 
     def wanted_names(self, group: ServiceGroup) -> list[str]:
-        """Returns the names of the group's services that are active in this ``up``."""
+        """Returns the swarm names of the services in ``group`` (services that must share a host) that are active
+        in this ``up``.
+        """
         return [self.name_of(key) for key in self.wanted_keys(group)]
 
     def allowed_hosts(self, group: ServiceGroup) -> list[PlacementHost]:
-        """Returns the hosts that meet the constraints of all the group's active services."""
+        """Returns the hosts that meet the placement constraints of all active services in ``group`` (services that
+        must share a host).
+        """
         hosts = list(self.hosts)
         for name in self.wanted_names(group):
             hosts = [host for host in hosts if host.id in self.allowed_node_ids[name]]
         return hosts
 
     def pin_of(self, group: ServiceGroup) -> str:
-        """Returns the constraint that an earlier ``up`` has added for the group's data, or an empty text."""
+        """Returns the placement constraint that an earlier ``up`` has added to keep the services in ``group`` with
+        their data, or an empty text.
+        """
         for name in self.all_names(group):
             if name in self.deployed and self.deployed[name].pin:
                 return self.deployed[name].pin
         return ""
 
     def deployed_path_use(self, path: str) -> PathUse | None:
-        """Returns how the deployed services use a path, or None if none of their labels names the path."""
+        """Returns what a deployed service's label says about a host path, such as whether it is written or on a
+        network file system. Returns None if no service's label names the path.
+        """
         for service in reversed(list(self.deployed.values())):
             if path in service.path_uses:
                 return service.path_uses[path]
         return None
 
     def existing_volumes(self, group: ServiceGroup) -> dict[str, Sequence[VolumeOnNode]]:
-        """Returns the copies of each of the group's volumes that exists on some host, by the volume's name."""
+        """Returns, for each volume of the services in ``group`` that exists, the nodes' volumes of that name.
+        Several nodes can have one.
+        """
         return {volume: self.copies[volume] for volume in group.volumes if volume in self.copies}
 
     def unrecorded_volumes(self, group: ServiceGroup) -> list[str]:
-        """Returns the group's volumes that exist on some host, but of which the managers have no record."""
+        """Returns the volumes of the services in ``group`` that some host's engine has, but that the managers do
+        not track on any host.
+        """
         unrecorded = []
         for volume, copies in self.existing_volumes(group).items():
             if not any(copy.is_recorded for copy in copies):
@@ -176,7 +201,9 @@ class PlacementFacts(NamedTuple):
         return unrecorded
 
     def directories_to_seed(self, group: ServiceGroup) -> list[Directory]:
-        """Returns the client's directories that an active service of the group mounts, and that have no volume."""
+        """Returns the client's directories, such as ``./data``, that an active service in ``group`` mounts as a
+        volume which does not exist yet.
+        """
         mounted: set[str] = set()
         for name in self.wanted_names(group):
             mounted |= self.wanted[name].mount_sources
@@ -187,19 +214,23 @@ class PlacementFacts(NamedTuple):
         return directories
 
     def is_new(self, group: ServiceGroup) -> bool:
-        """Returns whether this ``up`` creates one of the group's services, or fills a new volume from one of its
-        directories.
+        """Returns whether this ``up`` creates one of the services in ``group``, or fills a new volume from a
+        directory of the client that they mount.
         """
         has_new_service = any(name not in self.deployed for name in self.wanted_names(group))
         return has_new_service or bool(self.directories_to_seed(group))
 
     def is_recorded_for(self, group: ServiceGroup, path: str, host: PlacementHost) -> bool:
-        """Returns whether a record says that the host has the group's current data at the path."""
+        """Returns whether the managers track the path on this host as the current data of a service in ``group``.
+        A copy that a move or a failover has left behind does not count.
+        """
         details = host.details(path)
         return not details.is_outdated and any(name in details.services for name in self.all_names(group))
 
     def hosts_with_records(self, group: ServiceGroup) -> dict[str, list[PlacementHost]]:
-        """Returns the hosts on which the group's paths are recorded, by path. Other paths are left out."""
+        """Returns, by path, the hosts on which the managers track a bind-mounted path as the current data of the
+        services in ``group``. Untracked paths are left out.
+        """
         hosts_by_path = {}
         for path in group.paths:
             hosts = [host for host in self.hosts if self.is_recorded_for(group, path, host)]
@@ -213,7 +244,7 @@ class PlacementFacts(NamedTuple):
 
 
 def written_paths(group: ServiceGroup) -> list[str]:
-    """Returns the paths of the host to which the group's services write."""
+    """Returns the host paths to which the services in ``group`` write."""
     return [path for path, is_written in group.paths.items() if is_written]
 
 

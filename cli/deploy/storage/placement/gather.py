@@ -1,4 +1,4 @@
-"""Asks the swarm for the facts from which ``up`` places a project's data. It changes nothing."""
+"""Asks the swarm for the facts from which ``up`` chooses the hosts of a project's data. It changes nothing."""
 
 from __future__ import annotations
 
@@ -40,7 +40,9 @@ _PLAIN_HOSTNAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 
 
 def complete_volumes(client: Client) -> list[Volume]:
-    """Returns the swarm's volumes, without those whose restore or first filling has not succeeded."""
+    """Returns the swarm's volumes, without those whose restore from a backup or archive is still running or has
+    failed.
+    """
     volumes = client.get("/pyswarm/volumes")["Volumes"]
     return [volume for volume in volumes if volume["Pyswarm"].get("Restore") not in ("running", "failed")]
 
@@ -54,9 +56,12 @@ def gather_facts(
     volumes: Sequence[Volume],
     server_id: str,
 ) -> PlacementFacts:
-    """Returns the facts from which a stack's data is placed: its services, the volumes, and what the hosts have.
+    """Returns the facts from which the hosts of a stack's data are chosen: its services, the swarm's volumes, and
+    what the hosts have at the mounted paths.
 
-    The hosts are asked only about the groups whose placement depends on them.
+    The hosts are asked only about the services whose placement depends on the answer. ``skipped`` are the services
+    that are neither created nor updated, and ``server_id`` is the node on which Docker Compose ran the project, or
+    empty.
     """
     specs = {spec["Name"]: spec for spec in stack.services}
     facts = PlacementFacts(
@@ -133,8 +138,9 @@ def _copies_by_name(volumes: Sequence[Volume]) -> dict[str, list[VolumeOnNode]]:
 
 
 def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]) -> PlacementFacts:
-    """Asks the swarm which services may run on each node and what it has at the groups' paths, and returns the
-    facts with that.
+    """Asks the swarm which services' constraints each node meets, and what it has at the paths that they mount.
+    Returns ``facts`` with the answers, or unchanged if no placement depends on them or the managers are too old to
+    say.
     """
     groups = groups_to_place(facts)
     if not groups:
@@ -160,8 +166,8 @@ def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]
 
 
 def _with_room(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]) -> PlacementFacts:
-    """Asks the scheduler which nodes have no room for each group that gets its first host, and returns the facts
-    with that.
+    """Asks the scheduler which nodes have no room for each group of services that must share a host and gets its
+    first one. Returns ``facts`` with the answers in ``full_node_ids``.
     """
     full_node_ids = {}
     # One request for each group, because the leader limits the number of tasks in a request.

@@ -3,9 +3,9 @@
 The Compose file alone says which services share data. The hosts' answers can split such a group in two ways:
 
 - A path on a network file system (a share) is the same on several hosts, so it keeps no services together.
-- A parent directory without a record, such as ``/srv:ro`` above ``/srv/db``, starts on the same host as the paths
-  in it, as with Docker Compose. But the managers can move those paths away, and then each part is placed by
-  itself.
+- A parent directory that the managers do not track like a volume, such as ``/srv:ro`` above ``/srv/db``, starts on
+  the same host as the paths in it, as with Docker Compose. But the managers can move those paths away, and then
+  each part is placed by itself.
 """
 
 from collections import Counter
@@ -33,9 +33,10 @@ class SplitGroup(NamedTuple):
 
 
 def groups_to_place(facts: PlacementFacts) -> list[ServiceGroup]:
-    """Returns the groups of the Compose file whose placement depends on what the hosts have.
+    """Returns the groups of services that must share a host, and whose placement depends on what the hosts have.
+    Groups without an active service are left out.
 
-    The others are single services that mount only volumes, which the managers keep with those volumes.
+    The other groups are single services that mount only volumes, which the managers keep with those volumes.
     """
     # This function also decides what the hosts are asked, so it must not depend on their answer.
     facts = facts._replace(managers_keep_groups=False)
@@ -50,9 +51,11 @@ def groups_to_place(facts: PlacementFacts) -> list[ServiceGroup]:
 
 
 def split_groups(facts: PlacementFacts) -> list[SplitGroup]:
-    """Returns the groups to place, each split into the parts that get one host.
+    """Returns the groups of services that share data and whose placement depends on what the hosts have, each
+    split into the parts that get one host.
 
-    A group splits at paths on network file systems, and at parent directories whose inner paths have moved away.
+    A group splits at paths on network file systems, and at mounted parent directories whose inner paths have moved
+    to other hosts.
     """
     splits = []
     shares: dict[str, str] = {}
@@ -68,11 +71,11 @@ def split_groups(facts: PlacementFacts) -> list[SplitGroup]:
 
 
 def movable_parts(facts: PlacementFacts, group: ServiceGroup) -> list[ServiceGroup]:
-    """Splits a group of services into the parts that the managers can move to other hosts separately, and returns
-    them.
+    """Splits a group of services that share data into the parts that the managers can move to other hosts
+    separately, and returns them.
 
-    A service that mounts a parent directory is not tied to the services with recorded paths inside it, if the
-    parent is only read, left out of backups or too large.
+    A service that mounts a parent directory is not tied to the services whose paths inside it the managers track
+    like volumes, if the parent is only read, left out of backups or too large.
     """
     if not any(host.can_record_paths for host in facts.hosts):
         return [group]
@@ -86,8 +89,8 @@ def movable_parts(facts: PlacementFacts, group: ServiceGroup) -> list[ServiceGro
 
 
 def candidate_hosts(facts: PlacementFacts, group: ServiceGroup, shares: Mapping[str, str]) -> list[PlacementHost]:
-    """Returns the hosts that meet the group's constraints, and that have its network file systems mounted or do
-    not answer.
+    """Returns the hosts on which a group of services that share data may run: those that meet the services'
+    constraints, and that have the services' network file systems (``shares``, by path) mounted or do not answer.
 
     If there is no such host, all hosts that meet the constraints are returned.
     """
@@ -103,7 +106,9 @@ def candidate_hosts(facts: PlacementFacts, group: ServiceGroup, shares: Mapping[
 def _single_services(
     facts: PlacementFacts, group: ServiceGroup, kept_paths: Collection[str]
 ) -> list[ServiceGroup]:
-    """Returns a group for each service of ``group``, with only those of its paths that are in ``kept_paths``."""
+    """Returns a separate ``ServiceGroup`` for each service of ``group``, with only those of its host paths that
+    are in ``kept_paths``.
+    """
     singles = []
     for key in group.services:
         single = facts.storage.singles[key]
@@ -113,7 +118,9 @@ def _single_services(
 
 
 def _find_shares(facts: PlacementFacts, group: ServiceGroup) -> dict[str, str]:
-    """Returns the network file systems that the group's paths are on, by path."""
+    """Returns the network file systems that the bind-mounted paths of the services in ``group`` are on, by path. A
+    path that the managers already track as these services' data is left out.
+    """
     # Other hosts may have unrelated data at a path, so a group that is pinned asks only its own host.
     pin = facts.pin_of(group)
     hosts = [host for host in facts.hosts if host.constraint == pin] or facts.allowed_hosts(group)
@@ -128,7 +135,12 @@ def _find_shares(facts: PlacementFacts, group: ServiceGroup) -> dict[str, str]:
 
 
 def _share_at(facts: PlacementFacts, path: str, hosts: Sequence[PlacementHost]) -> str:
-    """Returns the network file system that most of the hosts have at the path, or an empty text."""
+    """Returns the network file system that the path is on, or an empty text.
+
+    That is the one which a deployed service's label names, unless the ``hosts`` have only others mounted there.
+    Otherwise it is the most common among the hosts that have one there. If any host has data at the path, only
+    hosts with data count.
+    """
     mounting = [host for host in hosts if host.can_record_paths and host.details(path).share]
     deployed_use = facts.deployed_path_use(path)
     deployed_share = deployed_use.share if deployed_use is not None else ""
@@ -144,7 +156,9 @@ def _share_at(facts: PlacementFacts, path: str, hosts: Sequence[PlacementHost]) 
 
 
 def _has_come_apart(facts: PlacementFacts, group: ServiceGroup, parts: Sequence[ServiceGroup]) -> bool:
-    """Returns whether a move or a failover has taken one part of the group to another host."""
+    """Returns whether a volume move or a failover has taken the data of one of the ``parts`` of a group of
+    services to another host than the rest.
+    """
     if any(host.details(path).is_outdated for host in facts.hosts for path in group.paths):
         return True
     places: set[str] = set()
@@ -154,8 +168,8 @@ def _has_come_apart(facts: PlacementFacts, group: ServiceGroup, parts: Sequence[
 
 
 def _present_places(facts: PlacementFacts, group: ServiceGroup) -> set[str]:
-    """Returns a constraint for each host on which the group has recorded paths or used volumes, or to which it is
-    pinned.
+    """Returns a placement constraint, such as ``node.hostname==h1``, for each host on which the services in
+    ``group`` have tracked paths or volumes in use, or to which an earlier ``up`` has constrained them.
     """
     node_ids: set[str] = set()
     for hosts in facts.hosts_with_records(group).values():

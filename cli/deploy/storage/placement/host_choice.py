@@ -1,13 +1,16 @@
-"""Chooses a group's host among its candidates, so that no service starts without data that exists. Pure.
+"""Chooses the host for a group of services that share data, so that no service starts without data that exists.
+Pure.
 
-Each step narrows the candidates, and refuses the group if none is left:
+Each step narrows the candidate hosts, and ``up`` is refused if none is left:
 
-1. Hosts with an outdated copy of a path drop out.
-2. The required host is taken, if the group has one (``required_host.py``).
-3. The host must have the group's volumes. A pin decides between hosts that have volumes of the same names.
-4. The host must have the files at the group's paths. A written path is not created while a silent host may have
-   it.
-5. The port host of one of the services is taken, if it is among the remaining hosts.
+1. Hosts whose copy of a path is from before a move or a failover drop out.
+2. The required host is taken, if the group has one: the host on which Docker Compose runs the project, or on which
+   the managers track the group's paths (``required_host.py``).
+3. The host must have the group's volumes. A constraint from an earlier ``up`` decides between hosts that have
+   volumes of the same names.
+4. The host must have the files at the group's paths. A written path is not created while a host that does not
+   answer may have it.
+5. The host on which clients expect the ports of one of the services is taken, if it is among the remaining hosts.
 6. A new service or volume needs a host that takes tasks.
 7. Of several hosts with data, the oldest is taken, so that the choice is the same after ``compose down``. Without
    data, the host should have a current release, room for the tasks, and the fewest volumes, in that order.
@@ -34,7 +37,9 @@ from pyswarm.common.volumes.names import on_host
 
 
 class HostChoice(NamedTuple):
-    """A group's host, and a notice for each written path that has data on other hosts too."""
+    """The host that was chosen for a group of services that share data, and a notice for each written path that
+    has data on other hosts too.
+    """
 
     host: PlacementHost
     notices: list[str]
@@ -47,10 +52,12 @@ def choose_host(
     required: PlacementHost | None,
     volume_counts: Counter[str],
 ) -> HostChoice:
-    """Returns the candidate on which the group's data is or will be put, by the steps at the top of this module.
+    """Returns the one of the ``candidates`` on which a group of services has its data or will get it, with notices
+    about data on other hosts.
 
-    ``volume_counts`` has the number of volumes on each node, by its ID. Raises CliError if no candidate fits, or
-    if it is in doubt which host has the data.
+    That is the ``required`` host if there is one, or else the host with the group's volumes and files. New data
+    goes to a host with room and few volumes: ``volume_counts`` has the number of volumes on each node, by its ID.
+    Raises CliError if no candidate fits, or if it is in doubt which host has the data.
     """
     if not candidates:
         raise refusal(group, "no host meets all placement constraints, and the data needs one")
@@ -86,21 +93,25 @@ def choose_host(
 def _pinned_among(
     facts: PlacementFacts, group: ServiceGroup, hosts: Sequence[PlacementHost]
 ) -> list[PlacementHost]:
-    """Returns a list with the host to which an earlier ``up`` has pinned the group, if that is among ``hosts``."""
+    """Returns a list with the host to which an earlier ``up`` has constrained the services in ``group`` for their
+    data, if that is among ``hosts``. The list is empty otherwise.
+    """
     return [host for host in hosts if host.constraint == facts.pin_of(group)]
 
 
 def _paths_with_data(group: ServiceGroup, hosts: Sequence[PlacementHost]) -> list[str]:
-    """Returns the group's paths at which one of the hosts has data."""
+    """Returns the paths that the services in ``group`` bind-mount, and at which one of the hosts has data."""
     return [path for path in group.paths if any(host.has_data(path) for host in hosts)]
 
 
 def _preferring_prepared(
     group: ServiceGroup, deciding_paths: Sequence[str], hosts: list[PlacementHost]
 ) -> list[PlacementHost]:
-    """Narrows the hosts to those with records of the group's paths, then to those with empty directories there.
+    """Narrows the hosts to those on which the managers track the bind-mounted paths of the services in ``group``,
+    then to those with empty directories at the ``deciding_paths`` (written paths that decide the host), as the
+    user has prepared those.
 
-    Only the ``deciding_paths`` count for the directories. A step that would leave no host is skipped.
+    A step that would leave no host is skipped.
     """
     for path in group.paths:
         hosts = [host for host in hosts if host.details(path).record] or hosts
@@ -111,9 +122,10 @@ def _preferring_prepared(
 
 
 def _has_outdated_copy(facts: PlacementFacts, host: PlacementHost, path: str) -> bool:
-    """Returns whether the host's data at the path is from before a move or a failover.
+    """Returns whether the host's data at the path was left behind when the path moved or failed over to another
+    host.
 
-    A parent directory without a record is not outdated itself, even if it contains an outdated copy.
+    A parent directory that the managers do not track is not outdated itself, even if it contains such data.
     """
     if not host.details(path).is_outdated:
         return False
@@ -123,9 +135,10 @@ def _has_outdated_copy(facts: PlacementFacts, host: PlacementHost, path: str) ->
 def _refuse_parent_on_several_hosts(
     facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
 ) -> None:
-    """Raises CliError if nothing says which host has the content of a parent directory whose path has moved.
+    """Raises CliError if the services in ``group`` mount a directory from which an inner path has moved to another
+    host, and nothing says which host has the directory's own content.
 
-    A move creates the directories above a path on its new host, so both hosts seem to have the parent.
+    A move creates the directories above a path on its new host, so both hosts seem to have the directory.
     """
     if facts.pin_of(group) or facts.existing_volumes(group):
         return
@@ -143,7 +156,9 @@ def _refuse_parent_on_several_hosts(
 def _without_outdated_copies(
     facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
 ) -> list[PlacementHost]:
-    """Returns the candidates that have no outdated copy of the group's paths. Raises CliError if all have one."""
+    """Returns the candidate hosts on which none of the paths that the services in ``group`` mount was left behind
+    by a move or a failover. Raises CliError if no candidate remains.
+    """
     hosts = list(candidates)
     for path in group.paths:
         current = [host for host in hosts if not _has_outdated_copy(facts, host, path)]
@@ -159,7 +174,9 @@ def _without_outdated_copies(
 
 
 def _with_records_as_data(facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> PlacementHost:
-    """Returns the host with its recorded paths counted as data, even if it is down or its disk is not mounted."""
+    """Returns ``host`` with those paths of the services in ``group`` that the managers track there marked as
+    having data, even if the host is down or its disk is not mounted.
+    """
     states = dict(host.path_states)
     for path in group.paths:
         record = host.details(path).record
@@ -169,7 +186,9 @@ def _with_records_as_data(facts: PlacementFacts, group: ServiceGroup, host: Plac
 
 
 def _with_volumes(facts: PlacementFacts, group: ServiceGroup, hosts: list[PlacementHost]) -> list[PlacementHost]:
-    """Returns the hosts that have all of the group's existing volumes. Raises CliError if no host has them."""
+    """Returns those of the hosts that have all existing volumes of the services in ``group``. Raises CliError if
+    none has them.
+    """
     for volume, copies in facts.existing_volumes(group).items():
         best_copies = _most_trusted(copies)
         node_ids = {copy.node_id for copy in best_copies}
@@ -186,7 +205,9 @@ def _with_volumes(facts: PlacementFacts, group: ServiceGroup, hosts: list[Placem
 
 
 def _most_trusted(copies: Sequence[VolumeOnNode]) -> Sequence[VolumeOnNode]:
-    """Returns the copies that services use, or else those that the managers have recorded, or else all."""
+    """Of several nodes' volumes of one name, returns those that services use, or else those that the managers
+    track, or else all.
+    """
     used = [copy for copy in copies if copy.users]
     recorded = [copy for copy in copies if copy.is_recorded]
     return used or recorded or copies
@@ -195,7 +216,12 @@ def _most_trusted(copies: Sequence[VolumeOnNode]) -> Sequence[VolumeOnNode]:
 def _refuse_volume_on_several_hosts(
     facts: PlacementFacts, group: ServiceGroup, hosts: Sequence[PlacementHost]
 ) -> None:
-    """Raises CliError if several hosts have the group's volumes, as only the user knows which has the data."""
+    """Raises CliError if several ``hosts`` have the volumes of the services in ``group`` and a choice must be made
+    now, as only the user knows which has the data.
+
+    A choice must be made if the services need one common host, or if one of them is new and the managers do not
+    track a volume.
+    """
     existing = list(facts.existing_volumes(group))
     if not existing or len(hosts) == 1:
         return
@@ -216,7 +242,9 @@ def _refuse_volume_on_several_hosts(
 
 
 def _refuse_silent_hosts(group: ServiceGroup, paths: Sequence[str], hosts: Sequence[PlacementHost]) -> None:
-    """Raises CliError if a host that does not answer may have data at one of these paths."""
+    """Raises CliError if there are several ``hosts`` to choose from, and one that does not answer may have data at
+    one of these paths. A path that the managers track on one of the hosts does not count.
+    """
     silent = [host for host in hosts if host.error]
     if not silent or len(hosts) == 1:
         return
@@ -236,11 +264,11 @@ def _with_files(
     *,
     is_settled: bool,
 ) -> list[PlacementHost]:
-    """Returns those of ``hosts`` that have data at the path. Raises CliError if only other candidates have data
-    there.
+    """Returns those of ``hosts`` that have data at the path. Raises CliError if only other ``candidates`` have
+    data there.
 
-    ``is_settled`` says that the group has its host already. Then, if none has data, a host counts unless it has
-    reported the path as missing.
+    ``is_settled`` says that the services in ``group`` have their host already. Then, if none has data, a host
+    counts unless it has reported the path as missing.
     """
     having = [host for host in hosts if host.has_data(path)]
     if not having and is_settled:
@@ -257,15 +285,17 @@ def _with_files(
 def _port_host_among(
     facts: PlacementFacts, group: ServiceGroup, hosts: Sequence[PlacementHost]
 ) -> list[PlacementHost]:
-    """Returns the hosts among ``hosts`` on which clients expect the ports of one of the group's services."""
+    """Returns those of ``hosts`` on which clients expect the published ports of a service in ``group``, because
+    Docker Compose ran it there.
+    """
     by_service = port_hosts(facts)
     node_ids = {by_service[name] for name in facts.wanted_names(group) if name in by_service}
     return [host for host in hosts if host.id in node_ids]
 
 
 def _available(facts: PlacementFacts, group: ServiceGroup, hosts: list[PlacementHost]) -> list[PlacementHost]:
-    """Returns the hosts that take tasks. If none does, raises CliError for a new group, and returns all hosts for
-    any other.
+    """Returns those of the hosts that take tasks. If none does, raises CliError if this ``up`` creates a service
+    of ``group`` or fills a volume for it, and otherwise returns all the hosts.
     """
     available = [host for host in hosts if not host.why_unavailable]
     if not available and facts.is_new(group):
@@ -285,10 +315,11 @@ def _best_for_new_data(
     *,
     writes_paths: bool,
 ) -> PlacementHost:
-    """Returns the best host for a group whose paths have no data on any host.
+    """Returns the best host for a group of services whose mounted paths have no data on any host.
 
-    It prefers a host that can fill volumes, has room for the tasks, can record written paths, and has the fewest
-    volumes, in that order.
+    In this order, it prefers a host whose release can fill volumes from the client's directories, that has room
+    for the tasks, whose release can track written paths like volumes (with ``writes_paths``), and that has the
+    fewest volumes.
     """
     full_node_ids = facts.full_node_ids.get(group.services, frozenset())
 

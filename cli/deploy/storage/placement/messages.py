@@ -1,4 +1,6 @@
-"""The phrases that several rules of placement use in their refusals and notices. Pure."""
+"""The phrases that ``up`` uses in several errors and notices about the choice of hosts for a project's data.
+Pure.
+"""
 
 from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
 from pyswarm.cli.deploy.storage.placement.facts import PlacementHost
@@ -10,14 +12,16 @@ CHOOSE_A_HOST = "choose a host with a constraint under deploy.placement, such as
 
 
 def refusal(group: ServiceGroup, text: str) -> CliError:
-    """Returns the error with which ``up`` refuses a group. Its message is the keys of the group's services, and
-    the text.
+    """Returns the error with which ``up`` refuses to place a group of services that share data. Its message is the
+    services' names in the Compose file, and the text.
     """
     return CliError(f"{', '.join(group.services)}: {text}")
 
 
 def move_advice(path: str, source: PlacementHost, target: PlacementHost) -> str:
-    """Returns the advice to move the record that contains a path to another host."""
+    """Returns the advice to run ``pyswarm volume move`` to bring a host path, or the tracked directory that
+    contains it, from ``source`` to ``target``.
+    """
     ref = on_host(source.name, source.details(path).record or path)
     return f"move it with {quoted_command('pyswarm volume move', ref, target.name)}"
 

@@ -1,4 +1,5 @@
-"""Says which of a group's paths are recorded as volumes on its host, and which stay without a record. Pure.
+"""Says which of the host paths that a group of services bind-mounts get a record, and which do not. A record is
+the managers' entry with which they track a path like a volume. Pure.
 
 A record keeps a service with its data, gives the data backups, and lets both move. The record of a directory
 covers the paths below it, except those to which a symbolic link leads out of the directory.
@@ -13,7 +14,9 @@ from pyswarm.common.docker.recorded_paths import PathUse, is_below, is_within
 
 
 class PathRecords:
-    """Tells which of a group's paths are recorded as volumes on ``host`` after this ``up``, and which are not."""
+    """Tells which of the paths that a group of services bind-mounts on ``host`` the managers track like volumes
+    after this ``up``, and which they do not.
+    """
 
     def __init__(self, facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> None:
         self.group = group
@@ -30,7 +33,9 @@ class PathRecords:
         self._recorded = recordable - self._linked_from.keys()
 
     def new_paths(self) -> list[str]:
-        """Returns the paths that get a record in this ``up``, without those that another record covers."""
+        """Returns the host paths that the managers begin to track like volumes in this ``up``, without those
+        inside another tracked path.
+        """
         paths = []
         for path in sorted(self._recorded):
             is_inner = any(is_below(path, outer) for outer in self._recorded)
@@ -39,10 +44,11 @@ class PathRecords:
         return paths
 
     def unrecorded_paths(self) -> dict[str, bool]:
-        """Returns the group's paths that no record covers, each with whether it is written.
+        """Returns the services' host paths that the managers will not track like volumes, not even as part of a
+        directory, each with whether it is written.
 
-        Only a constraint can keep the group with these paths. A cache that only one service uses is left out, as
-        it may be lost.
+        Only a placement constraint can keep the services with these paths. A path that is labelled as a cache and
+        that only one service uses is left out, as its data may be lost.
         """
         unrecorded = set()
         for mount in self._mounts:
@@ -52,7 +58,10 @@ class PathRecords:
         return {path: is_written for path, is_written in self.group.paths.items() if path in unrecorded}
 
     def uses_of(self, key: str) -> dict[str, PathUse] | None:
-        """Returns how a service uses recorded paths, for its label. None if the service needs no such label."""
+        """Returns, by path, how the service ``key`` uses the host paths that the managers track like volumes:
+        whether it writes there, and with which options. That becomes a label of the service. Returns None if the
+        service needs no such label.
+        """
         uses: dict[str, PathUse] = {}
         mounts = [mount for mount in self._mounts if mount.service == key]
         for mount in mounts:
@@ -65,11 +74,15 @@ class PathRecords:
         return uses if uses or excludes_path else None
 
     def mounts_without_backups(self) -> list[HostPath]:
-        """Returns the mounts whose paths the Compose file wants to have recorded, but which get no record."""
+        """Returns the bind mounts whose paths should have backups according to the Compose file, but which the
+        managers will not track like volumes.
+        """
         return [mount for mount in self._mounts if mount.is_wanted and mount.path not in self._recorded]
 
     def left_out_notice_of(self, mount: HostPath) -> str:
-        """Returns why the host cannot record the mount's path, as a notice. Empty if the host gave no reason."""
+        """Returns the notice that the mount's path gets no backups, with the reason: what the host has reported,
+        or a symbolic link that leads out of a tracked directory. Empty if no reason is known.
+        """
         why = self.host.details(mount.path).left_out
         if not why and mount.path in self._linked_from:
             outer = self._linked_from[mount.path]
@@ -77,8 +90,8 @@ class PathRecords:
         return left_out_notice(mount.path, why) if why else ""
 
     def labels_that_unpin(self, scarce_paths: set[str]) -> list[str]:
-        """Returns the labels that the user could add so that the group needs no constraint, and its recorded paths
-        can fail over.
+        """Returns the labels that the user could add so that the services need no placement constraint for their
+        host paths, and the paths that the managers track can fail over.
 
         ``scarce_paths`` are the paths that only some hosts have. The result is empty if no labels would help.
         """
@@ -101,8 +114,8 @@ class PathRecords:
         return list(labels.values())
 
     def _recordable_paths(self, *, may_add: bool) -> set[str]:
-        """Returns the paths that should be recorded, and that have a record on the host or, with ``may_add``, can
-        get one.
+        """Returns the host paths that the managers should track like volumes, and that they track on the host
+        already or, with ``may_add``, can begin to track.
         """
         paths = set()
         for mount in self._mounts:
@@ -112,10 +125,10 @@ class PathRecords:
         return paths
 
     def _paths_behind_links(self, recordable: set[str]) -> dict[str, str]:
-        """Returns the mounted paths to which a symbolic link leads out of a recorded directory, each with that
-        directory.
+        """Returns the mounted paths to which a symbolic link leads out of a directory that the managers track like
+        a volume, each with that directory.
 
-        The directory's record contains only the link, and not the path's files.
+        A backup or a move of the directory contains only the link, and not the path's files.
         """
         linked_from = {}
         for mount in self._mounts:
@@ -128,7 +141,9 @@ class PathRecords:
         return linked_from
 
     def _is_covered(self, mount: HostPath) -> bool:
-        """Returns whether a record contains the mount's files after this ``up``."""
+        """Returns whether, after this ``up``, the mount's files lie in a path that the managers track like a
+        volume.
+        """
         if mount.path in self._linked_from:
             return False
         record = self.host.details(mount.path).record
@@ -138,7 +153,9 @@ class PathRecords:
         return any(is_within(mount.path, outer) for outer in self._recorded)
 
     def _is_private(self, mount: HostPath) -> bool:
-        """Returns whether no other service of the group sees any of the mount's files."""
+        """Returns whether none of the other services that share the host bind-mounts the mount's path, or a path
+        inside or above it. Only the services in ``self.group`` are compared.
+        """
         for other in self._mounts:
             overlaps = is_within(mount.path, other.path) or is_within(other.path, mount.path)
             if overlaps and other.service != mount.service:
@@ -147,7 +164,9 @@ class PathRecords:
 
 
 def _may_add_records(facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> bool:
-    """Returns whether this ``up`` may give the group's paths new records on the host."""
+    """Returns whether this ``up`` may have the managers begin to track the paths that the services in ``group``
+    mount on the host like volumes.
+    """
     if not host.can_record_paths:
         return False
     # A host that does not answer cannot take a record, so a group that is pinned to it keeps the pin.

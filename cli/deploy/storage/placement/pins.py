@@ -1,4 +1,5 @@
-"""Says which groups the managers can keep with their data, and which need a pin. Pure.
+"""Says which groups of services (those that share data, and so a host) the managers can keep with their data, and
+which need a pin. Pure.
 
 A pin is a placement constraint that ``up`` adds for a group's data. It is the last resort, because a pinned
 service can neither move nor fail over.
@@ -11,10 +12,10 @@ from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, Placement
 
 
 def needs_pin(facts: PlacementFacts, group: ServiceGroup) -> bool:
-    """Returns whether a group needs a constraint, as the managers could start one of its tasks away from data that
-    it writes.
+    """Returns whether a group of services that share data needs a placement constraint, as the managers could
+    start one of its tasks away from data that it writes.
 
-    All paths of ``group`` count as paths without a record.
+    All host paths in ``group`` count as paths that the managers do not track.
     """
     if written_paths(group):
         return True
@@ -24,12 +25,17 @@ def needs_pin(facts: PlacementFacts, group: ServiceGroup) -> bool:
 
 
 def needs_host(facts: PlacementFacts, group: ServiceGroup) -> bool:
-    """Returns whether the group cannot be deployed unless one host suits all of its services and data."""
+    """Returns whether the services in ``group`` cannot be deployed unless one host suits all of them and their
+    data: several tasks share data or a network namespace, the data needs a placement constraint, or a volume must
+    be filled from a directory of the client.
+    """
     return group.is_shared or needs_pin(facts, group) or bool(facts.directories_to_seed(group))
 
 
 def is_left_to_managers(facts: PlacementFacts, group: ServiceGroup) -> bool:
-    """Returns whether the managers choose the group's host, so that the client need not."""
+    """Returns whether the managers choose the host of a group of services that share data, so that the client need
+    not.
+    """
     if not facts.managers_keep_groups:
         return False
     if group.paths or needs_pin(facts, group) or facts.directories_to_seed(group):
@@ -48,8 +54,8 @@ def is_only_on_some_hosts(path: str, hosts: Sequence[PlacementHost]) -> bool:
 
 
 def _joins_volume_of_others(facts: PlacementFacts, group: ServiceGroup) -> bool:
-    """Returns whether the group mounts an existing volume that other services use, and is new to it or pinned
-    already.
+    """Returns whether the services in ``group`` mount an existing volume that other services use, and either do
+    not use it yet or already have a placement constraint for their data.
 
     Managers of release 0.3 do not place a new service's task on the host of such a volume.
     """
@@ -64,7 +70,9 @@ def _joins_volume_of_others(facts: PlacementFacts, group: ServiceGroup) -> bool:
 
 
 def _has_volume_that_stays_unrecorded(facts: PlacementFacts, group: ServiceGroup) -> bool:
-    """Returns whether the group has a volume that the managers do not know, and will not record by themselves."""
+    """Returns whether the services in ``group`` have an existing volume that the managers do not track, and will
+    not begin to track by themselves: several hosts have a volume of that name, or the release is too old.
+    """
     unrecorded = facts.unrecorded_volumes(group)
     # The releases that record paths also record a volume, if only one host has a volume of that name.
     if any(host.can_record_paths for host in facts.hosts):

@@ -1,4 +1,6 @@
-"""The steps that place a project's data: gather the facts, decide, and write the decision into the specs."""
+"""The steps that choose the hosts of a project's data: gather the facts, decide, and write the decision into the
+services' specs.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +21,11 @@ if TYPE_CHECKING:
 
 
 class Placed(NamedTuple):
-    """The result of placement: a stack whose specs have the constraints and labels that its data needs.
+    """The result of choosing the hosts of a project's data: a stack whose specs have the constraints and labels
+    that its data needs.
 
-    The caller must fill the ``seeds`` and send the ``recordings`` before it sends the services.
+    Before it sends the services, the caller must fill the volumes in ``seeds`` from the client's directories, and
+    send the ``recordings``, which have the managers track host paths like volumes.
     """
 
     stack: Stack
@@ -38,11 +42,13 @@ def place_data(
     skipped: Collection[str] = (),
     server_id: str = "",
 ) -> Placed:
-    """Returns where the stack's data and services belong, without changing the swarm.
+    """Chooses the hosts of the stack's data, without changing the swarm. Returns the stack with the constraints
+    and labels for that, the volumes to fill, and the host paths that the managers are to track.
 
     ``deployed`` are the stack's services in the swarm, by name. The ``skipped`` services will be neither created
-    nor updated. ``server_id`` is the node from which the project has moved in, if it has. Raises CliError if a
-    service would start without its data.
+    nor updated. ``server_id`` is the node on which Docker Compose ran the project before the swarm took it over,
+    or empty. Raises CliError if the data cannot be placed, for example because a service would start without its
+    data.
     """
     if storage.missing:
         raise storage.missing[0]

@@ -1,4 +1,5 @@
-"""Says on which node clients expect the ports of each service that has moved in from Docker Compose. Pure.
+"""Says on which node clients expect the ports of each service that the swarm has taken over from Docker Compose.
+Pure.
 
 A port on 127.0.0.1 or another single address, a port of mode ``host``, and ``network_mode: host`` answer only on
 the host of the task. A label names that node, the port host, and the managers keep the service there
@@ -9,9 +10,11 @@ from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts
 
 
 def port_hosts(facts: PlacementFacts) -> dict[str, str]:
-    """Returns the ID of the node on which each service must stay for its ports, by the service's name.
+    """Returns, by service name, the ID of the node on which a service must stay because clients expect its ports
+    there.
 
-    Most services have no such node, and are left out.
+    That concerns only the services of a project that was taken over from Docker Compose which have a single task,
+    and ports that answer only on that task's host. All others are left out.
     """
     project_node_id = _port_host_of_project(facts)
     node_ids = {}
@@ -29,8 +32,8 @@ def port_hosts(facts: PlacementFacts) -> dict[str, str]:
 
 
 def old_manager_notices(facts: PlacementFacts, node_ids: dict[str, str]) -> list[str]:
-    """Returns a notice for each service in ``node_ids``, if some manager is too old to keep services on their port
-    hosts.
+    """Returns a notice for each service in ``node_ids``, which maps it to the node on which it must stay for its
+    ports, if some manager's release is too old to keep it there.
     """
     old_managers = sorted(member.name for member in facts.members.values() if member.is_old_manager)
     if not old_managers:
@@ -46,8 +49,8 @@ def old_manager_notices(facts: PlacementFacts, node_ids: dict[str, str]) -> list
 
 
 def _port_host_of_project(facts: PlacementFacts) -> str:
-    """Returns the ID of the port host of a deployed service, or else of the server from which the project has
-    moved in.
+    """Returns the ID of the node on which a deployed service of the project stays for its ports, or else of the
+    node on which Docker Compose ran the project.
 
     Only nodes that are still in the swarm count. The result is empty if there is none.
     """

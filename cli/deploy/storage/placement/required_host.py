@@ -1,6 +1,8 @@
-"""Finds the host that a group must use, and refuses a group that would leave its data behind. Pure.
+"""Finds the host that a group of services with shared data must use, and refuses a group that would leave its data
+behind. Pure.
 
-A group must use the server from which its project is moving in, or else the host on which its paths are recorded.
+A group must use the host from which its project is being taken over from Docker Compose, or else the host on which
+the managers track its bind-mounted paths like volumes.
 """
 
 from collections.abc import Collection, Sequence
@@ -18,10 +20,12 @@ _START_WITHOUT_DATA = "run 'pyswarm compose down' first to start without that da
 def required_host(
     facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
 ) -> PlacementHost | None:
-    """Returns the server from which the group is moving in, or else the host of its recorded paths. None if it has
-    neither.
+    """Returns the host that a group of services with shared data must use: the host from which their project is
+    being taken over from Docker Compose, or else the host with the paths that the managers track for them. None if
+    there is neither.
 
-    ``candidates`` are the hosts on which the group may run. Raises CliError if its data is out of their reach.
+    ``candidates`` are the hosts on which the group may run. Raises CliError if its data is out of their reach, or
+    it is unclear which host has it.
     """
     _refuse_records_of_removed_hosts(facts, group)
     host = _server_of_move_in(facts, group, candidates) or _host_with_records(facts, group, candidates)
@@ -30,7 +34,9 @@ def required_host(
 
 
 def _refuse_records_of_removed_hosts(facts: PlacementFacts, group: ServiceGroup) -> None:
-    """Raises CliError if one of the group's paths is recorded on a node that was removed from the swarm."""
+    """Raises CliError if the managers track a path that the services in ``group`` mount as their data on a node
+    that was removed from the swarm.
+    """
     node_ids = {host.id for host in facts.hosts}
     names = set(facts.wanted_names(group))
     has_host = bool(facts.hosts_with_records(group) or facts.pin_of(group))
@@ -52,7 +58,12 @@ def _refuse_records_of_removed_hosts(facts: PlacementFacts, group: ServiceGroup)
 def _server_of_move_in(
     facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
 ) -> PlacementHost | None:
-    """Returns the server from which the project is moving in, if the group has data there. Raises CliError."""
+    """Returns the host from which the project is being taken over from Docker Compose, if the services in
+    ``group`` have volumes or bind mounts and may run there; otherwise None.
+
+    Raises CliError if they have data there but may not run there, or if the swarm keeps one of their paths on
+    another host.
+    """
     server = next((host for host in facts.hosts if host.id == facts.storage.home), None)
     has_volumes = bool(facts.existing_volumes(group))
     if server is None or not (group.paths or has_volumes):
@@ -88,10 +99,11 @@ def _other_hosts_with_record(
 def _host_with_records(
     facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
 ) -> PlacementHost | None:
-    """Returns the host on which the group's paths are recorded, or None if they have no records.
+    """Returns the host on which the managers track the paths that the services in ``group`` mount. If constraints
+    rule that host out, returns the one of the ``candidates`` to which the user has copied the data.
 
-    If constraints rule that host out, the result is the host to which the user has copied the data. Raises
-    CliError.
+    Returns None if no path is tracked, or if there are no candidates. Raises CliError if the paths are on
+    different hosts, or if a copy is needed and no single candidate has one.
     """
     hosts_by_path = facts.hosts_with_records(group)
     if not hosts_by_path:
@@ -120,10 +132,11 @@ def _host_with_users_copy(
     recorded_on: PlacementHost,
     candidates: Sequence[PlacementHost],
 ) -> PlacementHost:
-    """Returns the candidate to which the user has copied the recorded paths.
+    """Returns the candidate host to which the user has copied, by hand, the ``paths`` that the managers track on
+    the host ``recorded_on``.
 
-    Raises CliError if no candidate has such a copy, if several have one, or if this ``up`` does not update all the
-    group's services.
+    Raises CliError if no candidate has such a copy, if several have one, or if this ``up`` does not update all
+    active services in ``group``.
     """
     copied_to = []
     # The records follow the copy, so all services that use them must be updated in this ``up``.
@@ -144,10 +157,12 @@ def _host_with_users_copy(
 
 
 def _has_users_copy(host: PlacementHost, recorded_on: PlacementHost, paths: Collection[str]) -> bool:
-    """Returns whether the host seems to have a copy of the paths that the user has made by hand.
+    """Returns whether the host seems to have a copy of the paths that the user has made by hand from the host
+    ``recorded_on``.
 
-    The host must be able to record paths, and have neither a record nor an outdated copy of any of them. It must
-    have data at each path, except where ``recorded_on`` has an empty directory.
+    The host's release must support tracking paths like volumes, and the host must have neither a tracked copy of
+    any of them, nor one that a move or a failover has left behind. It must have data at each path, except where
+    ``recorded_on`` has an empty directory.
     """
     if not host.can_record_paths:
         return False
@@ -162,7 +177,9 @@ def _has_users_copy(host: PlacementHost, recorded_on: PlacementHost, paths: Coll
 def _refuse_leaving_pinned_host(
     facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
 ) -> None:
-    """Raises CliError if a pinned group would start on another host, without what it has written to its paths."""
+    """Raises CliError if services that an earlier ``up`` has constrained to the host of their data would start on
+    another host, without what they have written to their bind-mounted paths.
+    """
     pin = facts.pin_of(group)
     if not pin or not written_paths(group):
         return

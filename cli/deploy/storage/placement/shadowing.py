@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 
 def require_sent_files(stack: Stack, storage: ProjectStorage, deployed: Mapping[str, Service]) -> None:
-    """Raises CliError if a path is missing on this machine, and an empty directory would replace what an earlier
-    ``up`` sent.
+    """Raises CliError if the source of a bind mount is missing on this machine, and an empty directory would
+    replace the files that an earlier ``up`` has sent from there.
 
     A clone of the project may lack files that another clone has sent, such as keys.
     """
@@ -100,8 +100,9 @@ def require_unmounted(seeds: list[Directory], deployed: Mapping[str, Service]) -
 def check_earlier(
     project: str, storage: ProjectStorage, volumes: list[Volume], seeds: list[Directory]
 ) -> Iterator[str]:
-    """Compares the project's directories with the volumes that earlier versions of the Compose file have made for
-    directories.
+    """Compares the project's mounted directories, such as ``./data``, with the volumes that were made for
+    directories under earlier versions of the Compose file. ``seeds`` are the directories that would get a new
+    volume.
 
     Raises CliError if a directory would hide the data in such a volume. Yields a notice for each volume that is
     now unused, because its directory is read-only and is sent from this machine.
