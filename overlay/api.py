@@ -91,25 +91,28 @@ __all__ = [
 class Overlay:
     """The data plane of this host: its cluster networks, service discovery, virtual IPs and published ports.
 
-    Each method passes the call on to the parts that it concerns. A "client" is a container of this host.
+    Each method passes the call on to the components that it concerns, such as DNS or the HTTPS proxy. A "client"
+    is a container of this host.
     """
 
     def __init__(self, parts: OverlayParts) -> None:
         self._parts = parts
 
     async def start(self) -> None:
-        """Starts all parts of the overlay. A network is touched only once it is attached."""
+        """Starts all components of this host's overlay networking, such as forwarding and DNS. A network's devices
+        are changed only once `attach` was called for it.
+        """
         await self._parts.start()
 
     async def stop(self) -> None:
-        """Stops all parts of the overlay. Devices and rules stay in the kernel, so containers keep their
-        connections.
+        """Stops all components of this host's overlay networking, such as forwarding and DNS. Devices and rules
+        stay in the kernel, so containers keep their connections.
         """
         await self._parts.stop()
 
     def update(self, state: OverlayState) -> None:
-        """Passes the newest desired state to the parts, and returns at once. They apply it to the kernel soon
-        after, and then to the answers of DNS.
+        """Passes the newest desired state from etcd to the overlay's components, and returns at once. They apply
+        it to the kernel soon after, and then to the answers of DNS.
         """
         self._parts.desired.take(state)
         if self._parts.wireguard is not None:
@@ -124,8 +127,8 @@ class Overlay:
         self._parts.forwarding.follow(at_once=asked)
 
     async def move(self, underlay_addr: str) -> None:
-        """Switches all parts to this host's new data-path address. From now on, frames between hosts are sent from
-        that address and accepted at it.
+        """Switches the overlay to this host's new data-path address, at which it exchanges containers' traffic
+        with other hosts. The devices in the kernel are changed soon after this returns.
         """
         self._parts.hosts.move(underlay_addr)
         self._parts.paths.move(underlay_addr)
@@ -142,11 +145,12 @@ class Overlay:
             self._parts.wireguard.rotate()
 
     async def attach(self, network: LocalNetwork) -> None:
-        """Connects a network, whose bridge the engine has made, to the other hosts. Returns once it is set up in
-        the kernel.
+        """Connects a network, whose bridge the Docker Engine has made, to the other hosts. Returns once it is set
+        up in the kernel.
 
-        Raises OverlayError if that fails, if the network is encrypted and this host cannot run WireGuard, or if it
-        is routed and its MTU does not fit the path to another host.
+        Raises OverlayError if that fails, or if the network is encrypted and this host cannot run WireGuard. A
+        newly attached routed network (one whose packets travel unencapsulated) is also refused if some of its
+        packets would need VXLAN and its MTU is too large for that.
         """
         if network.transport is NetworkTransport.ENCRYPTED:
             if self._parts.wireguard is None:
@@ -166,8 +170,8 @@ class Overlay:
             raise
 
     async def detach(self, network_id: str) -> None:
-        """Removes this host's devices and entries for a network. The engine removes the bridge, before or after
-        this.
+        """Removes this host's VXLAN device and its FDB and neighbour entries for a network. The Docker Engine
+        removes the bridge, before or after this.
         """
         await self._parts.forwarding.detach(network_id)
         if self._parts.wireguard is not None:
@@ -180,8 +184,9 @@ class Overlay:
         await self._parts.forwarding.prune(keep_network_ids)
 
     async def leave_mesh(self) -> None:
-        """Removes the published ports, the proxy, the IPv6 relays, anti-spoofing, the path for replication, the
-        resolver and the WireGuard tunnel. Call it when this host leaves the swarm.
+        """Removes the published ports, the HTTPS proxy, the relays that serve published ports over IPv6, the
+        anti-spoofing rules, the network device for DRBD replication, the DNS resolver and the WireGuard tunnel.
+        Call it when this host leaves the swarm.
         """
         if self._parts.proxy is not None:
             await self._parts.proxy.leave()
@@ -232,11 +237,11 @@ class Overlay:
     ) -> None:
         """Registers a container of this host for DNS, virtual IPs and published ports.
 
-        The container may send DNS queries from any of ``addrs``, and can resolve the names on ``network_ids``. A
-        container that can leave the host sends its queries from its address on the egress bridge
-        (``egress_addr``), where its published ports are reached too. ``pid`` is one of the container's processes
-        once it runs; virtual IPs work from then on. ``upstreams`` are the name servers to ask for names outside
-        the cluster; if it is empty, the host's are asked.
+        The container may send DNS queries from any of ``addrs``, and can resolve the names on ``network_ids``.
+        ``egress_addr`` is its address on the egress bridge, the local bridge that connects containers to the
+        outside, if it has one. It sends its queries from that address, and its published ports are reached there.
+        ``pid`` is one of the container's processes once it runs; virtual IPs work from then on. ``upstreams`` are
+        the name servers to ask for names outside the cluster; if it is empty, the host's are asked.
         """
         addrs, network_ids = tuple(addrs), tuple(network_ids)
         self._parts.name_service.set_client(
@@ -247,26 +252,28 @@ class Overlay:
             self._parts.forwarding.set_egress_addr(client_id, egress_addr)
 
     def set_sender(self, client_id: str, sender: Sender) -> None:
-        """Gives anti-spoofing the facts that decide which source addresses a container may use. They apply until
-        `forget_client`.
+        """Tells the filter against forged source addresses what is known of the container ``client_id``, such as
+        its addresses and whether it has NET_ADMIN. That applies until `forget_client`.
         """
         self._parts.antispoof.set_sender(client_id, sender)
 
     async def let_in(self, client_id: str, egress_addr: str) -> None:
-        """Routes published ports to a container at its address on the egress bridge. Returns once that is
-        applied.
+        """Routes published ports to a container at ``egress_addr``, its address on the local bridge that connects
+        containers to the outside. Returns after the attempt to apply that in the kernel; a failure is only logged.
         """
         await self._parts.forwarding.let_in(client_id, egress_addr)
 
     async def restrict_ports(self, task_id: str) -> None:
-        """Waits until only the allowed clients can reach the ports that a task publishes in mode ``host``. Raises
-        OverlayError if the restriction cannot be applied.
+        """Waits until the ports that a task publishes in mode ``host`` can be reached only from the client subnets
+        that its service allows. Raises OverlayError if the restriction cannot be applied.
         """
         await self._parts.forwarding.restrict_ports(task_id)
 
     async def forget_ended(self, addrs: Iterable[str]) -> None:
-        """Deletes the conntrack entries of closed TCP connections to a container's addresses. Call it before the
-        container is stopped; `Forwarding.forget_ended` says why.
+        """Deletes the conntrack entries of closed TCP connections to a container's addresses.
+
+        Call it before the container is stopped. Otherwise the Docker Engine deletes them, and may break a new
+        connection from the same client port to another task.
         """
         await self._parts.forwarding.forget_ended(addrs)
 
@@ -293,8 +300,8 @@ class Overlay:
         return await self._parts.selfcheck.check(network_ids)
 
     def last_paths(self) -> ProbedPaths:
-        """Returns the results of the last regular probes of other hosts, with the current faults of this host's
-        firewall and IPv6 relays. It sends no probe.
+        """Returns how each other host answered this host's last pings, with this host's own network faults, such
+        as a firewall that drops containers' traffic or published ports that fail over IPv6. It sends no ping.
         """
         paths = self._parts.selfcheck.last_paths()
         relays = self._parts.ipv6_relays
@@ -303,7 +310,10 @@ class Overlay:
 
     async def network_map(self, ref: str) -> NetworkMap:
         """Returns which container or service has which address on a network. ``ref`` is the network's ID, its name
-        or a prefix of its ID. Raises NotFound.
+        or a prefix of its ID.
+
+        Raises NotFound for an unknown network, InvalidArgument for an ambiguous ``ref``, and OverlayError if the
+        host's data-path interface cannot be read.
         """
         device = await self._parts.forwarding.underlay_device()
         here = {network.network_id for network in self._parts.forwarding.attached}

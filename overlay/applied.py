@@ -27,29 +27,30 @@ class AppliedState:
         self._received = self._names = self._ports = self._reported = _NOTHING
 
     def received(self, synced: Synced | None) -> bool:
-        """Records a write of the leader that was received and is not applied yet. Returns whether the leader has
-        made a new request that hosts confirm a write.
+        """Records that this host has received the leader's write to etcd ``synced``, and has not applied it yet.
+        Returns whether, since the write received before, the leader has asked hosts to confirm when they have
+        applied a write.
         """
         before, self._received = self._received, synced or _NOTHING
         return self._received.asked > before.asked
 
     def names_applied(self, synced: Synced | None) -> None:
-        """Records that DNS names and virtual IPs have applied the leader's write ``synced``, and reports the
-        newest write that published ports have applied too.
+        """Records that this host's DNS names and virtual IPs reflect the leader's write to etcd ``synced``. Then
+        calls ``on_applied`` with the newest write that the published ports reflect too, if there is one.
         """
         self._names = synced or _NOTHING
         self._report()
 
     def ports_applied(self, synced: Synced | None) -> None:
-        """Records that published ports and the proxy have applied the leader's write ``synced``, and reports the
-        newest write that DNS names have applied too.
+        """Records that this host's published ports and HTTPS proxy reflect the leader's write to etcd ``synced``.
+        Then calls ``on_applied`` with the newest write that the DNS names reflect too, if there is one.
         """
         self._ports = synced or _NOTHING
         self._report()
 
     def _report(self) -> None:
-        """Calls ``on_applied`` with the newest write that both names and ports have applied, if there is such a
-        write.
+        """Calls ``on_applied`` with the newest of the leader's writes to etcd that both the DNS names and the
+        published ports of this host reflect, if there is such a write.
         """
         slower = min(self._names, self._ports, key=lambda synced: synced.fence)
         if slower is not _NOTHING:

@@ -1,4 +1,6 @@
-"""Describes this host's data path to callers that run no overlay, such as ``swarm init`` and ``doctor``."""
+"""Tells callers that run no overlay, such as ``swarm init`` and ``doctor``, how this host carries containers'
+traffic to other hosts: kernel or userspace VXLAN, the MTU, and the other hosts' addresses.
+"""
 
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Kernel

@@ -11,7 +11,7 @@ class DesiredState:
     """Holds the newest desired state from etcd, and lets callers wait for a change.
 
     ``state`` is None until etcd has delivered a state. The tasks of hosts that have stopped reporting to the
-    leader are not in ``state`` but in ``away``, as they only get forwarding entries.
+    leader are not in ``state`` but in ``away``, as they only get FDB and neighbour entries, and no new clients.
     """
 
     def __init__(self) -> None:

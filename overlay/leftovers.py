@@ -28,15 +28,15 @@ from pyswarm.overlay.wireguard.device import Device
 
 
 def _any_transports() -> Transports:
-    """Returns default transports, for a reconciler that only removes devices. Any transport will do, as devices
-    are removed by their names and aliases.
+    """Returns plain VXLAN as the only way to carry packets between hosts, for a reconciler that only removes
+    devices. Any way will do, as devices are removed by their names and interface aliases.
     """
     return Transports(Vxlan())
 
 
 async def remove_leftover_devices() -> list[str]:
-    """Removes all of pyswarm's VXLAN devices and rules, and the resolver's address, from a host that is in no
-    swarm. Returns the names of the removed devices of networks.
+    """Removes pyswarm's VXLAN devices, routing rules and nftables tables, and the address of its DNS resolver,
+    from a host that is in no swarm. Returns the names of the removed devices of networks.
 
     A device that stayed would hold the UDP port that a new overlay needs.
     """
@@ -51,19 +51,19 @@ async def remove_leftover_devices() -> list[str]:
 async def remove_saved_rules() -> None:
     """Cleans up after a saved nftables ruleset was loaded, as at boot.
 
-    Removes the stale copies of pyswarm's and the engine's rules, and moves the admin's rules that iptables cannot
-    read to a table of their own. Raises OverlayError.
+    Removes pyswarm's nftables tables, unless the host has one of pyswarm's tunnel devices, and the stale copies of
+    Docker's rules. Moves the admin's rules that iptables cannot read to a table of their own. Raises OverlayError.
     """
     await asyncio.to_thread(remove_leftover_tables)
     await asyncio.to_thread(make_readable)
 
 
 def remove_devices_of_other_transport(*, userspace: bool) -> None:
-    """Removes pyswarm's kernel VXLAN devices if this host uses the UDP forwarder (``userspace``), and otherwise
-    the forwarder's TAP devices.
+    """Removes pyswarm's kernel VXLAN devices if this host does VXLAN in a userspace forwarder (``userspace``), and
+    otherwise that forwarder's TAP devices. Errors are ignored. Blocking.
 
-    Both kinds need the same UDP port, so a pass that replaces them one by one would fail until the last is gone.
-    Blocking.
+    Both kinds need the same UDP port, so a reconciliation that replaces them one by one would fail until the last
+    is gone.
     """
     # After an error, the passes report its cause and replace the devices on retries.
     with contextlib.suppress(OverlayError), netlink(Kernel) as kernel:
@@ -85,13 +85,15 @@ async def remove_leftover_proxy(run_dir: Path) -> None:
 
 
 async def remove_leftover_relays(run_dir: Path) -> None:
-    """Ends the IPv6 relays of the daemon with this run directory."""
+    """Ends the relay processes, which serve published ports to IPv6 clients, of the daemon with this run
+    directory.
+    """
     await RelayProcesses(run_dir).remove_all()
 
 
 async def remove_leftover_bridges() -> None:
-    """Removes the bridges of cluster networks and the egress bridge. Call it after the engine that made them was
-    uninstalled. Raises OverlayError.
+    """Removes the bridges of cluster networks and the egress bridge, which connects containers to the outside.
+    Call it after the Docker Engine that made them was uninstalled. Raises OverlayError.
     """
     await asyncio.to_thread(_remove_bridges)
 
@@ -105,10 +107,11 @@ def _remove_bridges() -> None:
 async def give_back_host() -> None:
     """Undoes pyswarm's changes to the network settings of a host that leaves the swarm.
 
-    It removes the devices that limited the bandwidth of tasks, and pyswarm's rules in the host's firewall. It
-    leaves one jump to the chain DOCKER-USER, and lets bridged frames pass iptables again if they did so before.
-    Call it after the host's containers and networks are gone, as the engine and the overlay change the last two
-    with each network. Raises OverlayError.
+    It removes the devices that limited the bandwidth of tasks, pyswarm's rules in the host's firewall, and
+    repeated jumps to the chain DOCKER-USER. It lets bridged frames pass iptables again if they did so before.
+
+    Call it after the host's containers and networks are gone, as Docker and the overlay change those jumps and the
+    bridges' settings with each network. Raises OverlayError.
     """
     await asyncio.to_thread(_give_back_host)
 

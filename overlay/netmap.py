@@ -15,8 +15,9 @@ _MIN_PREFIX = 3
 
 
 def find_network(state: OverlayState, ref: str) -> NetworkEntry:
-    """Finds a network by id, name or unique prefix of an id, in that order. Raises NotFound and
-    InvalidArgument."""
+    """Finds a network by ID, name or unique prefix of an ID (at least three characters), in that order. Raises
+    NotFound if none matches, and InvalidArgument if several do.
+    """
     if (network := state.networks.get(ref)) is not None:
         return network
     found = [network for network in state.networks.values() if network.name == ref]

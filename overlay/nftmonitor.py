@@ -105,9 +105,9 @@ class NftMonitor(KernelNotifications):
                 call()
 
     def _changes_in(self, data: bytes, where: int) -> _Changes:
-        """Parses a datagram of nftables notifications, and returns what the transactions that end in it have
-        changed. Transactions of this process are ignored. ``where`` is the ID of the network namespace that the
-        datagram is from.
+        """Parses a datagram of nftables notifications, and returns flags for whose rules (such as pyswarm's,
+        Docker's or the admin's) were changed by the transactions that end in it. Transactions of this process are
+        ignored. ``where`` is the ID of the network namespace that the datagram is from.
         """
         if where != nsid.HERE:
             return self._changes_in_container(data, where)
@@ -127,8 +127,9 @@ class NftMonitor(KernelNotifications):
         return changed
 
     def _changes_in_container(self, data: bytes, where: int) -> _Changes:
-        """Parses a datagram from a container's namespace. Returns TABLE if it ends a transaction in which another
-        process changed the table of virtual IPs, and otherwise NOTHING.
+        """Parses a datagram of nftables notifications from a container's namespace. Returns the flag TABLE if it
+        ends a transaction in which another process changed the container's table of virtual IPs, and otherwise the
+        empty flag NOTHING.
 
         For each new task, this process changes a table in each container, and the kernel reports every part of
         that. So the messages before the end of a transaction are not parsed, but only searched for the table's
@@ -152,7 +153,9 @@ def _is_own(end: rtnetlink.Attrs) -> bool:
 
 
 def _touches(kind: int, attrs: rtnetlink.Attrs) -> _Changes:
-    """Returns which kinds of the host's rules one nftables message changes."""
+    """Returns flags for whose rules on the host one nftables message changes: pyswarm's (MESH), the admin's
+    (FIREWALL) or Docker's (ENGINE).
+    """
     found = _Changes.NOTHING
     if _touches_mesh(kind, attrs):
         found |= _Changes.MESH
@@ -164,8 +167,8 @@ def _touches(kind: int, attrs: rtnetlink.Attrs) -> _Changes:
 
 
 def _touches_firewall(kind: int, attrs: rtnetlink.Attrs) -> bool:
-    """Returns whether an nftables message changes a table, chain or rule of the admin's firewall. Changes of sets
-    do not count, as a blocklist may add elements all the time.
+    """Returns whether an nftables message changes a table, chain or rule of the admin's firewall. The tables nat
+    and raw and Docker's chains do not count. Nor do changes of sets, as a blocklist may add elements all the time.
     """
     if kind not in (_NEWTABLE, _DELTABLE, _NEWCHAIN, _DELCHAIN, _NEWRULE, _DELRULE):
         return False
@@ -183,8 +186,8 @@ def _touches_engine(kind: int, attrs: rtnetlink.Attrs) -> bool:
 
 
 def _touches_mesh(kind: int, attrs: rtnetlink.Attrs) -> bool:
-    """Returns whether an nftables message is about one of pyswarm's tables, or about a chain of others on which
-    the routing mesh depends.
+    """Returns whether an nftables message is about one of pyswarm's tables, or makes a change elsewhere that may
+    break the routing mesh, such as adding or deleting a rule in FORWARD or DOCKER-USER.
     """
     table = rtnetlink.text(attrs.get(_TABLE, b""))
     if table in _OUR_TABLES or table.startswith(TABLE_PREFIX):

@@ -18,8 +18,8 @@ Endpoints = dict[tuple[str, str], EndpointEntry]
 
 
 def lacks_entries(state: OverlayState, entries_made: OverlayState | None, network_ids: Collection[str]) -> bool:
-    """Returns whether ``state`` has a ready task on one of these networks whose forwarding entries are missing or
-    outdated. ``entries_made`` is the state from which the present entries were made.
+    """Returns whether ``state`` has a ready task on one of these networks whose FDB and neighbour entries on this
+    host are missing or outdated. ``entries_made`` is the state from which the present entries were made.
     """
     have = {} if entries_made is None else entries_made.endpoints
     for key, endpoint in state.endpoints.items():
@@ -34,10 +34,10 @@ def lacks_entries(state: OverlayState, entries_made: OverlayState | None, networ
 
 def with_still_named(state: OverlayState, named: OverlayState | None) -> OverlayState:
     """Returns ``state`` plus the ended tasks to which DNS names and virtual IPs still lead, so that these tasks
-    keep their forwarding entries.
+    keep their FDB and neighbour entries.
 
     ``named`` is the state from which the names were made. The tasks are added as not ready, and not at all if
-    another task has their address by now. Returns the same object if nothing is added.
+    another task has their address by now or their network is gone. Returns the same object if nothing is added.
     """
     if named is None or named.endpoints is state.endpoints:
         return state
@@ -58,8 +58,8 @@ def with_still_named(state: OverlayState, named: OverlayState | None) -> Overlay
 
 
 def split_away(state: OverlayState) -> tuple[OverlayState, Endpoints]:
-    """Returns the state without the endpoints of hosts that have stopped reporting to the leader, and those
-    endpoints. Such endpoints only get forwarding entries.
+    """Returns the state without the endpoints (containers on a network) of hosts that have stopped reporting to
+    the leader, and those endpoints. Such endpoints only get FDB and neighbour entries, and no new clients.
     """
     away = {key: endpoint for key, endpoint in state.endpoints.items() if endpoint.away is True}
     if not away:
@@ -69,15 +69,17 @@ def split_away(state: OverlayState) -> tuple[OverlayState, Endpoints]:
 
 
 def with_away(state: OverlayState | None, away: Endpoints) -> OverlayState | None:
-    """Returns the state with the endpoints in ``away`` added again, which `split_away` had taken out."""
+    """Returns the state with the endpoints in ``away`` added again. These are the containers of hosts that have
+    stopped reporting to the leader, which `split_away` had taken out.
+    """
     if state is None or not away:
         return state
     return msgspec.structs.replace(state, endpoints=away | state.endpoints)
 
 
 class UpdateOrder:
-    """Remembers from which desired states this host's forwarding entries and its DNS names were last made. That
-    tells whether a task's entries have to be made before its names, or kept until its names are gone.
+    """Remembers from which desired states this host's FDB and neighbour entries and its DNS names were last made.
+    That tells whether a task's entries have to be made before its names, or kept until its names are gone.
     """
 
     def __init__(self) -> None:
@@ -86,26 +88,26 @@ class UpdateOrder:
         self._kept = False  # there are entries for ended tasks that names may still lead to
 
     def lacks_entries(self, state: OverlayState, network_ids: Collection[str]) -> bool:
-        """Returns whether ``state`` has a ready task on one of these networks whose forwarding entries are not
-        made yet.
+        """Returns whether ``state`` has a ready task on one of these networks whose FDB and neighbour entries on
+        this host are missing or outdated.
         """
         return lacks_entries(state, self._entries_state, network_ids)
 
     def state_for_entries(self, state: OverlayState | None) -> OverlayState | None:
-        """Returns the state from which forwarding entries are to be made: the newest ``state``, plus the ended
-        tasks to which names still lead.
+        """Returns the state from which FDB and neighbour entries are to be made: the newest ``state``, plus the
+        ended tasks to which DNS names and virtual IPs still lead.
         """
         want = None if state is None else with_still_named(state, self._named_state)
         self._kept = want is not state
         return want
 
     def entries_made(self, state: OverlayState | None) -> None:
-        """Notes that forwarding entries were made from ``state`` on all networks."""
+        """Records that the FDB and neighbour entries of all networks on this host were made from ``state``."""
         self._entries_state = state
 
     def named(self, state: OverlayState) -> bool:
-        """Records that DNS names and virtual IPs now reflect ``state``. Returns whether forwarding entries of
-        ended tasks were kept for the old names, and so can be removed now.
+        """Records that DNS names and virtual IPs now reflect ``state``. Returns whether FDB and neighbour entries
+        of ended tasks were kept for the old names, and so can be removed now.
         """
         self._named_state = state
         return self._kept

@@ -249,8 +249,8 @@ class OverlayParts:
         )
 
     async def start(self) -> None:
-        """Removes stale tables and devices, and starts all parts in order. A network is touched only once it is
-        attached.
+        """Removes stale nftables tables and tunnel devices, and starts all components of this host's overlay
+        networking in order. A network's devices are changed only once the host is attached to it.
         """
         with suppress(OverlayError):  # the passes report what is wrong with nftables
             await asyncio.to_thread(remove_leftover_tables)
@@ -283,7 +283,9 @@ class OverlayParts:
         self._tasks.spawn(self.selfcheck.run(), "probe")
 
     async def stop(self) -> None:
-        """Stops all parts in order. Devices and rules stay in the kernel, so containers keep their connections."""
+        """Stops all components of this host's overlay networking, such as forwarding and DNS, in order. Devices
+        and rules stay in the kernel, so containers keep their connections.
+        """
         await self.name_service.stop()
         self._nft_monitor.stop()
         await self._tasks.stop()
@@ -303,11 +305,12 @@ class OverlayParts:
             await self.wireguard.stop()
 
     def _routes_applied(self, routes: tuple[ProxyRoute, ...], synced: Synced | None) -> None:
-        """Passes the routes that the routing mesh has just applied on to the request metrics, the IPv6 relays and
-        the proxy.
+        """Updates what depends on the routing mesh after it was reconciled. The HTTPS proxy gets its ``routes``
+        (domains and the tasks behind them), the request metrics drop services without a route, and the relays for
+        IPv6 clients get the published ports.
 
-        The leader's write ``synced`` counts as applied once the proxy has followed too, or at once on a host
-        without a proxy.
+        The leader's write to etcd ``synced`` counts as applied once the proxy has applied it too, or at once on a
+        host without a proxy.
         """
         self.requests.retain({route.service_name for route in routes})
         if self.ipv6_relays is not None:
@@ -318,13 +321,16 @@ class OverlayParts:
             self.applied_state.ports_applied(synced)
 
     def _route_to(self, node_ids: frozenset[str]) -> None:
-        """Sets the nodes that routed networks reach without VXLAN, and schedules a reconciliation."""
+        """Sets the nodes to which networks with the transport ``routed`` send their packets directly, without
+        VXLAN, and schedules a reconciliation.
+        """
         self.transports = msgspec.structs.replace(self.transports, direct=node_ids)
         self.forwarding.resync()
 
     def _relay(self, relayed: Mapping[str, int]) -> None:
-        """Gives the encrypted transport the relay of each host that is not reached directly, and schedules a
-        reconciliation.
+        """Sets the managers through which WireGuard traffic is relayed to hosts that do not answer directly, and
+        schedules a reconciliation. ``relayed`` maps such a host's node ID to its relay's number in the routing
+        mesh.
         """
         if isinstance(encrypted := self.transports.encrypted, Encrypted):
             encrypted = msgspec.structs.replace(encrypted, relayed=relayed)
@@ -339,8 +345,8 @@ class OverlayParts:
         return self.transports
 
     async def _resync(self) -> None:
-        """Makes the parts compare the kernel with the desired state at regular intervals, as a kernel notification
-        can be lost. Runs until it is cancelled.
+        """Makes the overlay's components, such as forwarding and virtual IPs, compare the kernel with the desired
+        state at regular intervals, as a kernel notification can be lost. Runs until it is cancelled.
         """
         while True:
             await self._clock.sleep(self._resync_s)
@@ -356,8 +362,8 @@ class OverlayParts:
         self.replication.resync()
 
     def _engine_repaired(self, found: list[Finding]) -> None:
-        """Records that some of the engine's iptables rules were restored, and schedules a reconciliation of
-        forwarding. The routing mesh may have added substitutes for these rules, which have to go.
+        """Records that some of Docker's iptables rules were restored, and schedules a reconciliation of networks
+        and published ports. The routing mesh may have added substitutes for these rules, which have to go.
         """
         self._metrics.repairs.inc(len(found))
         self._repairs.add(found)

@@ -9,15 +9,17 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 
 
 async def _at_once() -> None:
-    """Does nothing. As the default for ``collect``, it lets a pass begin without delay."""
+    """Does nothing. It is the default for the delay (``collect``) that `PassLoop` awaits before each run of its
+    function.
+    """
 
 
 class PassLoop:
-    """A background loop that runs ``one_pass`` after each call of `wake`. Several calls before a pass begins cause
-    only one pass.
+    """A background loop that runs the function ``one_pass``, usually a reconciliation, after each call of `wake`.
+    Several calls before a run begins cause only one run.
 
-    Code outside the loop may run a pass too, so whatever must not run beside another pass holds the lock ``turn``.
-    ``collect`` is awaited before each pass, so that more changes can accumulate.
+    Code outside the loop may reconcile too, so whatever must not overlap with a run holds the lock ``turn``; the
+    loop itself does not take it. ``collect`` is awaited before each run, so that more changes can accumulate.
     """
 
     def __init__(
@@ -35,17 +37,19 @@ class PassLoop:
         self._tasks = TaskGroupOwner(name, on_failure)
 
     def start(self) -> None:
-        """Starts the loop."""
+        """Starts the background task that runs ``one_pass`` after each call of `wake`."""
         self._tasks.spawn(self._run(), "passes")
 
     async def stop(self) -> None:
-        """Ends the loop, and waits until no other caller holds the lock ``turn``."""
+        """Ends the background loop, and waits until any reconciliation outside the loop has released the lock
+        ``turn``.
+        """
         await self._tasks.stop()
         async with self.turn:
             pass
 
     def wake(self) -> None:
-        """Schedules a pass, and returns at once."""
+        """Schedules a run of the loop's function ``one_pass``, and returns at once."""
         self._reason.set()
 
     async def _run(self) -> None:

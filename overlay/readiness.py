@@ -1,4 +1,5 @@
-"""Predicates on the desired state that tell the forwarding loop what to wait for and what it can skip. Pure.
+"""Predicates on the desired state that tell the loop which reconciles networks and published ports what to wait
+for and what it can skip. Pure.
 
 While tasks start, most new states differ only in which tasks are ready, and need no change in the kernel.
 """
@@ -9,10 +10,11 @@ from pyswarm.overlay.etcd.model import OverlayState
 
 
 def same_paths(state: OverlayState, before: OverlayState) -> bool:
-    """Returns whether two states need the same forwarding entries and published ports. That is so if they differ
-    at most in the readiness of tasks whose services have neither published ports nor domains.
+    """Returns whether two desired states are known to need the same FDB and neighbour entries and published ports.
+    That is so if their nodes, networks, services and tasks differ at most in the readiness of tasks whose services
+    have neither ingress ports nor domains.
 
-    A task has its entries before it is ready, but published ports and the proxy lead to ready tasks only.
+    A task has its entries before it is ready, but published ports and the HTTPS proxy lead to ready tasks only.
     """
     if (state.nodes, state.networks, state.services) != (before.nodes, before.networks, before.services):
         return False
@@ -30,8 +32,8 @@ def same_paths(state: OverlayState, before: OverlayState) -> bool:
 
 
 def lists_task(state: OverlayState | None, task_id: str) -> bool:
-    """Returns whether the state has an endpoint of the task. If the task's service has domains, the endpoint must
-    have its HTTP port too.
+    """Returns whether the desired state from etcd lists the task on some network. If the task's service has
+    domains, that entry must have the task's HTTP port too.
     """
     if state is None:
         return False
@@ -52,5 +54,7 @@ def lists_restricted_ports(state: OverlayState | None, task_id: str) -> bool:
 
 
 def publishes(state: OverlayState | None) -> bool:
-    """Returns whether any service publishes a port or has a domain."""
+    """Returns whether any service publishes a port in mode ``ingress``, or has a domain that the HTTPS proxy
+    serves.
+    """
     return state is not None and any(service.uses_mesh for service in state.services.values())

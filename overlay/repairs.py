@@ -29,15 +29,17 @@ class Repairs:
         metrics.check_age.set_function(lambda: clock.monotonic() - self._in_order_at_s)
 
     def add(self, found: Iterable[Finding]) -> None:
-        """Remembers these findings as repaired just now, and counts them in the metrics."""
+        """Remembers that the faults ``found`` in the data plane were repaired just now, and counts them in the
+        metrics.
+        """
         now_s = self._clock.monotonic()
         for finding in found:
             self._metrics.repaired.labels(finding.kind).inc()
             self._remembered.append((now_s, finding))
 
     def all_in_order(self) -> None:
-        """Records that a full comparison has just ended with everything in its desired state. This resets the
-        metric of the last check's age.
+        """Records that a full comparison of the kernel with the desired state has just ended without a failure.
+        This resets the metric of the last check's age.
         """
         self._in_order_at_s = self._clock.monotonic()
 

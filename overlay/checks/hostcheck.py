@@ -1,4 +1,6 @@
-"""Probes the other hosts on each transport, with ICMP echoes that their kernels answer."""
+"""Pings the other hosts over each transport (way of carrying containers' packets, such as VXLAN or WireGuard), and
+measures the MTU of those paths.
+"""
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -30,8 +32,8 @@ TIMEOUT_S = 1.5
 
 
 class HostCheck:
-    """Pings the other hosts on each transport, measures the MTU of the paths, and looks for the reason why a host
-    does not answer.
+    """Pings the other hosts over each tunnel that carries containers' packets (VXLAN, WireGuard), measures the MTU
+    of the paths, and looks for the reason why a host does not answer.
 
     ``attached`` returns the networks that this host is attached to.
     """
@@ -86,8 +88,9 @@ class HostCheck:
     async def measure(
         self, state: OverlayState, reached: Sequence[ProbeResult]
     ) -> tuple[tuple[ProbeResult, ...], list[Finding]]:
-        """Measures the path MTU to the hosts that answered a probe. Returns their results with the measured sizes
-        added, and a finding for each path or network whose MTU does not fit.
+        """Measures the path MTU to the hosts that answered a ping, according to the ping results ``reached``.
+        Returns all of those results, with the measured sizes added, and findings (fault reports) for the paths and
+        networks whose MTU does not fit.
         """
         try:
             underlay = await asyncio.to_thread(self._underlay)
@@ -121,8 +124,8 @@ def _diverting_device(own_addr: str, peer_addrs: Iterable[str]) -> str:
 
 
 def _ping_hosts(paths: TransportPaths) -> dict[str, Echo]:
-    """Pings the hosts on one transport, and returns the answers by node ID. Routed paths are not pinged.
-    Blocking.
+    """Pings the hosts in ``paths`` through its tunnel device, and returns the round-trip time or error by node ID.
+    The result is empty for unencapsulated (routed) paths, which have no such device. Blocking.
     """
     if not paths.device:
         return {}  # a host is routed to only while it answers the transport's own probes
@@ -133,8 +136,8 @@ def _ping_hosts(paths: TransportPaths) -> dict[str, Echo]:
 
 
 def _measure_mtus(paths: TransportPaths, working: set[tuple[str, str]]) -> dict[str, int]:
-    """Returns the path MTU to each address of one transport whose node ID and transport name are in ``working``.
-    Blocking.
+    """Measures the path MTU to the hosts in ``paths``, and returns it by address. Only the hosts that answered a
+    ping are measured: ``working`` has them as pairs such as ``(node ID, "vxlan")``. Blocking.
     """
     addrs = [addr for node_id, addr in paths.addrs.items() if (node_id, paths.names[node_id]) in working]
     try:

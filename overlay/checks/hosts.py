@@ -1,4 +1,6 @@
-"""Chooses the paths to other hosts that are probed, and turns the answers into results and findings. Pure."""
+"""Chooses the addresses and devices through which other hosts are pinged, and turns the answers into a result for
+each host and into the findings (fault reports) of ``network check``. Pure.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
@@ -35,8 +37,9 @@ class TransportPaths(msgspec.Struct, frozen=True):
 def host_paths(
     state: OverlayState, node_id: str, underlay: Underlay, transports: Transports
 ) -> list[TransportPaths]:
-    """Returns the paths to probe from the host ``node_id`` to the other hosts, for each transport that the cluster
-    uses.
+    """Returns the addresses, device and packet size with which the host ``node_id`` probes the other hosts. The
+    list has one item for each way in which the cluster carries containers' packets: VXLAN, WireGuard or plain
+    routing.
     """
     clear = transports.clear
     by_transport: dict[NetworkTransport, list[NetworkEntry]] = {}
@@ -86,7 +89,9 @@ def _local(network: NetworkEntry) -> LocalNetwork:
 
 
 def probe_result(node_id: str, echoes: Iterable[tuple[TransportPaths, Mapping[str, Echo]]]) -> ProbeResult:
-    """Returns the result for one host, combined from its answers to pings on all transports."""
+    """Combines one host's answers to the pings over all tunnels into one result: whether it is reachable, the
+    longest round-trip time, and the error if there is one.
+    """
     probes, rtts_s, errors = [], [], {}
     for paths, answers in echoes:
         if node_id not in paths.addrs:
@@ -107,8 +112,11 @@ def probe_result(node_id: str, echoes: Iterable[tuple[TransportPaths, Mapping[st
 
 
 def probed_paths(results: Iterable[ProbeResult], state: OverlayState) -> ProbedPaths:
-    """Returns the probes' results in the compact form that is sent to the leader, with one byte for each host.
-    Hosts that have left or have no mesh index are omitted.
+    """Returns the results of pinging the other hosts in the compact form that is sent to the leader: the distinct
+    outcomes, and one byte for each host that selects its outcome.
+
+    A byte's position is the host's mesh index (its number in the routing mesh). Hosts that have left or have no
+    such number are omitted.
     """
     to = bytearray(max((node.mesh_index for node in state.nodes.values()), default=0) + 1)
     kinds: dict[PathKind, int] = {}
@@ -120,8 +128,8 @@ def probed_paths(results: Iterable[ProbeResult], state: OverlayState) -> ProbedP
 
 
 def host_findings(host: HostNetwork, state: OverlayState, node_id: str) -> list[Finding]:
-    """Returns a finding for each cause on this host that makes probes fail: a full conntrack table, or an address
-    that two machines have.
+    """Returns findings (fault reports for ``network check``) for two causes on this host that make pings between
+    hosts fail: a full conntrack table, and an address that two machines have.
     """
     texts = [f"{host.conntrack}: {host.conntrack.remedy}"] if host.conntrack.is_full else []
     if host.rival_mac:
@@ -134,8 +142,9 @@ def host_findings(host: HostNetwork, state: OverlayState, node_id: str) -> list[
 
 
 def with_sizes(result: ProbeResult, measured: Iterable[tuple[TransportPaths, Mapping[str, int]]]) -> ProbeResult:
-    """Returns a host's probe result with the measured path MTU added for each transport that works. ``measured``
-    has, for each transport, the largest packet that came back from each address.
+    """Returns the result of pinging one host, with the measured path MTU added for each transport (such as VXLAN
+    or WireGuard) that works. ``measured`` has, for each transport, the largest packet that came back from each
+    address.
     """
     node_id = result.node_id
     sizes = {}
@@ -151,8 +160,8 @@ def with_sizes(result: ProbeResult, measured: Iterable[tuple[TransportPaths, Map
 def mtu_findings(
     measured: Sequence[tuple[TransportPaths, Mapping[str, int]]], state: OverlayState
 ) -> list[Finding]:
-    """Returns findings for the paths that drop full-size packets. Each names the hosts concerned, and the value of
-    the setting ``mtu`` that suits all paths.
+    """Returns findings (fault reports for ``network check``) for the paths to other hosts that drop full-size
+    packets. Each names the hosts concerned, and the value of the daemon's setting ``mtu`` that suits all paths.
     """
     narrow: dict[tuple[str, int, int], list[str]] = {}
     settings = []
@@ -179,7 +188,9 @@ def _hostnames(node_ids: Iterable[str], state: OverlayState) -> str:
 
 
 def oversized(networks: Iterable[LocalNetwork], underlay: Underlay, transports: Transports) -> Iterator[Finding]:
-    """Yields a finding for each network whose MTU is larger than its transport can carry from this host."""
+    """Yields a finding (a fault report for ``network check``) for each network whose MTU is larger than its
+    transport, such as VXLAN, can carry from this host.
+    """
     for network in networks:
         if network.transport is NetworkTransport.ENCRYPTED and transports.encrypted is None:
             continue  # the pass over the networks reports that

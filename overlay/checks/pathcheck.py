@@ -92,7 +92,9 @@ class PathCheck:
     async def _ask(
         self, networks: Iterable[LocalNetwork], hosts: Collection[str], limit: int, *, own: bool
     ) -> tuple[int, tuple[UnreachableContainer, ...]]:
-        """Probes at most ``limit`` containers, and returns how many were probed and which did not answer."""
+        """Sends ARP requests to at most ``limit`` containers on ``hosts`` (node IDs), and returns how many were
+        asked and which did not answer. Standalone containers are included only with ``own``.
+        """
         state = self._state()
         if state is None or not hosts:
             return 0, ()

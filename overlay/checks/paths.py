@@ -34,7 +34,8 @@ def paths(
     hosts: Collection[str],
     transports: Transports,
 ) -> list[ContainerPath]:
-    """Returns a probe for each ready container on ``hosts`` (node IDs), on each of the networks.
+    """Returns the ARP requests, each with its network and target, with which the host ``node_id`` can probe the
+    ready containers on ``hosts`` (node IDs) on each of the networks.
 
     A network without a ready container on this host is skipped: nothing here uses it, and the other host would not
     know where to send the answer.
@@ -62,8 +63,9 @@ def paths(
 
 
 def sample(found: Iterable[ContainerPath], limit: int, rng: random.Random) -> list[ContainerPath]:
-    """Returns a random sample of at most ``limit`` paths, spread evenly: first one path for each pair of network
-    and host, then a second, and so on. The choice is random so that all hosts together probe most containers.
+    """Returns a random sample of at most ``limit`` of the remote containers to probe, spread evenly: first one
+    container for each pair of network and host, then a second, and so on. The choice is random so that all hosts
+    together probe most containers.
     """
     groups: dict[tuple[str, str], list[ContainerPath]] = {}
     for path in found:

@@ -1,10 +1,10 @@
 """Checks whether this host's part of the data plane is in order: regularly in brief, and in full for ``network
 check``.
 
-The comparing is done by the passes that keep everything in order. This module runs a second pass to see whether
-the repairs lasted, and sends probes: packets to each other host (`overlay/checks/hostcheck.py`), ARP requests to
-containers there (`overlay/checks/pathcheck.py`), and name lookups from inside this host's tasks
-(`overlay/dns/probe.py`).
+The overlay's reconciliation loops compare the kernel with the desired state, and repair it. This module has them
+compare a second time to see whether the repairs lasted, and sends probes: packets to each other host
+(`overlay/checks/hostcheck.py`), ARP requests to containers there (`overlay/checks/pathcheck.py`), and name lookups
+from inside this host's tasks (`overlay/dns/probe.py`).
 """
 
 import asyncio
@@ -104,7 +104,9 @@ class SelfCheck:
         return reached
 
     def last_paths(self) -> ProbedPaths:
-        """Returns the results of the last probes of other hosts, and how full the conntrack table is now."""
+        """Returns how each other host answered the last pings, with the possible causes of failures on this host:
+        the address and routing conflicts found then, and how full the conntrack table is now.
+        """
         paths = probed_paths(self._last_probes, self._state() or OverlayState())
         return msgspec.structs.replace(paths, host=self._host_network())
 
@@ -181,8 +183,9 @@ class SelfCheck:
             return 0, (), [Finding("path", FAILED, str(exc), repaired=False)]
 
     def _network_names(self, ids: Iterable[str]) -> set[str] | None:
-        """Returns the names of the networks with these IDs, plus the empty name, which findings without a network
-        have. Returns None, meaning all networks, if no ID is given.
+        """Returns the network names by which the findings of ``network check`` are filtered: those of the known
+        networks with these IDs, plus the empty name, which findings without a network have. Returns None, meaning
+        all networks, if no ID is given.
         """
         wanted = set(ids)
         if not wanted:
@@ -192,7 +195,8 @@ class SelfCheck:
 
     async def _check_dns(self, networks: tuple[str, ...]) -> list[Finding]:
         """Checks that the DNS resolver answers, and that this host's tasks on ``networks`` (all if empty) can
-        reach it. Returns a finding for each failure.
+        reach it. Returns a finding (a fault report) for each failure. Nothing is checked while no cluster network
+        is known.
         """
         state = self._state()
         if state is None or not state.networks:

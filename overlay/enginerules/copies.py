@@ -30,18 +30,18 @@ _FLAGS: Final = {"saddr": "-s", "daddr": "-d", "iifname": "-i", "oifname": "-o"}
 
 
 def has_copies(listing: Listing) -> bool:
-    """Returns whether an nftables listing has a native copy of the jump to the chain DOCKER that every engine
-    makes.
+    """Returns whether an nftables listing has Docker's jump to the chain DOCKER as a native nftables rule.
+    iptables makes that rule differently, so this one is a copy that was loaded from a saved ruleset.
     """
     return any(as_iptables(entry["rule"]["expr"]) == plan.TO_HOST for entry in listing if "rule" in entry)
 
 
 def removal(family: str, listing: Listing) -> list[str]:
-    """Returns the nft commands that delete the copies of the engine's and the routing mesh's rules, and the
-    engine's chains.
+    """Returns the nft commands that delete the stale copies of Docker's and the routing mesh's iptables rules
+    which a saved nftables ruleset has brought, and Docker's chains.
 
-    ``listing`` has the `TABLES` of one family. If an engine has started since the copies were loaded, its chains
-    and its original rules stay.
+    ``listing`` has the tables filter, nat and raw of one family. The jump to DOCKER-USER stays. If the Docker
+    Engine has started since the copies were loaded, its chains and the rules that it has made stay too.
     """
     found = _not_of_owner(listing)
     # iptables can read this jump, and without it the owner's rules would not apply.
@@ -78,8 +78,9 @@ def _not_of_owner(listing: Listing) -> list[tuple[Any, str]]:
 
 
 def _copies_among(rules: list[tuple[Any, str]]) -> list[tuple[Any, str]]:
-    """Returns the copies among ``rules``, where copies and the engine's original rules are mixed. A rule is a copy
-    if iptables cannot have made it, or if an equal rule is newer.
+    """Returns those of ``rules`` that are stale copies from a saved nftables ruleset, as opposed to rules that the
+    running Docker Engine has made. A rule is a copy if iptables cannot have made it, or if it is fully translated
+    to iptables' syntax and an equal rule in its chain is newer.
     """
     by_age = sorted(rules, key=lambda rule_and_text: rule_and_text[0]["handle"])
     newest = {(rule["table"], rule["chain"], text): rule["handle"] for rule, text in by_age}
@@ -94,7 +95,8 @@ def _copies_among(rules: list[tuple[Any, str]]) -> list[tuple[Any, str]]:
 def as_iptables(statements: Sequence[Any]) -> str:
     """Translates an nftables rule from JSON to the text that iptables-save would print.
 
-    Only the parts that the engine uses in built-in chains are translated. Any other part becomes a question mark.
+    Only the matches and targets that Docker uses in built-in chains are translated. Counters are left out, and any
+    other part becomes a question mark.
     """
     matches, target = [], []
     for statement in statements:

@@ -81,7 +81,8 @@ class EngineHost(msgspec.Struct, frozen=True):
 
 
 class Correction(msgspec.Struct, frozen=True):
-    """The changes that restored rules still need after containers have started or ended.
+    """The changes that Docker's iptables rules need after pyswarm has restored them, because containers have
+    started or ended meanwhile.
 
     ``surplus`` is input for ``iptables-restore --noflush`` that deletes the rules that are no longer wanted.
     ``ports`` has the rules that published ports lack.
@@ -144,8 +145,9 @@ def _engine_rules_in(chain: str, rules: Sequence[str], bridges: Collection[str])
 
 
 def _is_shared_rule(rule: str, bridges: Collection[str]) -> bool:
-    """Returns whether a rule looks like those that the engine adds to built-in chains, and names one of the
-    engine's ``bridges`` or an address."""
+    """Returns whether an iptables rule looks like those that Docker adds to built-in chains, and names one of
+    Docker's ``bridges`` or an address.
+    """
     for pattern in _SHARED:
         if match := pattern.fullmatch(rule):
             return match[1] in bridges or match[1][0].isdigit()
@@ -153,8 +155,8 @@ def _is_shared_rule(rule: str, bridges: Collection[str]) -> bool:
 
 
 def lost(known: Rules, seen: Rules, host: EngineHost | None = None) -> Rules:
-    """Returns the engine's rules that are in ``known`` but not in ``seen``. A missing chain of the engine is
-    included even if it has no missing rule.
+    """Returns Docker's iptables rules that are in the remembered rules ``known`` but not in the present rules
+    ``seen``. A missing chain of Docker's is included even if it has no missing rule.
 
     With ``host``, rules that refer to a device, address or port that no longer exists are left out.
     """
@@ -191,11 +193,13 @@ def _is_made_by_engine(chain: str) -> bool:
 
 
 def is_damage(missing: Rules, known: Rules, seen: Rules, host: EngineHost | None = None) -> bool:
-    """Returns whether the ``missing`` rules amount to a removal on a large scale, as by a firewall reload.
+    """Returns whether the loss of Docker's iptables rules ``missing`` is a removal on a large scale, as by a
+    firewall reload. ``known`` has the remembered rules, and ``seen`` the present rules.
 
-    That is so if a chain of the engine is gone, or an unconditional jump to such a chain, or all of the engine's
-    rules (at least two) in one chain or for one device. A single missing rule is the decision of the host's owner,
-    and a container's rules end with the container.
+    That is so if one of Docker's chains is gone, or a jump to such a chain that names no device, or all of
+    Docker's rules (at least two) in one chain or for one device. Any other missing rule is the decision of the
+    host's owner. The rules for single containers do not count, as they end with the container, nor do rules for
+    what ``host`` no longer has.
     """
     if not missing:
         return False
@@ -290,8 +294,8 @@ def restoration(missing: Rules, known: Rules, seen: Rules) -> str:
 
 
 def _position(rule: str, order: Sequence[str], now: Sequence[str]) -> int:
-    """Returns the index in the chain ``now`` at which a rule has to be inserted, to stand among its neighbours in
-    ``order``.
+    """Returns the index in a chain's present rules ``now`` at which ``rule`` has to be inserted, to stand next to
+    the rules that surround it in the chain's former rules ``order``. It is 0 if none of those is left.
     """
     at = order.index(rule)
     for before in reversed(order[:at]):
@@ -312,8 +316,9 @@ def united(first: Rules, second: Rules) -> Rules:
 
 
 def removal(put_back: Rules, seen: Rules, host: EngineHost) -> str:
-    """Returns the input for ``iptables-restore --noflush`` that deletes the restored rules (``put_back``) whose
-    device, address or port no longer exists. The result is empty if there are no such rules.
+    """Returns the input for ``iptables-restore --noflush`` that deletes those of Docker's rules that pyswarm has
+    restored (``put_back``) and whose device, address or port no longer exists. Only rules that are still in the
+    present rules ``seen`` count. The result is empty if there are no such rules.
     """
     lines = []
     for table, chains in put_back.items():

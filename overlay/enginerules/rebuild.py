@@ -51,10 +51,11 @@ def missing_essentials(version: str, seen: Rules, *, bridged: bool) -> Rules:
 
 
 def port_rules(seen: Rules, host: EngineHost) -> Rules:
-    """Returns DNAT and ACCEPT rules for each published port of a container that has no DNAT rule in ``seen``.
+    """Returns DNAT and ACCEPT rules for each published port of a container that has no DNAT rule in the present
+    iptables rules ``seen``.
 
-    Such a container started just when the rules were removed, so its rules were never seen. All versions of the
-    engine write them alike.
+    Such a container started just when Docker's rules were removed, as by a firewall reload, so pyswarm never saw
+    its rules and cannot restore them from memory. All versions of Docker write them alike.
     """
     nat = seen.get("nat", {}).get(ENGINE_CHAIN, ())
     forwarded = set()  # protocol, published port, container's address, container's port

@@ -89,8 +89,10 @@ def relocation(table: ListedTable, target: str) -> str:
 
 
 def _accept_marked_commands(old_table: str, moved: Mapping[str, Mapping[int, str]]) -> list[str]:
-    """Returns the nft commands that make the old table accept the forwarded packets which the moved rules accept
-    and mark."""
+    """Returns the nft commands that make ``old_table`` accept the forwarded packets that the admin's rules, which
+    move out of it to a new table, accept. Those rules mark such packets, as an accept in one table does not undo a
+    drop in another.
+    """
     commands = []
     for start, mark in _MARKS.items():
         if any(_ACCEPT.search(rule) for name in _reachable_chains(start, moved) for rule in moved[name].values()):
@@ -100,10 +102,11 @@ def _accept_marked_commands(old_table: str, moved: Mapping[str, Mapping[int, str
 
 
 def _rules_of_new_table(moved: Mapping[str, Mapping[int, str]]) -> dict[str, list[str]]:
-    """Returns the rules of each chain in the new table: the moved rules, changed to mark the forwarded packets
-    that they accept.
+    """Returns the rules of each chain in the new nftables table to which the admin's rules move because iptables
+    cannot read them. These are the ``moved`` rules, changed to mark the forwarded packets that they accept.
 
-    Before its moved rules, FORWARD gets the jump to DOCKER-USER and the rules that accept containers' packets.
+    FORWARD begins with a jump to DOCKER-USER, if that chain moves too. Rules that accept containers' packets
+    precede its moved rules, if it has any.
     """
     marks = {name: mark for start, mark in _MARKS.items() for name in _reachable_chains(start, moved)}
     chains = {
@@ -118,8 +121,10 @@ def _rules_of_new_table(moved: Mapping[str, Mapping[int, str]]) -> dict[str, lis
 
 
 def _removal_commands(old_table: str, moved: Mapping[str, Mapping[int, str]]) -> list[str]:
-    """Returns the nft commands that delete the moved rules and the admin's own chains from the old table, and set
-    the policy of its built-in chains, except FORWARD, to accept."""
+    """Returns the nft commands that clean up ``old_table`` after the admin's rules (``moved``) were added to a new
+    table. They delete those rules and the admin's own chains, and set the policy of the built-in chains, except
+    FORWARD, to accept.
+    """
     commands = []
     for name, rules in moved.items():
         commands += [f"delete rule {old_table} {name} handle {handle}" for handle in rules]
@@ -131,8 +136,9 @@ def _removal_commands(old_table: str, moved: Mapping[str, Mapping[int, str]]) ->
 
 
 def _admins_rules(table: ListedTable, chains: Mapping[str, str]) -> dict[str, dict[int, str]]:
-    """Returns the admin's rules that have to move to the new table, by chain and then by handle. Raises
-    OverlayError for a rule that nft cannot print.
+    """Returns the admin's rules that have to move from ``table`` to a new table, so that iptables can read
+    ``table`` again. The result has each rule's text by chain and then by handle. Raises OverlayError for a rule
+    that nft cannot print.
     """
     own_chains = chains.keys() - _BUILT_IN - {plan.USER_CHAIN}
     staying = copies.engines_and_ours(table.listing)
@@ -160,7 +166,9 @@ def _uses_iptables_extension(rule: Mapping[str, Any]) -> bool:
 
 
 def _reachable_chains(start: str, chains: Mapping[str, Mapping[int, str]]) -> Iterator[str]:
-    """Yields the name ``start`` and the names of all ``chains`` that can be reached from that chain by jumps."""
+    """Yields the name ``start`` and the names of all ``chains`` that can be reached from that chain by jumps.
+    Yields nothing if ``start`` is not among ``chains``.
+    """
     if start in chains:
         yield start
         for name in {name for rule in chains[start].values() for name in _JUMP.findall(_QUOTED.sub("", rule))}:
@@ -168,8 +176,10 @@ def _reachable_chains(start: str, chains: Mapping[str, Mapping[int, str]]) -> It
 
 
 def _declaration(name: str, body: str) -> str:
-    """Returns the hook declaration that a chain gets in the new table, or an empty string if the chain has no
-    hook.
+    """Returns the nft declaration of type, hook, priority and policy with which a chain is recreated in the table
+    that takes the admin's rules, or an empty string if the chain has no hook.
+
+    It is copied from the chain's listing ``body``, except that FORWARD gets the priority -1 and the policy accept.
     """
     if (hook := _HOOK.search(body)) is None:
         return ""

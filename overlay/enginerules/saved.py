@@ -41,8 +41,9 @@ def remove_copies() -> None:
 
 
 def make_readable() -> None:
-    """Makes the tables filter, nat and raw readable for iptables: removes copies of the engine's rules, and moves
-    the admin's native nftables rules to other tables. Raises OverlayError.
+    """Makes the tables filter, nat and raw readable for iptables after a saved nftables ruleset was loaded. It
+    removes the stale copies of Docker's rules that the ruleset has brought, and moves the admin's native nftables
+    rules to other tables. Raises OverlayError.
     """
     remove_copies()
     with Nft() as nft:
@@ -50,8 +51,8 @@ def make_readable() -> None:
 
 
 def _clean(nft: Nft, families: Sequence[str]) -> None:
-    """Deletes the copies of the engine's rules in these families, and then moves the admin's rules out of each
-    table that iptables still cannot read.
+    """Deletes the stale copies of Docker's rules that a saved nftables ruleset has brought, in these families
+    (``ip``, ``ip6``). Then moves the admin's rules out of each table that iptables still cannot read.
     """
     commands = []
     for family in families:

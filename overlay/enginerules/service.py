@@ -127,7 +127,9 @@ class EngineRules:
         self._thread.stop()
 
     def resync(self) -> None:
-        """Schedules a comparison of the host's iptables rules with the remembered rules."""
+        """Schedules a comparison of the host's iptables rules with those that Docker had when they were last
+        complete, so that missing rules are restored.
+        """
         self._passes.wake()
 
     async def _pass(self) -> None:
@@ -147,8 +149,11 @@ class EngineRules:
         await self._clock.sleep(CHECK_PAUSE_S)
 
     async def check(self) -> tuple[int, list[Finding]]:
-        """Compares the engine's rules with the remembered rules and restores missing rules, in several attempts if
-        necessary. Returns how many rules the engine has, and a finding if some cannot be restored.
+        """Compares Docker's iptables rules with those remembered from when they were last complete, and restores
+        missing rules, in several attempts if necessary.
+
+        Returns how many rules Docker has, and a finding (a fault report) if some cannot be restored. Returns 0 and
+        no finding if Docker does not answer.
         """
         trouble = ""
         for _ in range(_CHECKS):
@@ -171,9 +176,10 @@ class EngineRules:
         return rule_count, findings
 
     async def reconcile(self) -> bool:
-        """Compares the engine's rules with the remembered rules once, and restores those that have been missing
-        for a moment. Returns True if nothing is left to do, and False if another comparison is needed. Raises
-        PyswarmError.
+        """Compares Docker's iptables rules once with those remembered from when they were last complete. If a
+        large part has been missing for a moment, as after a firewall reload, restores it.
+
+        Returns False if another comparison is needed at once, and otherwise True. Raises PyswarmError.
         """
         async with self._passes.turn:
             engine = await self._thread.run(lambda: engine_process(self._engine))
@@ -206,8 +212,8 @@ class EngineRules:
             return settled
 
     def _forget(self, engine: EngineProcess | None) -> None:
-        """Discards the remembered rules and pending repairs, and records ``engine`` as the process whose rules are
-        remembered from now on.
+        """Discards the remembered iptables rules and pending repairs, and records ``engine`` as the dockerd
+        process whose rules are remembered from now on.
         """
         self._engine, self._known, self._put_back = engine, None, {}
         self._missing.forget()
@@ -234,8 +240,9 @@ class EngineRules:
         return seen
 
     async def _restore_when_settled(self, known: Rules, seen: Rules, missing: Rules) -> bool:
-        """Restores the ``missing`` rules once they have been missing for long enough. Returns whether nothing is
-        missing any more; the present rules are then remembered.
+        """Restores Docker's iptables rules ``missing`` once the same rules have been missing for a moment, so that
+        nobody is still changing them. Returns whether nothing is missing any more; the present rules are then
+        remembered as complete.
         """
         now_s = self._clock.monotonic()
         settled_s = CHAINS_SETTLED_S if plan.lost_chains(missing, seen) else RULES_SETTLED_S
@@ -253,15 +260,16 @@ class EngineRules:
         return True
 
     async def _review(self, seen: Rules, host: EngineHost) -> None:
-        """Compares the restored rules with the running containers, and corrects them.
+        """Compares Docker's iptables rules that this daemon has restored with the running containers, and corrects
+        them.
 
-        The rules of containers that have ended meanwhile are deleted: the engine had removed them, and will not do
-        so again. Containers that have started meanwhile get their rules, which the engine had made, but this
-        daemon never saw.
+        The rules of containers that have ended meanwhile are deleted: Docker had removed them, and will not do so
+        again. Containers that have started meanwhile get their rules, which Docker had made, but this daemon never
+        saw.
 
         Rules and containers are not read at the same moment. So a correction is applied only after it has been
-        needed for a while. Otherwise a container that is just starting would get its rules twice, and the engine
-        would later remove them only once. Reviews are repeated until nothing is left to correct.
+        needed for a while. Otherwise a container that is just starting would get its rules twice, and Docker would
+        later remove them only once. Reviews are repeated until nothing is left to correct.
         """
         now_s = self._clock.monotonic()
         correction = plan.Correction(plan.removal(self._put_back, seen, host), rebuild.port_rules(seen, host))
@@ -304,8 +312,9 @@ class EngineRules:
 
 
 def _damage(known: Rules, seen: Rules, host: EngineHost | None = None) -> Rules:
-    """Returns the engine's rules that are in ``known`` but not in ``seen``, if their loss is large enough to be
-    undone (`plan.is_damage`). Otherwise the result is empty.
+    """Returns Docker's iptables rules that are in the remembered rules ``known`` but not in the present rules
+    ``seen``, if the loss is on a large scale, such as a whole chain (`plan.is_damage`). Otherwise the result is
+    empty.
     """
     missing = plan.lost(known, seen, host)
     return missing if plan.is_damage(missing, known, seen, host) else {}

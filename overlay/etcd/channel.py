@@ -21,7 +21,9 @@ _KEEPALIVE_MS = (6000, 3000)
 
 
 class Identity(Protocol):
-    """A node's identity in the cluster, as ``pyswarm.common.security.tls.TLSIdentity`` has it."""
+    """A node's TLS identity in the cluster: the CA's certificate, the node's own certificate and key, and the
+    cluster's ID. ``pyswarm.common.security.tls.TLSIdentity`` implements it.
+    """
 
     @property
     def ca_pem(self) -> bytes: ...

@@ -141,8 +141,8 @@ class EtcdClient:
         self._current = 0
 
     async def set_endpoints(self, endpoints: Sequence[str]) -> None:
-        """Replaces the list of etcd endpoints, and closes the connections to removed endpoints. Calls and watches
-        on those connections fail, and are retried on another endpoint.
+        """Replaces the list of etcd endpoints, and closes the connections to removed endpoints. A watch on such a
+        connection raises EtcdUnavailable, and a request through `call` goes on to another endpoint.
         """
         if tuple(dict.fromkeys(endpoints)) == self._endpoints:
             return
@@ -192,10 +192,10 @@ class EtcdClient:
         self, what: Callable[[EndpointChannel, float], Awaitable[T]], timeout_s: float | None = None
     ) -> T:
         """Runs the request ``what`` on one endpoint after the other, and returns the first answer. Raises
-        EtcdUnavailable if no endpoint answers.
+        EtcdUnavailable if no endpoint answers, and another EtcdError if etcd rejects the request.
 
-        ``what`` gets a channel and a timeout in seconds. It must be safe to retry. All calls here are: they are
-        reads, fenced transactions, or changes that tolerate having been made already.
+        ``what`` gets a channel and a timeout in seconds. It must be safe to retry, as a read or a conditional
+        transaction is.
         """
         deadline = self._clock.monotonic() + (timeout_s or self._timeout_s) * max(1, len(self._endpoints))
         error: Exception | None = None
@@ -255,7 +255,7 @@ class EtcdClient:
         self, compares: Sequence[Compare], puts: Sequence[tuple[bytes, bytes]], deletes: Sequence[bytes]
     ) -> TxnResult:
         """Runs one etcd transaction: it applies all puts and deletes if all ``compares`` hold, and otherwise
-        changes nothing. Returns whether it was applied.
+        changes nothing. The result says whether it was applied, and has etcd's revision afterwards.
         """
         request = rpc_pb2.TxnRequest(
             compare=[_compare(c) for c in compares],
@@ -270,9 +270,9 @@ class EtcdClient:
     async def watch(self, prefix: bytes, start_revision: int) -> AsyncGenerator[WatchBatch, None]:
         """Yields the changes under ``prefix`` from ``start_revision`` on, from one endpoint until that fails.
 
-        The first batch is empty, and shows that etcd has accepted the watch. Raises EtcdUnavailable when the
-        endpoint is lost; the next watch then tries the next endpoint. Raises EtcdCompacted when the history is
-        gone. `follow` builds an endless watch on this.
+        The first batch is empty, and shows that etcd has accepted the watch. Failures are raised as EtcdError, for
+        example EtcdCompacted when the history is gone, and EtcdUnavailable when the endpoint is lost; the next
+        watch then tries the next endpoint. `follow` builds an endless watch on this.
         """
         link = self._next_link()
         create = rpc_pb2.WatchCreateRequest(

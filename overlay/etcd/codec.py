@@ -4,7 +4,7 @@
     <prefix>/networks/<network>              NetworkEntry as JSON
     <prefix>/endpoints/<network>/<endpoint>  EndpointEntry as JSON
     <prefix>/services/<service>              ServiceEntry as JSON
-    <prefix>/fence                           term and index of the last writer, compared as text
+    <prefix>/fence                           Raft term and index of the last writer, compared as text
     <prefix>/synced                          the fence, and ``!`` if hosts shall report it; last in every change
     <prefix>/complete                        written last when etcd is filled: the state is complete
 
@@ -21,6 +21,7 @@ Some values are changed so that hosts of earlier releases, which ignore unknown 
   service with options gets the further domain ``!``. So does a service that shares a name with a protected path,
   as it would get that path's requests.
 - Release 0.4 would publish a restricted port to everybody, so such ports are in a field that it does not know.
+- Release 0.5 would open an IPv6-only port to IPv4 clients, so such ports are left out of the field ``ports``.
 """
 
 from collections.abc import Iterable, Mapping
@@ -51,7 +52,10 @@ V = TypeVar("V")
 
 
 class KeyLayout:
-    """Maps the overlay's entries and markers to etcd keys under one prefix."""
+    """Names the overlay's keys in etcd, all under one prefix: a key for each node, network, service and endpoint,
+    and the bookkeeping keys ``fence`` (the last writer's Raft term and index), ``synced`` (the last finished
+    write) and ``complete`` (etcd is fully filled).
+    """
 
     def __init__(self, prefix: str = PREFIX) -> None:
         self.prefix = prefix
@@ -61,7 +65,7 @@ class KeyLayout:
         self.complete = self.root + b"complete"
 
     def flatten(self, state: OverlayState) -> dict[bytes, bytes]:
-        """Returns the etcd key and encoded value of every entry of ``state``."""
+        """Returns the etcd key and encoded value of every node, network, service and endpoint of ``state``."""
         return {
             self.of((kind, key)): _encode(entry, state)
             for kind in _KINDS
@@ -69,8 +73,8 @@ class KeyLayout:
         }
 
     def flatten_some(self, state: OverlayState, entries: Iterable[EntryKey]) -> dict[bytes, bytes | None]:
-        """Returns the etcd key and encoded value of each of ``entries``. The value is None for an entry that is
-        not in ``state``.
+        """Returns the etcd key and encoded value of each of ``entries``, which are pairs such as ``("nodes", node
+        ID)``. The value is None for an entry that is not in ``state``.
         """
         found = {}
         for kind, key in entries:
@@ -79,13 +83,15 @@ class KeyLayout:
         return found
 
     def of(self, entry: EntryKey) -> bytes:
-        """Returns the etcd key of an entry."""
+        """Returns the etcd key of a node, network, service or endpoint, which is given as a pair such as
+        ``("nodes", node ID)``.
+        """
         kind, key = entry
         return self.root + f"{kind}/{'/'.join(key) if isinstance(key, tuple) else key}".encode()
 
     def is_entry(self, key: bytes) -> bool:
-        """Returns whether an etcd key is under the prefix and holds an entry of the state, and not the fence or a
-        marker.
+        """Returns whether an etcd key is under the overlay's prefix and is none of the bookkeeping keys ``fence``,
+        ``synced`` and ``complete``. Such a key holds a node, network, service or endpoint.
         """
         return key.startswith(self.root) and key not in (self.fence, self.synced, self.complete)
 
@@ -95,7 +101,15 @@ class KeyLayout:
 
 
 def _encode(entry: object, state: OverlayState) -> bytes:
-    """Returns the value of an entry in etcd: JSON, with the changes that protect hosts of earlier releases."""
+    """Returns the etcd value of a node, network, service or endpoint: JSON, altered so that a host with an older
+    pyswarm, which ignores unknown fields, does not expose what should be protected.
+
+    - A service with domain options, such as a password, gets the invalid domain ``!``, so that old proxies skip
+      it.
+    - Ports that are IPv6-only or restricted to some clients are taken out of the field ``ports``.
+    - Encrypted networks, their endpoints and the nodes of an encrypted swarm get the prefix ``encrypted:``, which
+      makes them unreadable for a release without encryption.
+    """
     if isinstance(entry, ServiceEntry) and entry.domain_options is not msgspec.UNSET:
         entry = replace(entry, domains=(*(entry.domains or ()), _NOT_FOR_0_3))
     if isinstance(entry, ServiceEntry) and entry.ipv6_only_ports:
@@ -125,14 +139,16 @@ def decode_fence(value: bytes) -> Fence | None:
 
 
 def encode_synced(fence: Fence, *, ask: bool) -> bytes:
-    """Returns the value of the key ``synced``: the fence, followed by ``!`` if hosts shall confirm that they have
-    applied this write.
+    """Returns the value of the etcd key ``synced``, which ends each write of the leader: ``fence`` (the leader's
+    Raft term and index), followed by ``!`` if hosts shall confirm that they have applied this write.
     """
     return encode_fence(fence) + (b"!" if ask else b"")
 
 
 def decode_synced(value: bytes, before: Synced | None) -> Synced | None:
-    """Parses the value of the key ``synced``. Returns None if it is malformed.
+    """Parses the value of the etcd key ``synced``, which ends each write of the leader. The result has the
+    leader's Raft term and index of that write, and of the last write that hosts were asked to confirm. Returns
+    None if the value is malformed.
 
     ``before`` is the previous value. Its request for a confirmation is carried over, as a host may get several
     writes at once and must not miss that request. If ``before`` is None, writes may have been missed, so this
@@ -166,7 +182,7 @@ class Mirror:
         return len(self._invalid)
 
     def load(self, entries: Iterable[tuple[bytes, bytes]]) -> None:
-        """Replaces the whole copy with these keys and values from etcd."""
+        """Replaces the whole local copy of the overlay's state with these keys and values from etcd."""
         self._nodes, self._networks, self._endpoints, self._services = {}, {}, {}, {}
         self._synced, self.complete = None, False
         self._invalid.clear()
@@ -174,11 +190,11 @@ class Mirror:
             self.apply(key, value)
 
     def apply(self, key: bytes, value: bytes | None) -> bool:
-        """Applies the new value of one etcd key to the copy; None deletes the key. Returns whether the state may
-        have changed.
+        """Applies the new value of one etcd key to the local copy of the overlay's state; None deletes the key.
+        Returns whether the state may have changed.
 
-        A value that cannot be decoded counts as absent: an entry in the unknown format of a newer leader must not
-        affect the other entries.
+        A value that cannot be decoded counts as absent: an entry that a newer release has written in an unknown
+        encoding must not affect the other entries.
         """
         keys = self._keys
         if key == keys.complete:

@@ -85,11 +85,11 @@ class MemberDowntimes:
 
 
 class EtcdController:
-    """Keeps the cluster's etcd running on the managers: bootstraps it, secures it, and adds and removes members.
-    It exists only on the leader.
+    """Keeps the cluster's etcd running on the managers: bootstraps it, sets up its authentication, and adds and
+    removes members. It exists only on the leader.
 
-    ``persist`` stores a changed plan. ``client`` is connected to the members of the current plan, and the writer
-    of the overlay's state uses it too.
+    ``persist`` stores a changed plan, which says which managers run an etcd member. ``client`` is connected to the
+    members of the current plan, and the writer of the overlay's state uses it too.
     """
 
     def __init__(
@@ -133,8 +133,9 @@ class EtcdController:
         """Checks etcd's health and takes the steps that are possible now, such as adding a member. Returns the
         last step, which is Settled if nothing is left to do.
 
-        ``roles`` has all nodes of the cluster (node ID -> ``manager`` or ``worker``). Call it again after a second
-        or so, and whenever managers or nodes have changed. Raises what ``persist`` raises.
+        ``plan`` is the stored list of the managers that run an etcd member. ``roles`` has all nodes of the cluster
+        (node ID -> ``manager`` or ``worker``). Call it again after a second or so, and whenever managers or nodes
+        have changed. An error of the callback ``persist``, which stores a changed plan, is passed on.
         """
         step: EtcdStep = Settled()
         for _ in range(_STEPS_PER_TICK):
@@ -169,31 +170,37 @@ class EtcdController:
         return step
 
     def _record_failures(self, members: Iterable[EtcdMember]) -> None:
-        """Records that etcd has failed on the nodes of these members, so that other nodes are tried first."""
+        """Records that etcd has failed on the nodes of these members, so that other nodes are tried first for a
+        bootstrap or a new member.
+        """
         self._failed_at.update({member.node_id: self._clock.monotonic() for member in members})
 
     def _with_failures(self, managers: EtcdHosts) -> EtcdHosts:
-        """Returns ``managers`` with the failures of etcd added that this leader has seen."""
+        """Returns ``managers`` with the nodes on which this leader has seen etcd fail added to ``failed_for_s``,
+        each with the seconds since that failure.
+        """
         now_s = self._clock.monotonic()
         failed = {node_id: now_s - at_s for node_id, at_s in self._failed_at.items()}
         return dataclasses.replace(managers, failed_for_s={**failed, **managers.failed_for_s})
 
     def _timeouts(self) -> EtcdTimeouts:
-        """Returns the timeouts, with ``broken_after_s`` doubled for each bootstrap that has not succeeded, to at
-        most 16 times its value. A slow machine may need more time to start etcd than the usual timeout allows.
+        """Returns the timeouts of etcd's management. ``broken_after_s``, the time without a quorum after which
+        etcd is bootstrapped again, is doubled for each bootstrap since etcd last answered, to at most 16 times its
+        value. A slow machine may need more time to start etcd than the usual timeout allows.
         """
         factor = 2 ** min(self._failed_bootstraps, 4)
         return dataclasses.replace(self._limits, broken_after_s=self._limits.broken_after_s * factor)
 
     def _log_refusal(self, refusal: str) -> None:
-        """Logs why etcd refused a step, unless the last refusal had the same reason."""
+        """Logs why etcd refused a change of its members or users, unless the last refusal had the same reason."""
         if refusal != self._refusal:
             log.debug("etcd does not take this step yet", reason=refusal)
         self._refusal = refusal
 
     async def _adopt(self, plan: EtcdPlan) -> None:
-        """Points the client at the members of ``plan``, which another leader may have changed. If the plan is for
-        another generation (bootstrap) of etcd, forgets the users and downtimes of the former generation.
+        """Points the etcd client at the members that ``plan`` lists, as another leader may have changed them. If
+        etcd was bootstrapped again since the last call, forgets what was known of the former etcd, such as its
+        users and its members' downtimes.
         """
         await self.client.set_endpoints(plan.client_endpoints)
         if plan.generation != self._etcd_generation:
@@ -262,7 +269,8 @@ class EtcdController:
             log.warning("the alarm was not cleared", reason=str(exc))
 
     async def _take_step(self, step: EtcdStep, plan: EtcdPlan, roles: Mapping[str, str]) -> EtcdPlan:
-        """Carries out one step of etcd's management, and returns the plan that is stored afterwards.
+        """Carries out one step of etcd's management, such as adding a member, and returns the plan (the stored
+        list of etcd's members) as it is afterwards.
 
         etcd is changed before the plan is stored. If the leader is lost in between, etcd may have a member that is
         not in the plan, which the next leader removes.

@@ -8,8 +8,8 @@ from pyswarm.common.errors import PyswarmError
 
 
 class EtcdError(PyswarmError):
-    """The base class of all errors from etcd. Their codes say "registry", for compatibility with earlier
-    releases.
+    """The base class of all errors from etcd. Their machine-readable ``code`` begins with ``registry``, for
+    compatibility with earlier releases.
     """
 
     code: ClassVar[str] = "registry"
@@ -32,7 +32,9 @@ class EtcdRefused(EtcdError):
 
 
 class EtcdDenied(EtcdError):
-    """Raised when the etcd user of the client's certificate has no permission for a request."""
+    """Raised when etcd does not authenticate the client, or the etcd user of the client's certificate has no
+    permission for a request.
+    """
 
     http_status = 403
     code = "registry_denied"
@@ -47,8 +49,8 @@ class EtcdFenced(EtcdError):
 
 
 class EtcdCompacted(EtcdError):
-    """Raised when etcd no longer has the history from the wanted revision on. The caller has to list all keys
-    again, and watch from there.
+    """Raised when etcd no longer has the history from the wanted revision on, because it was compacted or etcd was
+    replaced. The caller has to list all keys again, and watch from there.
     """
 
     code = "registry_compacted"

@@ -85,8 +85,8 @@ class History:
 
 
 class MapFeed:
-    """One etcd watch of the overlay map, whose changes are passed on to the streams of many workers. It ends with
-    the connection to etcd, and so do all those streams.
+    """One etcd watch of the overlay's keys, whose changes a manager passes on to the gRPC streams of many worker
+    nodes. It ends with the connection to etcd, and so do all those streams.
     """
 
     def __init__(self, channel: grpc.aio.Channel, root: bytes, clock: Clock) -> None:
@@ -103,11 +103,15 @@ class MapFeed:
 
     @property
     def has_ended(self) -> bool:
-        """Whether the watch of etcd has ended, so that further workers need a new feed."""
+        """Whether the shared watch of etcd has ended, so that a new `MapFeed` is needed to serve further worker
+        nodes.
+        """
         return self._failure is not None
 
     async def run(self) -> None:
-        """Reads the changes and wakes the workers' streams, until etcd ends the watch."""
+        """Reads the changes of the overlay's keys from etcd, and wakes the gRPC streams that send them to worker
+        nodes, until the watch ends or fails.
+        """
         try:
             await until_first_ends(self._read(), self._wake_workers())
         except EtcdError as exc:
@@ -122,8 +126,9 @@ class MapFeed:
                 event.set()
 
     async def follow(self, first_revision: int) -> AsyncGenerator[bytes, None]:
-        """Yields the serialized responses that etcd would send to one worker that watches the map from
-        ``first_revision`` on; 0 means from now. Raises EtcdError when the shared watch ends.
+        """Yields the serialized responses that etcd would send to one worker node that watches the overlay's keys
+        from ``first_revision`` on; 0 means from now. Raises EtcdError when the manager's own watch of etcd ends,
+        or when the worker falls too far behind.
         """
         await self._opened.wait()
         self._require_open()
@@ -157,7 +162,9 @@ class MapFeed:
             raise self._failure
 
     async def _read(self) -> None:
-        """Opens the watch of etcd, and appends its changes to the history until the watch ends."""
+        """Opens the watch of the overlay's keys in etcd, and appends each revision's changes to the buffer from
+        which worker nodes are served, until the watch ends.
+        """
         self._keep_newest_header(await self._header_at())
         first = max(self._header.revision - FIRST_REVISIONS, 2)
         try:
@@ -193,8 +200,9 @@ class MapFeed:
             self._header = header
 
     async def _header_at(self, revision: int = 0) -> Any:
-        """Counts the map's keys at a revision, only to return the header of etcd's response. 0 means the current
-        revision. Raises EtcdCompacted if etcd no longer has the revision.
+        """Returns the header of an etcd response, which has etcd's cluster ID and current revision. To get it,
+        counts the overlay's keys at ``revision``, where 0 means the current one. Raises EtcdError, which is
+        EtcdCompacted if etcd no longer has that revision.
         """
         request = rpc_pb2.RangeRequest(**self._range, revision=revision, count_only=True)
         call: Any = self._channel.unary_unary(RANGE, None, rpc_pb2.RangeResponse.FromString)
@@ -204,8 +212,8 @@ class MapFeed:
             raise translate(exc, "this manager") from exc
 
     async def _wake_workers(self) -> None:
-        """Wakes the workers' streams after each change, for ever. It pauses after each round, so that sending
-        takes at most ``SHARE`` of a core.
+        """Wakes the gRPC streams of all watching worker nodes after each change in etcd, for ever. It pauses after
+        each round, so that sending takes about the fraction ``SHARE`` of a CPU core at most.
         """
         while True:
             await self._changed.wait()

@@ -129,15 +129,17 @@ class EndpointEntry(msgspec.Struct, frozen=True):
 
     @property
     def http_ports(self) -> set[int]:
-        """All ports of this task to which the HTTPS proxies send requests. It is empty without ``http_port``."""
+        """All ports of this task to which the HTTPS proxies send requests: its main port ``http_port``, and the
+        ports that single domains name. The set is empty if ``http_port`` is not set.
+        """
         return (
             {self.http_port, *(self.domain_target or DomainTarget()).ports.values()} if self.http_port else set()
         )
 
 
 def endpoint_name(endpoint: EndpointEntry) -> str:
-    """Returns the name that users see for an endpoint's container: ``web.3`` for a task, and the name of a
-    standalone container, or its ID if it has no name.
+    """Returns the name that users see for an endpoint's container: for example ``web.3`` for a task, and the name
+    of a standalone container, or its ID if it has no name.
     """
     if not endpoint.service_name:
         return endpoint.names[0] if endpoint.names else endpoint.endpoint_id

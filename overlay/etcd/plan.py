@@ -32,8 +32,8 @@ from pyswarm.overlay.etcd.server import CLIENT_PORT, PEER_PORT, Release, host_po
 
 
 class EtcdMember(msgspec.Struct, frozen=True):
-    """A node that the plan names as a member of etcd. ``incarnation`` numbers this attempt to be a member; each
-    attempt starts with an empty data directory.
+    """A node that the leader has chosen to run a member of etcd. ``incarnation`` numbers this attempt to be a
+    member; each attempt starts with an empty data directory.
     """
 
     node_id: str
@@ -84,7 +84,7 @@ class EtcdPlan(msgspec.Struct, frozen=True):
 
 
 class EtcdAssignment(msgspec.Struct, frozen=True):
-    """One node's part of the etcd plan: the settings with which its daemon has to run an etcd member."""
+    """The settings with which the leader tells one node's daemon to run an etcd member."""
 
     generation: int
     incarnation: int
@@ -104,13 +104,13 @@ class EtcdAssignment(msgspec.Struct, frozen=True):
 
 
 def encode_plan(plan: EtcdPlan) -> bytes:
-    """Returns the plan in MessagePack, as the cluster's store keeps it."""
+    """Returns the plan of which nodes run etcd in MessagePack, as the managers' Raft store keeps it."""
     return msgspec.msgpack.encode(plan)
 
 
 def decode_plan(data: bytes) -> EtcdPlan:
-    """Decodes the plan from the cluster's store. Empty data means that there is no etcd yet, and gives an empty
-    plan. Raises PyswarmError if the data is unreadable.
+    """Decodes the plan of which nodes run etcd, as the managers' Raft store keeps it. Empty data means that there
+    is no etcd yet, and gives an empty plan. Raises PyswarmError if the data is unreadable.
     """
     if not data:
         return EtcdPlan()
@@ -210,7 +210,9 @@ class EtcdTimeouts:
 
 @dataclass(frozen=True)
 class Bootstrap:
-    """The step that starts a new, empty etcd cluster with one member, by storing ``plan``."""
+    """The leader's step that starts a new, empty etcd cluster with one member. The leader only stores ``plan``,
+    the new list of members, and that member's daemon then starts etcd.
+    """
 
     plan: EtcdPlan
     reason: str
@@ -223,7 +225,9 @@ class Secure:
 
 @dataclass(frozen=True)
 class StorePlan:
-    """The step that only stores a changed ``plan``, and changes nothing in etcd."""
+    """The leader's step that only stores a changed ``plan`` (which nodes run etcd, and whether authentication is
+    on), and changes nothing in etcd.
+    """
 
     plan: EtcdPlan
     reason: str
@@ -231,7 +235,9 @@ class StorePlan:
 
 @dataclass(frozen=True)
 class AddLearner:
-    """The step that adds ``member`` to etcd as a learner, which does not vote yet, and then stores ``plan``."""
+    """The leader's step that adds ``member`` to etcd as a learner, which does not vote yet, and then stores
+    ``plan``, the new list of members.
+    """
 
     member: EtcdMember
     plan: EtcdPlan
@@ -246,7 +252,9 @@ class Promote:
 
 @dataclass(frozen=True)
 class Remove:
-    """The step that removes a member from etcd, and then stores ``plan``."""
+    """The leader's step that removes a member from etcd, and then stores ``plan``, the list of the remaining
+    members.
+    """
 
     member_id: int
     plan: EtcdPlan
@@ -348,7 +356,7 @@ def _candidates(managers: EtcdHosts) -> list[str]:
 
 def _bootstrap(plan: EtcdPlan, managers: EtcdHosts, reason: str) -> EtcdStep:
     """Chooses the manager on which a new etcd cluster starts, and returns the Bootstrap step, or Wait if no
-    manager is alive.
+    manager with a known address is alive.
 
     Managers on which etcd has failed come last, the most recent failure last of all. Among the others the oldest
     release of etcd wins, so that the rest can join. On a tie the leader's own node wins, which is certainly alive.
@@ -367,7 +375,9 @@ def _bootstrap(plan: EtcdPlan, managers: EtcdHosts, reason: str) -> EtcdStep:
 
 
 def _bootstrap_on(plan: EtcdPlan, managers: EtcdHosts, node_id: str, reason: str) -> Bootstrap:
-    """Returns the step that starts the next generation of etcd, with ``node_id`` as its only member."""
+    """Returns the step that starts a new, empty etcd cluster in place of any present one, with ``node_id`` as its
+    only member.
+    """
     first_member = _new_member(plan, managers, node_id)
     new = msgspec.structs.replace(
         plan,
@@ -380,8 +390,9 @@ def _bootstrap_on(plan: EtcdPlan, managers: EtcdHosts, node_id: str, reason: str
 
 
 def _reconcile_list(plan: EtcdPlan, health: EtcdHealth) -> EtcdStep | None:
-    """Returns a step that makes the plan and etcd's own list of members agree, or None if they agree. They differ
-    if a leader was lost after changing etcd and before storing the plan.
+    """Returns a step that brings the stored list of etcd's members (``plan``) and etcd's own list closer together,
+    or None if they agree. A member that only one of them has is removed from it. They differ if a leader was lost
+    after changing etcd and before storing the plan.
     """
     planned = {m.peer_url for m in plan.members}
     listed = {m.peer_url for m in health.members}
@@ -405,7 +416,9 @@ def _can_spare(health: EtcdHealth, member: MemberHealth) -> bool:
 def _removal_step(
     plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdTimeouts
 ) -> EtcdStep | None:
-    """Returns the step that removes the first member that has to go and can be spared, or None."""
+    """Returns the step that removes the first etcd member that has to go, for example because its node is no
+    manager any more, and without which etcd keeps its quorum. Returns None if there is no such member.
+    """
     by_url = {m.peer_url: m for m in plan.members}
     for seen in health.members:
         planned = by_url[seen.peer_url]
@@ -447,8 +460,9 @@ def _addition_step(
 ) -> EtcdStep | None:
     """Returns the step that gives another manager an etcd member, or None if no manager can get a member now.
 
-    The step is AddLearner, or Bootstrap if that manager's etcd is too old to join. It is Wait while a member is
-    down, as etcd 3.4 takes one learner at a time, and only while every member is connected.
+    The step is AddLearner, or Bootstrap (a new etcd cluster on that manager) if its etcd is too old to join. It is
+    Wait if there is a candidate but a member is down, as etcd 3.4 takes a learner only while every member is
+    connected.
     """
     if len(plan.members) >= limits.max_members:
         return None

@@ -89,7 +89,8 @@ class MapRelay(_Handler):
         return reply
 
     async def _watch(self, messages: AsyncIterator[bytes], context: Any) -> AsyncIterator[bytes]:
-        """Serves a worker's Watch call: yields the changes of the whole overlay map from the shared feed.
+        """Serves a worker node's call of etcd's method Watch: yields the changes of all the overlay's keys, from
+        the one watch of etcd that all workers of this manager share.
 
         Only the first request of the stream is read, so a stream has one watch.
         """

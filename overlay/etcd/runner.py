@@ -34,8 +34,8 @@ _FOLDER = re.compile(r"\d+-\d+")
 
 
 class EtcdRunner:
-    """Supervises this node's etcd process: starts, restarts and stops it according to the leader's last
-    assignment.
+    """Supervises this node's etcd process: starts, restarts and stops it according to the settings that the leader
+    last sent.
 
     The data of an earlier bootstrap (generation) or an earlier attempt to join (incarnation) is worthless, so its
     directory is deleted. Otherwise the directory stays, so that etcd continues where it was when the daemon
@@ -83,8 +83,9 @@ class EtcdRunner:
         return self._failure if self._failures >= _REPORT_AFTER_FAILURES and not runs else ""
 
     def move(self, addr: str) -> None:
-        """Sets the address on which the next etcd process listens, after the host's address has changed. A new
-        assignment will follow, as the leader replaces a member whose node has moved.
+        """Sets the address on which the next etcd process listens, after the host's address has changed. The
+        leader will then send new settings, which restart etcd, as it replaces a member whose node has another
+        address.
         """
         self._addr = addr
 
@@ -96,8 +97,8 @@ class EtcdRunner:
         self._changed.set()
 
     def apply(self, assignment: EtcdAssignment | None) -> None:
-        """Sets the assignment with which etcd is run from now on, and returns at once. None stops etcd and deletes
-        its data.
+        """Sets the leader's settings (``assignment``) with which this node runs etcd from now on, and returns at
+        once. None stops etcd and deletes its data.
         """
         if self._started and assignment == self._wanted:
             return
@@ -129,7 +130,7 @@ class EtcdRunner:
 
     async def _run_one(self, wanted: EtcdAssignment) -> str:
         """Runs one etcd process until it ends or has to be stopped. Returns why it ended or could not start, or an
-        empty string if a new assignment or `restart` has stopped it.
+        empty string if it was stopped for new settings from the leader or for `restart`.
         """
         self._started_s, self._outdated = self._clock.monotonic(), False
         try:
@@ -160,7 +161,9 @@ class EtcdRunner:
         return f"etcd ended with code {exited.result()}: {self._last_logged_error()}"
 
     async def _spawn(self, wanted: EtcdAssignment) -> ChildProcess | None:
-        """Starts etcd for this assignment, and returns its process. Returns None if etcd is not installed."""
+        """Starts etcd with the leader's settings ``wanted``, and returns its process. Returns None if etcd is not
+        installed.
+        """
         if shutil.which(self._installed.program) is None:
             return None
         release = await self._installed.release()
@@ -193,7 +196,9 @@ class EtcdRunner:
             await process.end(_STOP_TIMEOUT_S)
 
     async def _failed(self, wanted: EtcdAssignment, failure: str) -> None:
-        """Records and logs a failure of etcd, and waits for the backoff or for a change of the assignment."""
+        """Records and logs a failure of etcd. Then waits until the backoff has passed, the leader's settings
+        change, or a restart is requested.
+        """
         self._failures += 1
         self._failure = failure
         log.warning("etcd does not run", reason=failure, attempt=self._failures)
@@ -208,7 +213,9 @@ class EtcdRunner:
         return self._data_dir / "etcd.log"
 
     def _delete_other_folders(self, wanted: EtcdAssignment | None) -> None:
-        """Deletes all data directories of etcd except the directory of the ``wanted`` assignment."""
+        """Deletes all data directories of etcd except the one that the leader's settings ``wanted`` name. With
+        None, deletes them all.
+        """
         self._data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         for folder in self._data_dir.iterdir():
             if _FOLDER.fullmatch(folder.name) and (wanted is None or folder.name != wanted.folder):
@@ -249,8 +256,8 @@ class EtcdRunner:
 
 
 def _needs_restart(running: EtcdAssignment, wanted: EtcdAssignment) -> bool:
-    """Returns whether a running etcd has to be restarted for a changed assignment, which is so if its data
-    directory or ports differ. etcd reads the other settings only while its directory is empty.
+    """Returns whether a running etcd has to be restarted for the leader's new settings ``wanted``, which is so if
+    its data directory or ports differ. etcd reads the other settings only while its directory is empty.
     """
     return (running.folder, running.client_port, running.peer_port) != (
         wanted.folder,

@@ -98,7 +98,9 @@ class EtcdWatcher:
         self._tasks.spawn(self._client.set_tls(EtcdTLS.of_identity(identity)), "identity")
 
     async def _follow(self) -> None:
-        """Applies everything that etcd reports to the local copy, until it is cancelled."""
+        """Watches the overlay's keys in etcd, and applies each change to this host's in-memory copy of them, until
+        it is cancelled.
+        """
         async with aclosing(
             follow(self._client, self._keys.root, self._clock, self._metrics.connected.set)
         ) as steps:
@@ -115,8 +117,8 @@ class EtcdWatcher:
                 self._metrics.invalid.set(self._mirror.invalid_total)
 
     async def _deliver(self) -> None:
-        """Calls ``on_state`` after each burst of changes that leaves a new and complete state, until it is
-        cancelled.
+        """Calls ``on_state`` with the desired state after each burst of changes in etcd, until it is cancelled. It
+        skips a state that equals the last one, and any state while the leader is still filling an empty etcd.
         """
         while True:
             await self._dirty.wait()

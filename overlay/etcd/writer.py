@@ -54,7 +54,8 @@ class EtcdWriter:
     async def sync(
         self, state: OverlayState, fence: Fence, *, changed: Iterable[EntryKey] | None = None, ask: bool = False
     ) -> SyncResult:
-        """Writes and deletes keys in etcd so that it holds ``state``, and returns how many.
+        """Writes and deletes keys in etcd so that it holds ``state``, and returns how many. ``fence`` is this
+        leader's Raft term and index, by which etcd refuses a former leader.
 
         The first sync, and each sync after an error, reads what etcd really holds. Other syncs compare only the
         entries in ``changed``, if that is given. With ``ask``, hosts are asked to confirm when they have applied
@@ -111,7 +112,10 @@ class EtcdWriter:
         ]
 
     async def _read(self, fence: Fence) -> dict[bytes, bytes]:
-        """Returns all entries that etcd holds. Raises EtcdFenced if a newer leader has written."""
+        """Returns the overlay's nodes, networks, services and endpoints that etcd holds, as raw keys and values.
+        Raises EtcdError, which is EtcdFenced if a leader with a higher Raft term and index than ``fence`` has
+        written.
+        """
         listing = await self._client.list(self._keys.root)
         held = next((kv.value for kv in listing.kvs if kv.key == self._keys.fence), None)
         self._fence_held = held is not None
@@ -119,8 +123,11 @@ class EtcdWriter:
         return {kv.key: kv.value for kv in listing.kvs if self._keys.is_entry(kv.key)}
 
     async def _write(self, ops: list[Op], fence: Fence) -> None:
-        """Applies ``ops`` in one transaction, and stores ``fence`` with them. Raises EtcdFenced if a newer leader
-        has written, and EtcdUnavailable if etcd was emptied or changed by somebody else.
+        """Applies the puts and deletes ``ops`` in one etcd transaction, and stores ``fence`` (this leader's Raft
+        term and index) with them.
+
+        Raises EtcdError, for example EtcdFenced if a newer leader has written, and EtcdUnavailable if etcd was
+        emptied or changed by somebody else.
         """
         term, index = fence
         puts = [(k, v) for k, v in ops if v is not None]
@@ -136,8 +143,8 @@ class EtcdWriter:
         raise EtcdUnavailable("etcd was emptied or written by someone else; reading it again")
 
     def _check_fence(self, held: bytes | None, fence: Fence) -> None:
-        """Raises EtcdFenced if the fence that etcd holds is newer than ``fence``, and EtcdError if it is
-        malformed.
+        """Raises EtcdFenced if ``held``, the last writer's Raft term and index as etcd stores them, is newer than
+        this leader's (``fence``). Raises EtcdError if ``held`` is malformed.
         """
         if held is None:
             return
@@ -149,7 +156,7 @@ class EtcdWriter:
 
 
 def in_batches(ops: Iterable[Op]) -> Iterator[list[Op]]:
-    """Yields ``ops`` in order, as many at a time as fit into one transaction."""
+    """Yields the puts and deletes ``ops`` in order, as many at a time as fit into one etcd transaction."""
     batch: list[Op] = []
     size = 0
     for key, value in ops:

@@ -24,7 +24,9 @@ def _mac_bytes(text: str) -> bytes:
 
 
 def _execute(switch: Switch, request: object) -> Any:
-    """Carries out one control request, and returns its result. Raises ValueError or OSError."""
+    """Carries out one request to the userspace VXLAN forwarder, and returns its result. A request lists the TAP
+    devices, creates one, or reads or changes a device's FDB. Raises ValueError or OSError.
+    """
     switch.forget_deleted()
     match request:
         case ["devices"]:
@@ -45,7 +47,9 @@ def _execute(switch: Switch, request: object) -> Any:
 
 
 def _serve(switch: Switch, listener: socket.socket) -> None:
-    """Accepts one connection on the control socket, and answers its request if the peer is trusted."""
+    """Accepts one connection on the forwarder's control socket, and answers its request if the peer has the same
+    user and PID namespace as this process.
+    """
     with contextlib.suppress(OSError), listener.accept()[0] as connection:
         if control.trusted_pid(connection) is None:
             return
@@ -58,7 +62,8 @@ def _serve(switch: Switch, listener: socket.socket) -> None:
 
 
 def main() -> None:
-    """Forks into the background, listens on the control socket, and forwards frames until no device is left.
+    """Runs the userspace VXLAN forwarder: forks into the background, listens on the control socket, and forwards
+    frames until it has had no TAP device and no request for two seconds.
 
     The process that started it reads standard error until that is closed, to learn whether the start has
     succeeded.

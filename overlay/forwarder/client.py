@@ -29,8 +29,9 @@ class _NotRunning(OverlayError):
 
 
 def devices() -> dict[int, TapParams]:
-    """Returns the settings of each TAP device of the forwarder by its index, or nothing if no forwarder runs. When
-    it returns, the forwarder has closed the UDP ports that only deleted devices used.
+    """Returns the settings of each TAP device of the forwarder (the process that does VXLAN in userspace) by
+    interface index. The result is empty if no forwarder runs. When it returns, the forwarder has closed the UDP
+    ports that only deleted devices used.
     """
     try:
         found = _ask("devices")
@@ -40,8 +41,8 @@ def devices() -> dict[int, TapParams]:
 
 
 def create(name: str, params: TapParams, mac: str) -> None:
-    """Asks the forwarder to create a TAP device, and starts the forwarder if necessary. With an empty ``mac``, the
-    kernel chooses the MAC. Raises OverlayError.
+    """Asks the forwarder (the process that does VXLAN in userspace) to create a TAP device, and starts the
+    forwarder if necessary. With an empty ``mac``, the kernel chooses the MAC. Raises OverlayError.
     """
     request = ("create", name, params.vni, params.local, params.port, mac)
     try:
@@ -66,8 +67,8 @@ def change_fdb(index: int, entries: Mapping[str, str | None]) -> None:
 
 
 def _ask(*request: object) -> Any:
-    """Sends one request to the forwarder, and returns its result. Kills a forwarder that does not answer in time.
-    Raises OverlayError.
+    """Sends one request to the forwarder (the process that does VXLAN in userspace), and returns its result. Kills
+    a forwarder that does not answer in time. Raises OverlayError.
     """
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(TIMEOUT_S)

@@ -1,4 +1,5 @@
-"""The forwarder's control socket. A connection carries one request and its reply, both in JSON.
+"""The control socket of the forwarder, the process that does VXLAN in userspace. A connection carries one request
+and its reply, both in JSON.
 
 The socket's name is abstract, so it belongs to the network namespace as the devices do. Such a name has no file
 permissions, so both ends check who the other is.

@@ -30,8 +30,8 @@ _BATCH = 64
 
 @dataclass
 class Tap:
-    """A TAP device of the forwarder. ``local`` is the address and port of its UDP socket, and ``fdb`` has the
-    address and port of the remote host for each MAC.
+    """A TAP device whose frames this process carries as VXLAN. ``local`` is the address and port of its UDP
+    socket, and ``fdb`` has the address and port of the remote host for each MAC.
     """
 
     fd: int

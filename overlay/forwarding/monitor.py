@@ -1,8 +1,8 @@
-"""Receives the kernel's reports of changes to links, FDBs, neighbours, the mesh's routes and rules, and the
-forwarding setting, and calls back when something has to be repaired.
+"""Receives the kernel's netlink notifications about devices, FDB and neighbour entries, the routing mesh's routes
+and rules, and the sysctl for IP forwarding, and calls back when something has to be repaired.
 
-The socket receives reports about every neighbour on the host. So a message is checked first for its device, then
-whether it contradicts what is wanted. Our own changes are reported too, and agree with what is wanted.
+The socket receives notifications about every neighbour on the host. So a message is checked first for its device,
+then whether it contradicts what is wanted. Our own changes are reported too, and agree with what is wanted.
 """
 
 import socket
@@ -63,7 +63,9 @@ class Monitor(KernelNotifications):
         )
 
     def watch(self, watched: WatchedDevices) -> None:
-        """Sets the entries with which later kernel notifications are compared."""
+        """Sets the FDB and neighbour entries that each device should have, with which later kernel notifications
+        are compared.
+        """
         self._watched = watched
 
     def _matters(self, data: bytes) -> bool:

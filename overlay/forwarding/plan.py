@@ -59,8 +59,8 @@ _MADE_NOW = -1
 
 
 def _holders(endpoints: Iterable[EndpointEntry], subnet: str) -> dict[str, tuple[EndpointEntry, str]]:
-    """Returns, for each address in the subnet, the endpoint that has it and that endpoint's MAC. Endpoints with an
-    invalid address or MAC are left out.
+    """Returns the endpoints (containers on a network) that have an address in ``subnet``, each with its MAC, by
+    that address. Endpoints with an invalid address or MAC are left out.
 
     Two endpoints must not have the same address. While they do, as between two writes to etcd, a ready endpoint
     wins, and among equals every host chooses the same endpoint.
@@ -106,8 +106,8 @@ def desired_networks(
     underlay: Underlay,
     transports: Transports,
 ) -> list[DesiredNetwork]:
-    """Returns the desired kernel state of each attached network. Its ``entries`` are None if there is no cluster
-    state, or if that state does not list the network.
+    """Returns the desired kernel state of each network that this host is attached to. A network's ``entries`` (FDB
+    and neighbours) are None if there is no cluster state, or if that state does not list the network.
     """
     networks = sorted(attached, key=lambda n: n.vni)
     by_network: dict[str, list[EndpointEntry]] = {n.network_id: [] for n in networks}
@@ -138,7 +138,9 @@ def desired_networks(
 
 
 def _addrs_by_mac(node_id: str, endpoints: Iterable[EndpointEntry]) -> dict[str, str]:
-    """Returns the address of each endpoint on a node, by its MAC."""
+    """Returns the IP address of each of the ``endpoints`` (containers on a network) that is on the node
+    ``node_id``, by its MAC.
+    """
     addrs = {}
     for endpoint in endpoints:
         if endpoint.node_id == node_id and (mac := normal_mac(endpoint.mac)):
@@ -179,7 +181,8 @@ def plan_changes(before: DesiredNetwork, want: DesiredNetwork, transport: Transp
 def new_holders(ops: Iterable[NetworkOp], before: DesiredNetwork | None, want: DesiredNetwork) -> dict[str, str]:
     """Returns the addresses that have just got a new MAC, each with that MAC, so that they can be announced by
     ARP. These are the remote containers for which ``ops`` add a neighbour entry, and the local containers that are
-    new since ``before``.
+    new since the state ``before``. The result is empty if the network has no container on this host, or etcd does
+    not list it.
 
     Without an announcement, this host's containers could remember an earlier MAC, and send to it for up to 50 s.
     """
@@ -204,8 +207,8 @@ def _plan_without_bridge(want: DesiredNetwork, have: KernelNetwork, transport: T
 
 
 def plan_removal(network_vni: int, have: KernelNetwork) -> list[NetworkOp]:
-    """Returns the operations that remove one network's VXLAN device and entries. They delete the bridge only if
-    the overlay has recreated it; otherwise the engine does.
+    """Returns the operations that remove one network's VXLAN device and its FDB and neighbour entries. They delete
+    the bridge only if pyswarm has recreated it; otherwise the Docker Engine does.
     """
     bridge = bridge_name(network_vni)
     ops: list[NetworkOp] = []
@@ -240,8 +243,9 @@ def stray_devices(
 def repairs_among(
     ops: Iterable[NetworkOp], before: DesiredNetwork | None, want: DesiredNetwork
 ) -> list[NetworkOp]:
-    """Returns those of ``ops`` that undo a change made by somebody else, and do not just apply a new desired
-    state. ``before`` is what the last pass applied.
+    """Returns those of the kernel operations ``ops`` that undo a change made by somebody else, and do not just
+    apply a new desired state. ``before`` is the network's state that the last reconciliation applied; without it,
+    the result is empty.
 
     If something was applied and has to be added again, somebody has removed it. If something was not applied and
     has to be removed, somebody has added it. Otherwise devices change only with the host's data-path interface. A
@@ -262,8 +266,8 @@ def repairs_among(
 
 
 def _is_repair(op: NetworkOp, entries: Entries, same_device: bool) -> bool:
-    """Returns whether an operation restores what the last pass had applied: its ``entries``, or the settings of an
-    unchanged device.
+    """Returns whether a kernel operation restores what the last reconciliation had applied: the FDB and neighbour
+    ``entries``, or the settings of a device whose desired settings are unchanged (``same_device``).
     """
     match op:
         case PutFdbSelf(mac=mac, dst=dst):

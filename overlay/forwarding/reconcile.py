@@ -1,7 +1,7 @@
 """Reconciles the networks of this host: reads the kernel, plans, and applies the changes. Runs in a worker thread.
 
-The reconciler remembers what the last pass applied. That lets it tell repairs from changes of the desired state,
-and apply such changes without reading the kernel.
+The reconciler remembers what it applied last. That lets it tell repairs from changes of the desired state, and
+apply such changes without reading the kernel.
 """
 
 import socket
@@ -77,16 +77,18 @@ class Reconciler:
         self._announcer.close()
 
     def move(self, underlay_addr: str) -> None:
-        """Sets this host's new data-path address. The next pass recreates the VXLAN devices with it."""
+        """Sets this host's new data-path address. The next reconciliation recreates the VXLAN devices that send
+        from the old address.
+        """
         self._underlay_addr = underlay_addr
         self._underlay = None
 
     def follow(self, state: OverlayState | None, networks: Iterable[LocalNetwork]) -> NetworkOutcome:
-        """Applies a new desired state to ``networks`` by writing only the entries that differ from the last pass,
-        and returns the outcome.
+        """Applies a new desired state to ``networks`` by writing only the FDB and neighbour entries that differ
+        from the last reconciliation, and returns the outcome.
 
-        It falls back to a full comparison with the kernel (`run`) if the last applied state is unknown, if more
-        than entries has changed, or if the kernel refuses an entry.
+        It falls back to a full comparison with the kernel (`run`) if the last applied state or a network's desired
+        entries are unknown, if more than entries has changed, or if the kernel refuses an entry.
         """
         networks = list(networks)
         changes = self._changes(state, networks)
@@ -123,8 +125,8 @@ class Reconciler:
     def _reconcile_routes(
         self, want: DesiredNetwork, state: OverlayState | None, *, compare: bool
     ) -> list[Finding]:
-        """Updates the nftables table of a routed network to match the network's entries, and returns what was
-        repaired. Does nothing for other networks.
+        """Updates the nftables table that sends a routed network's packets to other hosts without VXLAN, so that
+        it matches the network's containers, and returns what was repaired. Does nothing for other networks.
         """
         if want.network.transport is not NetworkTransport.ROUTED or self._underlay is None:
             return []
@@ -133,8 +135,8 @@ class Reconciler:
     def _changes(
         self, state: OverlayState | None, networks: list[LocalNetwork]
     ) -> list[tuple[DesiredNetwork, list[NetworkOp]]] | None:
-        """Returns the new desired state of each network with the operations that lead there from the last pass.
-        Returns None if any network needs a full comparison with the kernel.
+        """Returns the new desired state of each network, with the FDB and neighbour operations that lead there
+        from the state applied last. Returns None if any network needs a full comparison with the kernel.
         """
         if self._underlay is None:
             return None
@@ -211,8 +213,9 @@ class Reconciler:
         self._indexes[network_id] = (port_index, bridge_index)
 
     def remove(self, network_id: str, vni: int | None) -> None:
-        """Removes a network's VXLAN device, entries and routes, even if an earlier daemon made them. The device is
-        also found by its alias, so ``vni`` may be None.
+        """Removes a network's VXLAN device, its FDB and neighbour entries and any nftables table that routes its
+        packets, even if an earlier daemon made them. The device is also found by its interface alias, so ``vni``
+        may be None.
         """
         self._applied.pop(network_id, None)
         self._indexes.pop(network_id, None)
@@ -237,8 +240,8 @@ class Reconciler:
             return [op.device for op in ops]
 
     def _prune_routes(self, devices: Devices, attached: Iterable[LocalNetwork] = ()) -> None:
-        """Removes the nftables tables of routed networks that are not ``attached`` and no longer have a VXLAN
-        device on this host.
+        """Removes the nftables tables of routed networks (those that avoid VXLAN where they can) that are not
+        ``attached`` and no longer have a VXLAN device on this host.
         """
         vnis = {link.params.vni for link in devices.vxlans.values() if link.alias.startswith(ALIAS_PREFIX)}
         self.routed.prune(vnis | {network.vni for network in attached})
@@ -256,8 +259,8 @@ class Reconciler:
         return [want.entries for want in self._applied.values() if want.entries is not None]
 
     def watched(self) -> WatchedDevices:
-        """Returns the applied entries of each VXLAN port and bridge, with which the monitor compares kernel
-        notifications.
+        """Returns the FDB and neighbour entries that were last applied to each VXLAN device and bridge. Kernel
+        notifications are compared with them to detect changes by others.
         """
         watched = WatchedDevices()
         watched.all_bridges = self._bridges

@@ -67,8 +67,9 @@ class PassFindings(msgspec.Struct):
 def pass_findings(
     networks: Iterable[LocalNetwork], outcome: NetworkOutcome, mesh: MeshOutcome, trouble: str
 ) -> PassFindings:
-    """Returns the combined findings of a reconciliation of ``networks`` and of the routing mesh. A non-empty
-    ``trouble`` is added as a further failure.
+    """Combines the outcomes of reconciling ``networks`` and the routing mesh: how many items were compared, and
+    the findings (fault reports) about what was repaired and what has failed. A non-empty error text ``trouble`` is
+    added as a further failure.
     """
 
     def failed(text: str, network: str = "") -> Finding:
@@ -86,8 +87,9 @@ def pass_findings(
 class Forwarding:
     """Runs the loop that keeps this host's networks and published ports in the kernel equal to the desired state.
 
-    ``on_routes`` is called after each pass with the routes that the proxy can use. Its second argument is the
-    leader's last write to etcd that published ports have applied, if any.
+    The loop calls ``on_routes`` with the HTTPS proxy's routes (domains and the tasks behind them) after each
+    reconciliation, once they are known. The second argument is the leader's last write to etcd that published
+    ports have applied, if any.
     """
 
     def __init__(
@@ -141,8 +143,8 @@ class Forwarding:
         self._retrying = False
 
     def start(self) -> None:
-        """Starts the kernel monitor, the worker threads and the reconciliation loops. A network is touched only
-        once it is attached.
+        """Starts the listener for kernel notifications, the worker threads and the reconciliation loops. A
+        network's devices are changed only once `attach` was called for it.
         """
         self._thread.start()
         self._search_thread.start()
@@ -151,8 +153,8 @@ class Forwarding:
         self._searches.start()
 
     async def stop(self) -> None:
-        """Stops the monitor, the loops and the threads. Devices and rules stay in the kernel, so containers keep
-        their connections.
+        """Stops the listener for kernel notifications, the reconciliation loops and their threads. Devices and
+        rules stay in the kernel, so containers keep their connections.
         """
         self._monitor.stop()
         await self._searches.stop()
@@ -163,21 +165,23 @@ class Forwarding:
         self._thread.stop()
 
     def follow(self, *, at_once: bool = False) -> None:
-        """Schedules a pass that applies the newest desired state. ``at_once`` skips the usual short delay, as is
-        needed when the leader waits to stop a task.
+        """Schedules a reconciliation that applies the newest desired state to networks and published ports.
+        ``at_once`` skips the usual short delay, as is needed when the leader waits to stop a task.
         """
         if at_once:
             self._hurry.set()
         self._passes.wake()
 
     def withdraw(self) -> None:
-        """Schedules a pass that removes the forwarding entries of ended tasks. Call it once DNS names and virtual
-        IPs no longer lead to them.
+        """Schedules a reconciliation that removes the FDB and neighbour entries of ended tasks. Call it once DNS
+        names and virtual IPs no longer lead to them.
         """
         self._force_pass()
 
     def _force_pass(self) -> None:
-        """Schedules a pass that runs even if the desired state is unchanged."""
+        """Schedules a reconciliation of networks and published ports that runs even if the desired state is
+        unchanged.
+        """
         self._has_changes = True
         self._passes.wake()
 
@@ -198,8 +202,8 @@ class Forwarding:
         return await self._thread.run(self._reconciler.underlay_device)
 
     async def move(self, underlay_addr: str) -> None:
-        """Switches networks and published ports to this host's new data-path address, and schedules the pass that
-        applies it.
+        """Switches networks and published ports to this host's new data-path address, and schedules the
+        reconciliation that applies it.
         """
         async with self._passes.turn:
             self._reconciler.move(underlay_addr)
@@ -224,8 +228,8 @@ class Forwarding:
             self._publish()
 
     async def detach(self, network_id: str) -> None:
-        """Removes this host's VXLAN device and entries for a network. The engine removes the bridge, before or
-        after this.
+        """Removes this host's VXLAN device and its FDB and neighbour entries for a network. The Docker Engine
+        removes the bridge, before or after this.
         """
         async with self._passes.turn:
             network = self._attached.pop(network_id, None)
@@ -254,15 +258,19 @@ class Forwarding:
                 self._mesh.left()
 
     def set_egress_addr(self, client_id: str, egress_addr: str) -> None:
-        """Sets the address of a local container on the egress bridge, at which its published ports are reached."""
+        """Sets the address at which the published ports of a local container are reached: its address on the
+        egress bridge, which connects containers to the outside.
+        """
         if self._mesh.set_egress_addr(client_id, egress_addr) and publishes(self._desired.state):
             self._force_pass()
 
     async def let_in(self, client_id: str, egress_addr: str) -> None:
-        """Routes published ports to a local container at its address on the egress bridge.
+        """Routes published ports to a local container at ``egress_addr``, its address on the bridge that connects
+        containers to the outside.
 
-        It returns after the pass that applies this, so that no other host sends to a task before the task can be
-        reached. Before that, it waits a moment for the task to appear in the desired state.
+        It first waits a moment for the task to appear in the desired state. It returns after the reconciliation
+        that applies the change, so that no other host sends to a task before the task can be reached. A failure is
+        only logged.
         """
         self._mesh.set_egress_addr(client_id, egress_addr)
         try:
@@ -274,8 +282,9 @@ class Forwarding:
             await self._mesh_pass(self._desired.state, compare=False)
 
     async def restrict_ports(self, task_id: str) -> None:
-        """Waits until only the allowed clients can reach the ports that a task publishes in mode ``host``. Raises
-        OverlayError if etcd does not list the restriction in time, or if it cannot be applied.
+        """Waits until the ports that a task publishes in mode ``host`` can be reached only from the client subnets
+        that its service allows. Raises OverlayError if etcd does not list the restriction in time, or if it cannot
+        be applied.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(_RESTRICT_TIMEOUT_S):
@@ -306,16 +315,16 @@ class Forwarding:
             log.warning("a new connection may be lost when a container ends", reason=str(exc))
 
     def forget_client(self, client_id: str) -> None:
-        """Stops forwarding published ports to a local container that has ended, from the next pass on, even while
-        the desired state still lists it.
+        """Stops forwarding published ports to a local container that has ended, from the next reconciliation on,
+        even while the desired state still lists it.
         """
         self._mesh.forget(client_id)
         if publishes(self._desired.state):
             self._force_pass()
 
     async def make_entries(self, state: OverlayState) -> None:
-        """Makes sure that the ready tasks of ``state`` have their FDB and neighbour entries, and runs a pass if
-        any are missing. They mostly exist already.
+        """Makes sure that the ready tasks of ``state`` have their FDB and neighbour entries, and reconciles the
+        networks at once if any are missing. They mostly exist already.
         """
         if not self._order.lacks_entries(state, self._attached):
             return
@@ -342,8 +351,8 @@ class Forwarding:
             self._retry_later()
 
     async def _delete_stale_flows(self) -> str:
-        """Deletes the conntrack entries of flows that earlier passes have made stale, such as flows to removed
-        tasks. Returns the error's text if that fails, and otherwise an empty string.
+        """Deletes the conntrack entries of flows that changes of the published ports have made stale, such as
+        flows to removed tasks. Returns the error's text if that fails, and otherwise an empty string.
         """
         async with self._searches.turn:
             if not self._mesh.has_stale_flows:
@@ -363,15 +372,15 @@ class Forwarding:
     # --- passes; the callers of _pass_over_all, _network_pass and _mesh_pass hold the lock ``turn`` ---
 
     async def _collect(self) -> None:
-        """Waits briefly before a pass, so that more changes can accumulate, unless the pass is urgent. Changes
-        come in bursts, and a pass for each would keep a core busy.
+        """Waits briefly before a reconciliation, so that more changes can accumulate, unless it was requested as
+        urgent. Changes come in bursts, and a reconciliation for each would keep a core busy.
         """
         await wait_at_most(self._hurry, self._clock, self._pace.pause_s(self._clock.monotonic()))
         self._hurry.clear()
 
     async def _pass_and_retry(self) -> None:
-        """Runs one pass over networks and published ports, unless nothing relevant has changed, and schedules a
-        retry if it fails.
+        """Reconciles networks and published ports once, unless nothing relevant has changed, and schedules a retry
+        if that fails.
         """
         compare, self._needs_comparison = self._needs_comparison, False
         has_changes, self._has_changes = self._has_changes, False
@@ -401,7 +410,8 @@ class Forwarding:
             self._retries.spawn(self._retry(self._backoff.next_s()), "retry")
 
     def _report_routes(self, synced: Synced | None) -> None:
-        """Passes the proxy's routes to ``on_routes``, together with the leader's last write that is fully applied.
+        """Passes the HTTPS proxy's routes (domains and the tasks behind them), if they are known, to
+        ``on_routes``, together with the leader's last write to etcd that published ports have fully applied.
 
         The write ``synced`` counts as fully applied only once its stale conntrack flows are deleted. Otherwise UDP
         clients would still send to a task while it stops.
@@ -413,8 +423,9 @@ class Forwarding:
             self._on_routes(routes, self._searched_write)
 
     def _is_followed(self, state: OverlayState, away: Endpoints) -> bool:
-        """Returns whether the last successful pass has already applied everything that this state needs, so that a
-        pass can be skipped.
+        """Returns whether the last successful reconciliation has already applied everything that ``state`` needs,
+        so that another can be skipped. ``away`` has the tasks of hosts that have stopped reporting to the leader,
+        which must be unchanged too.
         """
         if self._followed is None:
             return False
@@ -427,8 +438,8 @@ class Forwarding:
         self.resync()
 
     async def _pass_over_all(self, *, compare: bool) -> NetworkOutcome:
-        """Applies the newest desired state to all attached networks, and records that its forwarding entries are
-        made.
+        """Applies the newest desired state to all attached networks, and returns the outcome. It records that the
+        state's FDB and neighbour entries are made, so that DNS names may lead to its tasks.
         """
         state = self._desired.state
         outcome = await self._network_pass(self.attached, compare=compare)
@@ -437,7 +448,7 @@ class Forwarding:
 
     async def _network_pass(self, networks: Collection[LocalNetwork], *, compare: bool = True) -> NetworkOutcome:
         """Applies the newest desired state to ``networks``, updates metrics and log, and returns the outcome.
-        Without ``compare``, it relies on what the last pass applied instead of reading the kernel.
+        Without ``compare``, it relies on what was applied last instead of reading the kernel, where it can.
         """
         self._followed = None
         state, started_s = self._desired.state, self._clock.monotonic()
@@ -484,7 +495,9 @@ class Forwarding:
         return True
 
     def _publish(self) -> None:
-        """Passes the entries that are now applied to the kernel monitor and to the metrics."""
+        """Passes the FDB and neighbour entries that are now applied to the metrics, and to the listener that
+        compares kernel notifications with them.
+        """
         watched = self._reconciler.watched()
         for index, entries in self._mesh.watched().items():
             watched.ports[index] = watched.bridges[index] = entries

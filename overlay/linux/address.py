@@ -20,7 +20,9 @@ def own_addrs() -> set[str]:
 
 
 def put_local_addr(addr: str) -> None:
-    """Adds ``addr`` to the loopback device, unless the host has it. Blocking."""
+    """Adds ``addr`` to the loopback device, unless the host has it already or it is a loopback address such as
+    127.0.0.2. Blocking.
+    """
     # This is called every few seconds, so it checks first: pyroute2 takes some milliseconds to start.
     if not ipaddress.ip_address(addr).is_loopback and addr not in own_addrs():
         _change("add", addr, _EEXIST)

@@ -1,10 +1,10 @@
-"""Sends ARP: requests to containers on other hosts, each to the one MAC that the tables have for the address,
+"""Sends ARP: requests to containers on other hosts, each to the one MAC that the container is expected to have,
 announcements to this host's containers, and probes for this host's own address. Blocking.
 
-A container may drop ICMP, but its kernel always answers ARP. The sender's IP address is 0.0.0.0 (RFC 5227), so
-that no neighbour table anywhere changes. The requests go into the network's bridge, like frames of this host's
-containers, and the answers are read where they leave the tunnel. The container whose MAC was used as sender gets
-the answers too, and ignores them.
+A container may drop ICMP, but its kernel always answers ARP. The sender's IP address in requests and probes is
+0.0.0.0 (RFC 5227), so that no neighbour table anywhere changes. The requests go into the network's bridge, like
+frames of this host's containers, and the answers are read where they leave the tunnel. The container whose MAC was
+used as sender gets the answers too, and ignores them.
 """
 
 import ctypes
@@ -177,8 +177,8 @@ def _send(sock: socket.socket, question: ArpRequest) -> None:
 def _answers(
     sock: socket.socket, waiting: dict[tuple[str, str, str], ArpRequest], timeout_s: float
 ) -> Iterator[ArpRequest]:
-    """Waits up to ``timeout_s`` for a frame, then yields the request of each ARP reply that has arrived, and
-    removes it from ``waiting``.
+    """Waits up to ``timeout_s`` for a frame, and then reads all ARP replies that have arrived. Yields each request
+    in ``waiting`` that they answer, and removes it from ``waiting``.
     """
     poller = select.poll()
     poller.register(sock, select.POLLIN)

@@ -1,12 +1,13 @@
 """Keeps the frames of overlay bridges out of iptables, which would cost a third of their throughput.
 
 A bridge's frames pass iptables if either the host's setting (``bridge-nf-call-iptables``) or the bridge's own flag
-is on. The engine turns the host's setting on when it starts, and for some networks that it makes. So every bridge
-that is no overlay bridge first gets its own flag, and only then is the host's setting turned off. Between the
-engine's change and the overlay's next pass, overlay frames pass iptables, which is only slower.
+is on. The Docker Engine turns the host's setting on when it starts, and for some networks that it makes. So every
+bridge that is no overlay bridge first gets its own flag, and only then is the host's setting turned off. Between
+the engine's change and the overlay's next reconciliation, overlay frames pass iptables, which is only slower.
 
-The egress bridge always has the flag, as the guard (the overlay's firewall table) needs it to keep containers of
-different networks apart there. The engine sets it unless it was told not to use iptables.
+The egress bridge, which connects containers to the outside, always has the flag, as the overlay's firewall table
+needs it to keep containers of different networks apart there. The engine sets it unless it was told not to use
+iptables.
 """
 
 from collections.abc import Iterable
@@ -24,11 +25,12 @@ _GUARDED = "iptables"
 
 
 def spare_overlay_bridges(changes: LinkChanges, bridges: Iterable[BridgeLink]) -> bool:
-    """Keeps the frames of overlay bridges out of iptables: sets the netfilter flag on each other bridge, and then
-    turns the host-wide setting ``bridge-nf-call-iptables`` off. Returns whether anything was changed.
+    """Keeps the frames of overlay bridges out of iptables and ip6tables: sets the netfilter flag on each other
+    bridge, and then turns the host-wide settings such as ``bridge-nf-call-iptables`` off. Returns whether anything
+    was changed.
 
     Nothing is done if the kernel lacks these settings because its module is not loaded. If the host-wide setting
-    was never on, only the egress bridge gets the flag.
+    was never on, only the egress bridge, which connects containers to the outside, gets the flag.
     """
     others = [b for b in bridges if not is_overlay_bridge(b.name)]
     values = {table: _read(path) for table, path in _SETTINGS.items()}
@@ -49,8 +51,9 @@ def spare_overlay_bridges(changes: LinkChanges, bridges: Iterable[BridgeLink]) -
 
 
 def give_back(changes: LinkChanges, bridges: Iterable[BridgeLink]) -> None:
-    """Undoes `spare_overlay_bridges` on a host that leaves the swarm: turns ``bridge-nf-call-iptables`` on again
-    if the overlay had turned it off, and then clears the bridges' own flags. Raises OverlayError.
+    """Restores the bridge netfilter settings of a host that leaves the swarm. If the overlay had replaced the
+    host-wide ``bridge-nf-call-iptables`` with a flag on each bridge (`spare_overlay_bridges`), turns it on again
+    and clears those flags. Raises OverlayError.
     """
     others = [b for b in bridges if not is_overlay_bridge(b.name)]
     moved = {table for table in _engine_bridge_flags(others) if _read(_SETTINGS[table]) == "0"}
@@ -62,7 +65,9 @@ def give_back(changes: LinkChanges, bridges: Iterable[BridgeLink]) -> None:
 
 
 def _engine_bridge_flags(bridges: Iterable[BridgeLink]) -> frozenset[str]:
-    """Returns the firewalls for which the bridge docker0 has its own netfilter flag set."""
+    """Returns the firewalls, such as ``iptables`` and ``ip6tables``, for which the bridge docker0 has its own
+    netfilter flag (``nf_call_*``) set.
+    """
     return next((bridge.nf_call for bridge in bridges if bridge.name == _ENGINE_BRIDGE), frozenset())
 
 

@@ -47,8 +47,8 @@ _DEFAULT_CLOSE_WAIT_S = 60
 
 
 class Conntrack(NetfilterSocket):
-    """A netlink socket that counts and deletes the kernel's conntrack entries. It is for one thread. Every method
-    raises OverlayError.
+    """A netlink socket that counts and deletes the kernel's conntrack entries. It is for one thread. The methods
+    of this class raise OverlayError on failure.
     """
 
     def __init__(self) -> None:
@@ -77,8 +77,8 @@ class Conntrack(NetfilterSocket):
             return int(BE64.unpack(data[COUNTER_PACKETS])[0])
 
     def delete(self, search: FlowSearch) -> list[Flow]:
-        """Deletes the conntrack entries that match ``search`` and are stale by its predicate. Returns the matching
-        flows that were kept.
+        """Deletes the conntrack entries that match the filters of ``search`` and for which ``search.stale``
+        returns true. Returns the matching flows that were kept.
         """
         kept: list[Flow] = []
         deletions: list[bytes] = []
@@ -106,16 +106,16 @@ class Conntrack(NetfilterSocket):
 
 
 def delete_flows(search: FlowSearch) -> None:
-    """Deletes the stale conntrack entries that ``search`` selects, using a socket of its own. Raises
-    OverlayError.
+    """Deletes the conntrack entries that match the filters of ``search`` and for which ``search.stale`` returns
+    true, using a socket of its own. Raises OverlayError.
     """
     with Conntrack() as conntrack:
         conntrack.delete(search)
 
 
 def conntrack_usage() -> ConntrackUsage:
-    """Returns the number of conntrack entries and their limit. Both are 0 while the kernel tracks no
-    connections.
+    """Returns the number of conntrack entries and their limit. Both are 0 if they cannot be read, as when the
+    kernel's conntrack module is not loaded.
     """
     with suppress(OSError):
         entries, limit = (int((_SETTINGS / f"nf_conntrack_{suffix}").read_text()) for suffix in ("count", "max"))

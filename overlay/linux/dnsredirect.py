@@ -78,8 +78,8 @@ class DnsRedirect(NamedTuple):
     tcp: socket.socket
 
     def close(self) -> None:
-        """Closes this process's descriptors of the three sockets. Closing the last descriptor of ``table`` takes
-        some 15 ms.
+        """Closes this process's descriptors of the UDP and TCP sockets for DNS, and of ``table``, the netlink
+        socket that owns the redirecting nftables table. Closing the last descriptor of ``table`` takes some 15 ms.
         """
         for sock in self:
             sock.close()

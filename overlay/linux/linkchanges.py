@@ -35,7 +35,7 @@ T = TypeVar("T")
 
 class LinkChanges:
     """Changes network devices and their addresses through pyroute2. It is for one thread. The first change opens
-    the netlink socket, as most passes change nothing.
+    the netlink socket, as most reconciliations change nothing.
     """
 
     def __init__(self) -> None:
@@ -57,7 +57,9 @@ class LinkChanges:
         return self._opened
 
     def apply(self, op: LinkOp) -> None:
-        """Carries out one operation on a device. Raises OverlayError."""
+        """Carries out one operation on a network device, such as creating, changing or deleting it. Raises
+        OverlayError if the kernel refuses. Deleting a device that is gone is no error.
+        """
         try:
             _apply(self._ipr, op)
         except NetlinkError as exc:

@@ -1,7 +1,7 @@
 """Reads network devices from the kernel, and parses the netlink messages without a library.
 
-Every pass over the data plane reads them. pyroute2 would decode some hundred attributes of each device, which
-takes a millisecond, and nearly all are unused.
+Every full comparison of the kernel with the desired state reads them. pyroute2 would decode some hundred
+attributes of each device, which takes a millisecond, and nearly all are unused.
 """
 
 import socket
@@ -30,8 +30,8 @@ _U32, _BE16 = struct.Struct("=I"), struct.Struct("!H")
 
 
 def find_underlay(route: RouteSocket, addr: str) -> Underlay:
-    """Returns the index, MTU and name of the interface that has this host's data-path address ``addr``. Raises
-    OverlayError if no interface has it.
+    """Returns the index, MTU and name of the interface that has this host's data-path address ``addr``. The index
+    is 0 for the loopback device. Raises OverlayError if no interface has the address.
     """
     for index, held, _ in route.held_addresses():
         if held == addr:

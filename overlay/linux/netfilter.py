@@ -11,7 +11,7 @@ NESTED = 0x8000
 
 class NetfilterSocket(rtnetlink.RouteSocket):
     """A blocking netlink socket for requests to conntrack and nftables. It is for one thread, and belongs to the
-    network namespace in which it was opened. Its methods raise OSError.
+    network namespace in which it was opened. Its methods raise OSError when the kernel refuses a request.
     """
 
     def __init__(self, port_id: int = 0) -> None:

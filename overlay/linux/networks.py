@@ -1,4 +1,5 @@
-"""Reads a network's devices and entries from the kernel, and applies planned operations to them.
+"""Reads a network's devices and its FDB and neighbour entries from the kernel, and applies planned operations to
+them.
 
 Blocking, and meant for one worker thread: netlink answers at once, but reading thousands of entries takes tens of
 milliseconds, for which the event loop must not wait.
@@ -65,7 +66,9 @@ class Kernel:
         self._route = route
 
     def underlay(self, addr: str) -> Underlay:
-        """Returns the index, MTU and name of the interface that has this host's data-path address ``addr``."""
+        """Returns the index, MTU and name of the interface that has this host's data-path address ``addr``. The
+        index is 0 for the loopback device.
+        """
         return find_underlay(self._route, addr)
 
     def devices(self) -> Devices:
@@ -73,14 +76,15 @@ class Kernel:
         return Devices(bridge_links(self._route), tunnel_links(self._route), loose_ports(self._route))
 
     def spare_overlay_bridges(self, devices: Devices) -> bool:
-        """Keeps the frames of overlay bridges out of iptables, by replacing the host-wide setting with a flag on
-        each other bridge. Returns whether anything was changed.
+        """Keeps the frames of overlay bridges out of iptables, by replacing the host-wide sysctl
+        ``bridge-nf-call-iptables`` with a netfilter flag on each other bridge. Returns whether anything was
+        changed.
         """
         return spare_overlay_bridges(self._changes, devices.bridges.values())
 
     def give_back_bridge_settings(self) -> None:
-        """Turns ``bridge-nf-call-iptables`` on again for the whole host if the overlay had turned it off, and then
-        clears the bridges' own flags.
+        """If the overlay had replaced the host-wide sysctl ``bridge-nf-call-iptables`` with a netfilter flag on
+        each bridge, turns the sysctl on again and clears those flags.
         """
         give_back(self._changes, self.devices().bridges.values())
 
@@ -108,7 +112,8 @@ class Kernel:
 
     def destinations(self, index: int) -> dict[str, str]:
         """Returns the FDB of a VXLAN or TAP device that is no bridge port: the address of the remote host for each
-        MAC. The address begins with ``?`` if the entry is not as the overlay would make it.
+        MAC. The address begins with ``?`` if pyswarm would not have made the entry, for example because it is not
+        permanent.
         """
         if index in forwarder.devices():
             return forwarder.fdb(index)
@@ -161,8 +166,9 @@ class Kernel:
 
 
 def _destination(state: int, attrs: rtnetlink.Attrs, seen: bool) -> str:
-    """Returns the remote address of an FDB entry. It begins with ``?`` if the overlay would not have made the
-    entry so, or if its MAC was ``seen`` before.
+    """Returns the remote address of a VXLAN device's FDB entry. The result begins with ``?`` if pyswarm would not
+    have made the entry: it has no address, is not permanent, names its own port, VNI or interface, or its MAC has
+    another entry (``seen``).
     """
     dst = rtnetlink.addr_text(attrs[rtnetlink.NDA_DST]) if rtnetlink.NDA_DST in attrs else ""
     exact = dst and not seen and state & rtnetlink.NUD_PERMANENT and not any(kind in attrs for kind in _FOREIGN)

@@ -98,8 +98,9 @@ class Nft:
             self._socket.close()
 
     def run(self, commands: str) -> str:
-        """Runs a batch of commands as one transaction, and returns their output. Raises OverlayError; then nothing
-        was changed."""
+        """Runs a batch of nft commands as one transaction, and returns their output. Raises OverlayError on
+        failure; if nftables refuses the batch, nothing was changed.
+        """
         return self._run(commands, _NUMERIC)
 
     def with_handles(self, command: str) -> str:

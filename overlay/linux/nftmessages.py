@@ -61,8 +61,10 @@ class TableSocket(NetfilterSocket):
         return self._socket.dup()
 
     def commit(self, batch: bytes, nft_generation: int | None = None) -> None:
-        """Applies the whole batch as one transaction, or nothing. If ``nft_generation`` is given, it fails when
-        any table was changed since. Raises OSError."""
+        """Applies the whole batch of nftables messages as one transaction, or nothing. ``nft_generation`` is a
+        value of the ruleset's change counter; if it is given, the transaction fails when any table was changed
+        since. Raises OSError.
+        """
         since = b"" if nft_generation is None else attr(_BATCH_GENERATION, BE32.pack(nft_generation))
         data = _frame(_BATCH_BEGIN, since) + batch
         if len(data) > _USUAL_BYTES:
@@ -85,8 +87,8 @@ def next_nft_generation(nft_generation: int) -> int:
 
 
 def was_overtaken(refusal: OSError) -> bool:
-    """Returns whether the kernel refused a transaction because the nftables ruleset has changed since the expected
-    generation.
+    """Returns whether the kernel refused an nftables transaction because another transaction has changed the
+    ruleset since its change counter (generation) was read.
     """
     return refusal.errno == errno.ERESTART
 
@@ -113,7 +115,7 @@ def packed(table: str, messages: Sequence[Message], family: int = socket.AF_INET
 
 
 def _frame(kind: int, attrs: bytes = b"") -> bytes:
-    """Returns the message that begins or ends a batch."""
+    """Returns the netlink message that begins or ends a batch of nftables messages."""
     return rtnetlink.message(kind, _REQUEST, 0, NFGENMSG.pack(socket.AF_UNSPEC, 0, _SUBSYSTEM) + attrs)
 
 
@@ -166,19 +168,23 @@ def expression(kind: str, data: bytes) -> bytes:
 
 
 def protocol() -> bytes:
-    """Returns the expression that loads the packet's transport protocol (``meta l4proto``) into the register."""
+    """Returns the nftables rule expression that loads the packet's transport protocol (``meta l4proto``) into
+    register 1, from which later expressions read.
+    """
     return expression("meta", number(2, L4PROTO) + attr(1, REGISTER))
 
 
 def payload(header: int, *, offset: int, size: int) -> bytes:
-    """Returns the expression that loads ``size`` bytes from one of the packet's headers into the register."""
+    """Returns the nftables rule expression that loads ``size`` bytes at ``offset`` of one of the packet's headers
+    into register 1, from which later expressions read.
+    """
     where = attr(2, BE32.pack(header)) + attr(3, BE32.pack(offset)) + attr(4, BE32.pack(size))
     return expression("payload", attr(1, REGISTER) + where)
 
 
 def compare(with_: bytes, operator: bytes = _EQUAL) -> bytes:
-    """Returns the expression that compares the register with a value. By default, the rule continues only if they
-    are equal.
+    """Returns the nftables rule expression that compares register 1, which an earlier expression has loaded, with
+    the value ``with_``. By default, the rule continues only if they are equal.
     """
     return expression("cmp", attr(1, REGISTER) + attr(2, operator) + value(3, with_))
 
@@ -194,8 +200,8 @@ def number(kind: int, given: int) -> bytes:
 
 
 def dnat(register_attr: int) -> bytes:
-    """Returns the DNAT expression that takes the new destination address (``NAT_ADDR_REGISTER``) or port
-    (``NAT_PORT_REGISTER``) from the register.
+    """Returns the nftables DNAT expression that takes the new destination address (``NAT_ADDR_REGISTER``) or port
+    (``NAT_PORT_REGISTER``) from register 1, which an earlier expression has loaded.
     """
     kind = number(NAT_TYPE, DNAT) + number(NAT_FAMILY, socket.AF_INET)
     return expression("nat", kind + attr(register_attr, REGISTER))

@@ -106,11 +106,12 @@ class KernelNotifications:
             self._on_change()
 
     def _received(self) -> Iterator[tuple[bytes, int] | None]:
-        """Yields each datagram that has arrived, with the ID of its network namespace. Yields None if datagrams
-        were lost, so that the caller compares everything.
+        """Yields the netlink datagrams that have arrived, each with the ID of its network namespace. It stops
+        after a batch, so that the event loop is not held up. Yields None if datagrams were lost, so that the
+        caller compares all of the kernel's state again.
 
-        The kernel reports a loss only once, and goes on dropping datagrams until the socket is read empty. So None
-        comes last.
+        The kernel reports a loss only once, and goes on dropping datagrams until the socket is read empty. So
+        after a loss everything is read, and None comes last.
         """
         for done in itertools.count():
             if self._socket is None:

@@ -25,8 +25,8 @@ def listen_to_all_namespaces(sock: socket.socket) -> None:
 
 
 def origin(ancillary: Iterable[tuple[int, int, bytes]]) -> int:
-    """Returns the ID of the network namespace that a netlink message is from, read from its ancillary data.
-    Returns HERE for the socket's own namespace.
+    """Returns the ID (nsid) of the network namespace that a netlink message is from, read from its ancillary data.
+    Returns ``HERE`` (-1) for the socket's own namespace.
     """
     for level, kind, data in ancillary:
         if (level, kind) == (_SOL_NETLINK, _LISTEN_ALL_NSID):
@@ -35,5 +35,7 @@ def origin(ancillary: Iterable[tuple[int, int, bytes]]) -> int:
 
 
 def parse(data: bytes) -> int:
-    """Decodes a network namespace ID from the kernel's four bytes. Returns HERE for data of another length."""
+    """Decodes a network namespace ID (nsid) from the kernel's four bytes. For data of another length it returns
+    ``HERE`` (-1), which stands for this process's own namespace.
+    """
     return int(_NSID.unpack(data)[0]) if len(data) == _NSID.size else HERE

@@ -3,7 +3,8 @@ dumps and written in batches.
 
 pyroute2 takes some 300 us for each entry, most of it building and decoding general messages. These messages have
 one fixed header and at most four attributes, so they are packed and parsed here directly, about a hundred times
-faster. Devices are read here too, as every pass needs them. Changes of devices are rare, and go through pyroute2.
+faster. Devices are read here too, as every full comparison with the desired state needs them. Changes of devices
+are rare, and mostly go through pyroute2.
 """
 
 import errno
@@ -362,8 +363,8 @@ class RouteSocket:
     def held_addresses(
         self, family: int = socket.AF_UNSPEC, nsid: int | None = None
     ) -> Iterator[tuple[int, str, int]]:
-        """Yields (index of the device, address, prefix length) of every IP address in the socket's network
-        namespace, or in the namespace with the ID ``nsid``.
+        """Yields (index of the device, address, prefix length) of every IP address of ``family`` (IPv4 and IPv6 by
+        default) in the socket's network namespace, or in the namespace with the ID ``nsid``.
         """
         body = _IFADDR.pack(family, 0, 0, 0, 0) + _target(_IFA_TARGET_NETNSID, nsid)
         for data in self.dump(RTM_GETADDR, RTM_NEWADDR, body):

@@ -48,11 +48,15 @@ class Sandboxes:
             raise OverlayError(f"cannot hear of containers' addresses: {exc.strerror}") from exc
 
     def close(self) -> None:
-        """Makes the generator `given` return. It may be called from any thread."""
+        """Stops the listening for containers' new addresses: the generator `given`, which yields them, returns. It
+        may be called from any thread.
+        """
         os.eventfd_write(self._wake, 1)
 
     def free(self) -> None:
-        """Closes the netlink socket and the wake-up descriptor. Call it after the generator `given` has ended."""
+        """Closes the netlink socket, and the eventfd through which `close` stops the listening. Call it after the
+        generator `given`, which reads both, has ended.
+        """
         self._socket.close()
         os.close(self._wake)
 
@@ -111,8 +115,8 @@ class Sandboxes:
 
 
 def _files_in(folder: str) -> set[str]:
-    """Returns the paths of the files in a directory. The result is empty if ``folder`` is empty or cannot be
-    listed.
+    """Returns the paths of the files in a directory. The result is empty if ``folder`` is an empty string or
+    cannot be listed.
     """
     try:
         return {f"{folder}/{name}" for name in os.listdir(folder)} if folder else set()
@@ -130,8 +134,8 @@ def _mounted_namespaces() -> set[str]:
 
 
 def _number_of(route: rtnetlink.RouteSocket, path: str) -> int:
-    """Returns the ID (nsid) of the network namespace at ``path``. Returns HERE if the namespace has no ID, or was
-    just removed.
+    """Returns the ID (nsid) of the network namespace at ``path``. Returns ``nsid.HERE`` (-1) if the namespace has
+    no ID, or was just removed.
     """
     try:
         opened = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

@@ -19,7 +19,9 @@ _ALL_DEVICES, _OFF = struct.pack("=i", -1), struct.pack("=i", 0)
 
 
 def read_setting(device: str, name: str) -> str | None:
-    """Returns the value of the sysctl ``net.ipv4.conf.<device>.<name>``, or None if the device does not exist."""
+    """Returns the value of the sysctl ``net.ipv4.conf.<device>.<name>``, or None if it cannot be read, as when the
+    device does not exist.
+    """
     try:
         return (_ROOT / device / name).read_text().strip()
     except OSError:

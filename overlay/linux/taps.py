@@ -1,4 +1,6 @@
-"""Lets callers read and change the UDP forwarder's TAP devices in the same way as the kernel's VXLAN devices."""
+"""Lets callers read and change the TAP devices of the forwarder (the process that does VXLAN in userspace) in the
+same way as the kernel's VXLAN devices.
+"""
 
 import errno
 from collections.abc import Iterator, Sequence
@@ -21,13 +23,16 @@ from pyswarm.overlay.types.tap import TapParams
 
 
 def tunnel_links(route: rtnetlink.RouteSocket) -> dict[str, VxlanLink]:
-    """Returns every VXLAN device of this host and every TAP device of its forwarder, by name."""
+    """Returns every VXLAN device of this host, and every TAP device of the forwarder (the process that does VXLAN
+    in userspace), by name.
+    """
     return vxlan_links(route) | {link.name: link for link in _taps(route)}
 
 
 def change_link(changes: LinkChanges, op: LinkOp) -> None:
-    """Applies one operation on a device, and involves the UDP forwarder where a TAP device is created or may have
-    been deleted. Raises OverlayError.
+    """Applies one operation on a network device. A TAP device is created by the forwarder (the process that does
+    VXLAN in userspace). After a deletion, it waits until the forwarder has closed the UDP ports that it no longer
+    needs. Raises OverlayError.
     """
     if isinstance(op, CreateVxlan) and isinstance(op.params, TapParams):
         forwarder.create(op.device, op.params, op.mac)
@@ -39,8 +44,9 @@ def change_link(changes: LinkChanges, op: LinkOp) -> None:
 
 
 def change_tap_entries(ops: Sequence[tuple[EntryOp, int]]) -> list[tuple[EntryOp, int]]:
-    """Sends the FDB operations for TAP devices to the UDP forwarder, and returns the remaining operations, which
-    are for the kernel. Each operation is paired with the index of its device.
+    """Sends the operations on the FDBs of TAP devices to the forwarder (the process that does VXLAN in userspace),
+    and returns the remaining operations, which are for the kernel. Each operation is paired with the index of its
+    device.
     """
     taps = forwarder.devices()
     changes: dict[int, dict[str, str | None]] = {}

@@ -33,8 +33,8 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def ensure_namespace(path: Path) -> bool:
-    """Creates the tunnel's network namespace at ``path`` unless it exists, and gives it its fixed ID (nsid).
-    Returns whether the namespace or its ID was missing.
+    """Creates the WireGuard tunnel's network namespace at ``path`` unless it exists, and gives it its fixed ID
+    (nsid). Returns whether the namespace or its ID was missing.
     """
     if not os.path.ismount(path):
         path.touch()
@@ -51,8 +51,8 @@ def ensure_namespace(path: Path) -> bool:
 
 
 def remove_namespace(path: Path, device: str) -> None:
-    """Removes the tunnel's network namespace at ``path``, if it exists. The device is deleted first, so that its
-    UDP port is free on return.
+    """Removes the WireGuard tunnel's network namespace at ``path``, if it exists. The WireGuard ``device`` is
+    deleted first, so that its UDP port is free on return.
     """
     if os.path.ismount(path):
         with entered(str(path)):
@@ -65,7 +65,7 @@ def remove_namespace(path: Path, device: str) -> None:
 
 def device_kind(path: Path, device: str) -> str | None:
     """Returns the kind of a device in the network namespace at ``path``: ``wireguard`` or ``tun``. Returns None if
-    there is no such device.
+    there is no such device, or if it is of another kind.
     """
     with entered(str(path)), RouteSocket() as route:
         index = index_of(device)
@@ -91,7 +91,7 @@ def move_device(path: Path, device: str) -> None:
 
 def set_link(device: str, mtu: int, addrs: Collection[str] | None) -> None:
     """Brings up a device of the calling thread's network namespace, and sets its MTU. Unless ``addrs`` is None,
-    they replace the device's addresses of the tunnel's IP version.
+    they replace the device's IPv4 addresses.
     """
     index = socket.if_nametoindex(device)
     with RouteSocket() as route:

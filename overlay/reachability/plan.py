@@ -59,7 +59,9 @@ class RouteProbe(msgspec.Struct, frozen=True):
     hosts: frozenset[str]
 
     def packet(self, token: bytes) -> bytes:
-        """Returns the IP packet, whose payload begins with ``token``. The kernel fills in the checksum."""
+        """Returns the probe as an IPv4 packet with UDP, whose payload begins with ``token``, the bytes by which
+        its answer is recognized. The kernel fills in the IP checksum.
+        """
         addrs = (ipaddress.ip_address(addr).packed for addr in (self.source, self.destination))
         ip = (_V4_WITHOUT_OPTIONS, 0, self.size_bytes, 0, _DONT_FRAGMENT, _PROBE_TTL, _UDP, 0, *addrs)
         udp = (self.source_port, self.port, self.size_bytes - _IP_HEADER_BYTES, 0)
@@ -67,12 +69,17 @@ class RouteProbe(msgspec.Struct, frozen=True):
 
 
 def table_name(vni: int) -> str:
-    """Returns the name of the nftables table of the routed network with this VNI."""
+    """Returns the name of the nftables table that routes the packets of the network with this VNI between hosts
+    without VXLAN.
+    """
     return f"{TABLE_PREFIX}{vni}"
 
 
 def plan_probe(want: DesiredNetwork, entries: Entries, uplink: Uplink, mesh_index: int) -> RouteProbe:
-    """Returns the probe that tests direct routing to each host with containers on the network."""
+    """Returns the description of the UDP packet that tests whether each other host with containers on the network
+    can be reached without VXLAN. ``mesh_index``, this host's number in the routing mesh, determines the source
+    port, by which the other host knows where to answer.
+    """
     subnet, gateway = ipaddress.ip_network(want.network.subnet, strict=False), want.network.gateway
     source = next(str(addr) for addr in (subnet[-2], subnet[1]) if str(addr) != gateway)
     hosts = frozenset(host for host in entries.fdb.values() if is_ipv4(host))

@@ -1,4 +1,6 @@
-"""Sends the probes of routed networks, and reads the answers from the interface. Blocking."""
+"""Sends the UDP probes that test which hosts can exchange a network's packets without VXLAN, and reads the answers
+from the data-path interface. Blocking.
+"""
 
 import ipaddress
 import os
@@ -17,9 +19,11 @@ _TOKEN_BYTES = 16
 
 
 def answering(probes: Sequence[RouteProbe], timeout_s: float) -> dict[RouteProbe, frozenset[str]]:
-    """Sends the probes of all routed networks at once, each up to three times within ``timeout_s``, and returns
-    the hosts that answered each probe. Probes without hosts are left out. Raises OverlayError if nothing can be
-    sent at all.
+    """Sends the UDP probes that test which hosts can be reached without VXLAN, and returns the hosts that answered
+    each probe.
+
+    There is one probe for each network. All are sent at once, each up to three times within ``timeout_s``. Probes
+    without hosts are left out. Raises OverlayError if nothing can be sent at all.
     """
     try:
         with ExitStack() as sockets:
@@ -37,8 +41,9 @@ def answering(probes: Sequence[RouteProbe], timeout_s: float) -> dict[RouteProbe
 
 
 class _Round:
-    """Sends one routed network's probe to its hosts, and tracks which have not answered yet. Each network has its
-    own sockets, so that the packets of many networks do not overflow one buffer.
+    """Sends one network's UDP probe, which tests routing without VXLAN, to its hosts, and tracks which have not
+    answered yet. Each network has its own sockets, so that the packets of many networks do not overflow one
+    buffer.
     """
 
     def __init__(self, probe: RouteProbe, sockets: ExitStack) -> None:
@@ -63,8 +68,8 @@ class _Round:
 
 
 def _addressed_to(addr: str) -> tuple[tuple[int, int, int, int], ...]:
-    """Returns a BPF socket filter that accepts only IP packets for this destination (the word at offset 16), cut
-    off after the probe's token.
+    """Returns a BPF socket filter that accepts only IP packets for this destination (the word at offset 16). It
+    cuts them off after the IP and UDP headers and the 16 random bytes that identify a probe.
     """
     wanted = int(ipaddress.ip_address(addr))
     return (0x20, 0, 0, 16), (0x15, 0, 1, wanted), (0x06, 0, 0, HEADERS_BYTES + _TOKEN_BYTES), (0x06, 0, 0, 0)

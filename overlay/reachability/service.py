@@ -1,4 +1,6 @@
-"""Probes the hosts of each routed network regularly, so that packets are routed only where they arrive."""
+"""Probes the hosts of each routed network (one whose packets travel without VXLAN where possible) regularly, so
+that packets go unencapsulated only to hosts at which they arrive.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -51,16 +53,20 @@ class Reachability:
         self._errors: dict[str, str] = {}
 
     async def run(self) -> None:
-        """Probes the hosts of all routed networks at regular intervals, until it is cancelled."""
+        """Tests at regular intervals which hosts of each routed network can be reached without VXLAN, until it is
+        cancelled.
+        """
         while True:
             await self._clock.sleep(_INTERVAL_S)
             await self._probe_all()
 
     async def admit(self, network: LocalNetwork) -> None:
-        """Checks that this host can carry a routed network that was just attached. Raises OverlayError if the
-        network's MTU is too large for VXLAN, and some of its packets would need VXLAN.
+        """Checks that this host can carry a routed network (one that avoids VXLAN where it can) that was just
+        attached. Raises OverlayError if the network's MTU is too large for VXLAN, and some of its packets would
+        need VXLAN.
 
-        A network whose table an earlier daemon has left is always accepted, as containers may be using it.
+        A network whose nftables table an earlier daemon has left is always accepted, as containers may be using
+        it.
         """
         routes = self._routes(network.vni)
         if routes is None or routes.is_adopted or not await self._is_too_large_for_vxlan(network):
@@ -70,8 +76,9 @@ class Reachability:
             raise OverlayError(obstacle)
 
     async def check(self) -> tuple[int, list[Finding]]:
-        """Probes all routed networks. Returns their number, and a finding for each network that needs VXLAN for
-        some host although its MTU is too large for VXLAN.
+        """Tests which hosts of each routed network can be reached without VXLAN. Returns the number of those
+        networks, and a finding (a fault report) for each network that needs VXLAN for some host although its MTU
+        is too large for VXLAN.
         """
         await self._probe_all()
         networks = self._networks()
@@ -103,8 +110,8 @@ class Reachability:
             self._on_change(nodes)
 
     async def _probe(self, networks: list[tuple[LocalNetwork, NetworkRoutes]]) -> bool:
-        """Probes the hosts of these networks once, and stores which answer in each network's ``direct``. Returns
-        whether that has changed for any network.
+        """Tests once which hosts of these networks can be reached without VXLAN, and stores their addresses in
+        each network's ``NetworkRoutes.direct``. Returns whether that has changed for any network.
         """
         probed = [(network, routes, probe) for network, routes in networks if (probe := routes.probe) is not None]
         if not probed:

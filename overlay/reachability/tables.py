@@ -1,5 +1,5 @@
-"""Keeps the nftables table of each routed network in line with the network's containers, and with the hosts that
-answer probes.
+"""Keeps the nftables table of each routed network (one that avoids VXLAN where it can) in line with the network's
+containers, and with the hosts that are reachable without VXLAN.
 """
 
 from collections.abc import Collection
@@ -27,8 +27,9 @@ from pyswarm.overlay.types.network import DesiredNetwork, Underlay
 
 
 class NetworkRoutes:
-    """The state of one routed network on this host: its nftables table, its probe, and the hosts that get its
-    packets directly. `Reachability` reads ``probe`` and replaces ``direct`` from another thread.
+    """The state on this host of one routed network, which avoids VXLAN where it can: its nftables table, the UDP
+    ``probe`` that tests direct routing, and the hosts that get its packets directly (``direct``). `Reachability`
+    reads ``probe`` and replaces ``direct`` from another thread.
     """
 
     def __init__(self, vni: int) -> None:
@@ -44,8 +45,8 @@ class NetworkRoutes:
 
 
 class RoutedTables:
-    """Loads, updates and removes the nftables tables of this host's routed networks. Blocking, and for one thread
-    at a time.
+    """Loads, updates and removes the nftables tables by which this host's routed networks send packets to other
+    hosts without VXLAN. Blocking, and for one thread at a time.
     """
 
     def __init__(self, node_id: str) -> None:
@@ -53,16 +54,17 @@ class RoutedTables:
         self._networks: dict[int, NetworkRoutes] = {}
 
     def of(self, vni: int) -> NetworkRoutes | None:
-        """Returns the state of the routed network with this VNI, or None if there is none. It may be called from
-        any thread.
+        """Returns the state of direct routing (without VXLAN) for the network with this VNI: its nftables table
+        and the hosts that it reaches. Returns None if the network has no such state. It may be called from any
+        thread.
         """
         return self._networks.get(vni)
 
     def keep(
         self, want: DesiredNetwork, state: OverlayState | None, underlay: Underlay, *, compare: bool
     ) -> list[Finding]:
-        """Brings a routed network's nftables table to its desired state, and returns findings for what was
-        repaired.
+        """Brings the nftables table that routes a network's packets without VXLAN to its desired state, and
+        returns findings (fault reports) for what was repaired.
 
         While the network's containers are unknown, the table stays as it is. If it cannot be loaded, it is
         removed, and VXLAN carries the whole network.
@@ -90,8 +92,8 @@ class RoutedTables:
         return [msgspec.structs.replace(found, network=want.network.name) for found in routes.table.damage]
 
     def prune(self, keep_vnis: Collection[int]) -> None:
-        """Removes the nftables tables of all routed networks that are not in ``keep_vnis``, including tables that
-        an earlier daemon left. Raises OverlayError.
+        """Removes the nftables tables for direct routing (without VXLAN) of all networks that are not in
+        ``keep_vnis``, including tables that an earlier daemon left. Raises OverlayError.
         """
         self._networks = {vni: routes for vni, routes in self._networks.items() if vni in keep_vnis}
         kept = {table_name(vni) for vni in keep_vnis}
@@ -108,7 +110,10 @@ def _uplink(underlay: Underlay) -> Uplink:
 
 
 def _routed_hosts(vni: int) -> frozenset[str] | None:
-    """Returns the hosts to which the kernel routes a network's packets; None if it has no table for it."""
+    """Returns the addresses of the hosts to which the kernel sends the packets of the network with this VNI
+    without VXLAN, read from the network's nftables table. Returns None if there is no such table, or it cannot be
+    read.
+    """
     with suppress(OverlayError), Nft() as nft:
         listed = nft.listing(f"list map {FAMILY} {table_name(vni)} {ROUTES}")
         return frozenset(host for entry in listed if "map" in entry for _, host in entry["map"].get("elem", ()))

@@ -22,11 +22,11 @@ RESYNC_S = 2.0
 
 
 class ReplicationService:
-    """Runs the loop that maintains the network path for DRBD replication while the swarm has a synchronous volume,
-    and removes it afterwards.
+    """Runs the loop that maintains the network path for DRBD replication (a device, routing rules and an nftables
+    table) while the swarm has a synchronously replicated volume, and removes it afterwards.
 
-    ``transport`` returns the WireGuard transport with its present relays, or None if this host has no tunnel.
-    ``on_change`` is called when the path has been created or removed.
+    ``transport`` returns the present settings of VXLAN inside WireGuard, or None if this host cannot have a
+    WireGuard tunnel. ``on_change`` is called when the path has been created or removed.
     """
 
     def __init__(
@@ -55,13 +55,17 @@ class ReplicationService:
         self._left = False
 
     def start(self) -> None:
-        """Starts the loop that reconciles the replication path, with its thread and its timer."""
+        """Starts the loop that maintains the network device, routing and firewall table for DRBD replication, with
+        its thread and its timer.
+        """
         self._thread.start()
         self._loop.start()
         self._tasks.spawn(self._resync_regularly(), "resync")
 
     async def stop(self) -> None:
-        """Stops the loop. The path stays in the kernel, so DRBD goes on replicating."""
+        """Stops the loop that maintains the network device, routing and firewall table for DRBD. They stay in the
+        kernel, so DRBD goes on replicating.
+        """
         await self._tasks.stop()
         await self._loop.stop()
         self._thread.stop()
@@ -77,12 +81,12 @@ class ReplicationService:
         self._underlay_addr = underlay_addr
 
     def resync(self) -> None:
-        """Schedules a reconciliation of the replication path."""
+        """Schedules a reconciliation of the network device, routing and firewall table for DRBD replication."""
         self._loop.wake()
 
     async def leave(self) -> None:
-        """Removes the replication path, and keeps it from being created again. Call it when this host leaves the
-        swarm. Raises OverlayError.
+        """Removes the network device, routing and firewall table for DRBD replication, and keeps them from being
+        created again. Call it when this host leaves the swarm. Raises OverlayError.
         """
         async with self._loop.turn:
             self._left = True
@@ -106,9 +110,9 @@ class ReplicationService:
                 self._failure = ""
 
     async def _reconcile(self) -> None:
-        """Creates or repairs the replication path if the swarm has a synchronous volume and this host has a
-        tunnel, and otherwise removes it. Without a complete state, as while etcd is refilled, an existing path
-        stays.
+        """Creates or repairs the network device, routing and firewall table for DRBD if the swarm has a
+        synchronously replicated volume and this host can have a WireGuard tunnel, and otherwise removes them.
+        Without a complete state from etcd, as while etcd is refilled, nothing is removed.
         """
         state, transport = self._state, self._transport()
         if self._left or state is None or self._node_id not in state.nodes:
@@ -123,7 +127,9 @@ class ReplicationService:
             self._set_exists(exists=False)
 
     def _set_exists(self, *, exists: bool) -> None:
-        """Records whether the path exists, and calls ``on_change`` if that has changed."""
+        """Records whether the network device and routing for DRBD replication exist, and calls ``on_change`` if
+        that has changed.
+        """
         existed, self._exists = bool(self._exists), exists
         if exists != existed:
             self._on_change()

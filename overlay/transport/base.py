@@ -28,8 +28,8 @@ class DevicePlan(NamedTuple):
     """The operations that bring a tunnel device to its desired state, in two phases. The caller puts its own
     operations, such as joining a bridge or adding an address, between ``create`` and ``finish``.
 
-    ``create`` is empty if the device stays. Otherwise the device is made afresh, and loses its entries, addresses
-    and routes.
+    ``create`` is empty if the device stays. Otherwise the device is made afresh, and loses its FDB and neighbour
+    entries, addresses and routes.
     """
 
     create: list[DeleteLink | CreateVxlan]
@@ -54,7 +54,7 @@ class Transport(Protocol):
 
     @property
     def port(self) -> int:
-        """The UDP port of packets between hosts."""
+        """The UDP port of the VXLAN packets between hosts. With WireGuard, it is the port inside the tunnel."""
         ...
 
     def overhead_bytes(self, addr: str) -> int:
@@ -74,13 +74,15 @@ class Transport(Protocol):
         ...
 
     def describe(self, node_id: str) -> str:
-        """Returns the name of the way in which packets reach a node: ``vxlan``, ``routed``, ``udp``, ``wireguard``
-        or ``relayed``.
+        """Returns the name of the way in which packets reach a node: ``vxlan``, ``routed`` (unencapsulated),
+        ``udp`` (VXLAN in userspace), ``wireguard`` or ``relayed`` (WireGuard through a manager).
         """
         ...
 
     def params(self, vni: int, underlay: Underlay) -> VxlanParams:
-        """Returns the fixed settings of the tunnel device with this VNI."""
+        """Returns those settings of the tunnel device with this VNI that cannot change after its creation, such as
+        its local address and UDP port.
+        """
         ...
 
     def plan_device(self, want: TunnelDevice, have: VxlanLink | None) -> DevicePlan:
@@ -99,7 +101,8 @@ class Transport(Protocol):
 
     def guard_rules(self, underlay: Underlay, local_vnis: Iterable[int], all_vnis: Iterable[int]) -> GuardRules:
         """Returns the firewall rules that accept tunnel packets only from the cluster's hosts, which are in the
-        nftables set ``members``. ``local_vnis`` are the VNIs that have a device on this host.
+        nftables set ``members``. ``local_vnis`` are the VNIs that have a device on this host, and ``all_vnis``
+        those of the whole cluster.
         """
         ...
 

@@ -1,4 +1,6 @@
-"""Chooses the transport of each network. Pure."""
+"""Chooses how each network's packets travel between hosts: in VXLAN, encrypted by WireGuard, or routed without
+encapsulation. Pure.
+"""
 
 import msgspec
 
@@ -10,11 +12,13 @@ from pyswarm.overlay.types.network import LocalNetwork
 
 
 class Transports(msgspec.Struct, frozen=True):
-    """The transports that this host has for containers' packets, from which `of` chooses one for each network.
+    """The ways (transports) in which this host can carry containers' packets to other hosts, from which `of`
+    chooses one for each network.
 
-    ``clear`` is unencrypted, and carries the routing mesh and the networks that ask for nothing else.
-    ``encrypted`` is None on a host that cannot encrypt. When probes find another path to a host, the whole object
-    is replaced, so a pass that reads it once has a consistent view.
+    ``clear`` is plain VXLAN, for the networks that ask for nothing else and for the unencrypted part of the
+    routing mesh. ``encrypted`` is VXLAN inside WireGuard, and None on a host that cannot encrypt. When probes find
+    another path to a host, the whole object is replaced, so a reconciliation that reads it once has a consistent
+    view.
     """
 
     clear: Transport
@@ -23,8 +27,9 @@ class Transports(msgspec.Struct, frozen=True):
     direct: frozenset[str] = frozenset()
 
     def of(self, network: LocalNetwork) -> Transport:
-        """Returns the transport of a network. Raises OverlayError for an encrypted network on a host without a
-        tunnel, so that nothing is sent unencrypted.
+        """Returns the transport that carries a network's packets between hosts: plain VXLAN, WireGuard or direct
+        routing. Raises OverlayError for an encrypted network on a host without a WireGuard tunnel, so that nothing
+        is sent unencrypted.
         """
         if network.transport is NetworkTransport.ROUTED:
             return Routed(self.clear.port, fallback=self.clear, direct=self.direct)

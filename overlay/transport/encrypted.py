@@ -15,10 +15,12 @@ from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, relayed_addr, tunnel_
 
 
 class Encrypted(Vxlan, frozen=True):
-    """The `Transport` of encrypted networks: VXLAN inside the WireGuard tunnel.
+    """The `Transport` of encrypted networks, which carries their packets between hosts as VXLAN inside the
+    WireGuard tunnel.
 
-    ``port`` is VXLAN's UDP port inside the tunnel, and ``max_mtu`` the configured limit for unencrypted networks.
-    ``relayed`` has the mesh index of the relay for each host that is not reached directly.
+    ``port`` is VXLAN's UDP port inside the tunnel, and ``max_mtu`` the configured MTU limit for unencrypted
+    networks. ``relayed`` maps the ID of each node that is not reached directly to the mesh index (number in the
+    routing mesh) of the manager that relays its packets.
     """
 
     relayed: Mapping[str, int] = {}
@@ -44,8 +46,9 @@ class Encrypted(Vxlan, frozen=True):
         return clear.mtu(underlay) + clear.overhead_bytes(underlay.addr) - WIREGUARD_OVERHEAD_BYTES
 
     def peers(self, nodes: Iterable[NodeEntry], node_id: str, addr: str) -> dict[str, str]:
-        """Returns, by node ID, the address inside the tunnel of each other host that has a WireGuard key and a
-        mesh index. For a relayed host, it is the address through its relay.
+        """Returns, by node ID, the address inside the WireGuard tunnel of each other host that has a WireGuard key
+        and a mesh index (number in the routing mesh). For a host that is reached through a relaying manager, it is
+        the address that leads through that manager.
         """
         return {
             node.node_id: self._destination(node)
@@ -54,7 +57,9 @@ class Encrypted(Vxlan, frozen=True):
         }
 
     def describe(self, node_id: str) -> str:
-        """Returns ``relayed`` if the node is reached through a relay, and otherwise ``wireguard``."""
+        """Returns ``relayed`` if a manager relays the WireGuard traffic to this node, and otherwise
+        ``wireguard``.
+        """
         return "relayed" if node_id in self.relayed else "wireguard"
 
     def params(self, vni: int, underlay: Underlay) -> VxlanParams:

@@ -1,7 +1,8 @@
-"""The transport of routed networks. Pure.
+"""The transport of routed networks, whose packets travel between hosts without encapsulation where they can. Pure.
 
-Such a network has the same device and entries as any other. Its table of nftables (`overlay.reachability.plan`)
-takes the packets for directly reachable hosts before they are encapsulated, and the fallback carries the rest.
+Such a network has the same VXLAN device and FDB and neighbour entries as any other. Its table of nftables
+(`overlay.reachability.plan`) takes the packets for directly reachable hosts before they are encapsulated, and
+VXLAN carries the rest.
 """
 
 import msgspec
@@ -20,17 +21,19 @@ class Routed(Vxlan, frozen=True, kw_only=True):
     direct: frozenset[str] = frozenset()
 
     def mtu(self, underlay: Underlay) -> int:
-        """Returns the fallback's MTU plus the fallback's overhead, as no header is added to a routed packet."""
+        """Returns the MTU for containers of a routed network: the MTU of ``fallback``, the VXLAN transport for
+        hosts that are not directly reachable, plus its overhead, as no header is added to a routed packet.
+        """
         return self.fallback.mtu(underlay) + self.fallback.overhead_bytes(underlay.addr)
 
     def describe(self, node_id: str) -> str:
-        """Returns ``routed`` if the node answered the last probes, and otherwise the name of the fallback
-        transport.
+        """Returns ``routed`` if packets reach the node without encapsulation, and otherwise the name of the
+        transport that is used instead, such as ``vxlan``.
         """
         return "routed" if node_id in self.direct else self.fallback.describe(node_id)
 
     def params(self, vni: int, underlay: Underlay) -> VxlanParams:
-        """Returns the fallback's settings for the VXLAN device, but without a lower device, whose MTU would limit
-        routed packets too.
+        """Returns the settings of the VXLAN device that carries the packets for hosts that are not directly
+        reachable. It is bound to no lower device, whose MTU would limit routed packets too.
         """
         return msgspec.structs.replace(self.fallback.params(vni, underlay), link_index=0)

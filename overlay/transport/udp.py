@@ -1,6 +1,7 @@
 """VXLAN in userspace, for a host whose kernel has none. Pure.
 
-Its devices are TAP devices of the forwarder, with the same names and entries. Other hosts see no difference.
+A separate process, the forwarder, provides TAP devices with the same names and FDB entries as the kernel's VXLAN
+devices would have. Other hosts see no difference.
 """
 
 from pyswarm.overlay.transport.vxlan import Vxlan
@@ -14,11 +15,11 @@ class Udp(Vxlan, frozen=True):
     """
 
     def describe(self, node_id: str) -> str:
-        """Returns ``udp``, whatever the node."""
+        """Returns ``udp``, the name that users see for VXLAN in userspace, whatever the node."""
         return "udp"
 
     def params(self, vni: int, underlay: Underlay) -> TapParams:
-        """Returns the settings of a TAP device of the forwarder, whose UDP socket is bound to the data-path
-        address.
+        """Returns the settings of a TAP device of the forwarder (the process that does VXLAN in userspace), whose
+        UDP socket is bound to the data-path address.
         """
         return TapParams(vni, underlay.addr, self.port, link_index=0)

@@ -67,7 +67,7 @@ class Vxlan(msgspec.Struct, frozen=True):
 
     def mtu(self, underlay: Underlay) -> int:
         """Returns the MTU for containers: that of the data-path interface minus the VXLAN overhead, but at most
-        ``max_mtu``.
+        ``max_mtu`` unless that is 0.
         """
         room_bytes = underlay.mtu - self.overhead_bytes(underlay.addr)
         return min(room_bytes, self.max_mtu or room_bytes)
@@ -83,7 +83,7 @@ class Vxlan(msgspec.Struct, frozen=True):
         return peers
 
     def describe(self, node_id: str) -> str:
-        """Returns ``vxlan``, whatever the node."""
+        """Returns ``vxlan`` as the name of the way in which packets reach a node, whatever the node."""
         return "vxlan"
 
     def params(self, vni: int, underlay: Underlay) -> VxlanParams:
@@ -91,9 +91,9 @@ class Vxlan(msgspec.Struct, frozen=True):
         return VxlanParams(vni, underlay.addr, self.port, underlay.index)
 
     def plan_device(self, want: TunnelDevice, have: VxlanLink | None) -> DevicePlan:
-        """Returns the operations that bring a VXLAN device to its desired state. A missing device is created, and
-        a device with other fixed settings or another MAC is recreated. Otherwise only its MTU, alias and up state
-        are corrected.
+        """Returns the operations that bring a VXLAN device to its desired state. A missing device is created. A
+        device is recreated if settings that cannot change (such as its VNI or port) differ, or if it lacks a
+        wanted MAC. Otherwise only its MTU, alias and up state are corrected.
         """
         if have is None or have.params != want.params or want.mac not in ("", have.mac):
             removal = [] if have is None else [DeleteLink(want.name)]

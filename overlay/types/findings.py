@@ -1,6 +1,7 @@
 """Describes what was missing, wrong or surplus in the kernel, for ``network check``. Pure.
 
-Nothing is compared here: the descriptions are made from the operations that the plans return.
+For devices, FDB and neighbour entries and routing, the descriptions are made from the operations that repaired
+them. For nftables tables and virtual IPs, they come from comparing the wanted content with the present content.
 """
 
 from collections import Counter
@@ -95,8 +96,12 @@ def _distinct(found: Iterable[tuple[str, str, str] | None]) -> Iterator[tuple[st
 
 
 def _link_finding(op: object, existed: bool, recreated: bool) -> tuple[str, str, str] | None:
-    """Returns (kind, problem, text) for the fault of a device that an operation repairs, or None if the operation
-    shows no such fault.
+    """Describes the fault of a network device that the operation ``op`` repairs, or returns None if it shows no
+    such fault.
+
+    The result has the kind of object (``device``), the problem (``missing``, ``wrong`` or ``surplus``) and a text
+    for users, such as ``pswv7: MTU``. ``existed`` tells whether the VXLAN device was there before, and
+    ``recreated`` whether it is being created, so that its deletion and setup are no faults of their own.
     """
     match op:
         case CreateVxlan(device=device):
@@ -118,8 +123,12 @@ def _link_finding(op: object, existed: bool, recreated: bool) -> tuple[str, str,
 def _entry_finding(
     op: object, fdb: Mapping[str, str], ports: Mapping[str, bool], neighbours: Mapping[str, str]
 ) -> tuple[str, str, str] | None:
-    """Returns (kind, problem, text) for the FDB or neighbour entry that an operation repairs, or None for other
+    """Describes the faulty FDB or neighbour entry that the operation ``op`` repairs, or returns None for other
     operations.
+
+    The result has the kind of entry (``fdb`` or ``neighbour``), the problem (``missing``, ``wrong`` or
+    ``surplus``) and a text for users. ``fdb``, ``ports`` and ``neighbours`` have the entries before the repair:
+    the VXLAN device's FDB, the bridge's FDB for that device, and the neighbours.
     """
     match op:
         case PutFdbSelf(device=device, mac=mac, dst=dst):

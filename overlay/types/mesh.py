@@ -62,8 +62,9 @@ class MeshRoute(msgspec.Struct, frozen=True):
 class MeshBackend(msgspec.Struct, frozen=True):
     """A task behind a published port, with its address on the network and the port that it listens on.
 
-    ``egress_addr`` is set for a task of this host, and is its address on the egress bridge. A task that is not
-    ``ready`` may still run: it gets no new connections, but keeps its open connections.
+    ``egress_addr`` is set for a task of this host, and is its address on the egress bridge, which connects
+    containers to the outside. A task that is not ``ready`` may still run: it gets no new connections, but keeps
+    its open connections.
     """
 
     addr: str
@@ -83,7 +84,9 @@ class Publication(msgspec.Struct, frozen=True):
 
     @property
     def ready(self) -> tuple[MeshBackend, ...]:
-        """The tasks that get new connections."""
+        """The tasks that get new connections to this published port: all ready tasks, or with ``prefer_local``
+        only this host's ready tasks if it has any.
+        """
         ready = tuple(backend for backend in self.backends if backend.ready)
         local = tuple(backend for backend in ready if backend.egress_addr) if self.prefer_local else ()
         return local or ready
@@ -148,8 +151,8 @@ class KernelMesh(MeshDeviceState, frozen=True):
     """The kernel's present state of the routing mesh: devices, routing, XFRM policies and sysctl settings. The
     inherited fields describe the unencrypted device.
 
-    ``settings`` maps (device, name) to a value, for the relevant settings of the mesh's devices, of the egress
-    bridges, and of ``all``.
+    ``settings`` maps (device, name) to the value of the sysctl ``net.ipv4.conf.<device>.<name>``. It covers the
+    mesh's devices, the bridges that connect containers to the outside, and ``all``.
     """
 
     encrypted: MeshDeviceState = MeshDeviceState()

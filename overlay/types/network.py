@@ -1,6 +1,7 @@
-"""The data plane as data: names, the desired state, the kernel's state, and the operations between them.
+"""The data plane as data: the names of devices, the desired state, the kernel's state, and the operations between
+them.
 
-Pure; the plan and the kernel access share it.
+Pure; the code that plans changes and the code that applies them to the kernel share it.
 """
 
 import re
@@ -132,7 +133,7 @@ class DesiredNetwork(msgspec.Struct, frozen=True):
 
     @property
     def bridge(self) -> str:
-        """The name of the engine's bridge."""
+        """The name of the bridge that the Docker Engine makes for this network."""
         return bridge_name(self.network.vni)
 
     @property
@@ -182,7 +183,8 @@ class VxlanLink(msgspec.Struct, frozen=True):
 class KernelNetwork(msgspec.Struct, frozen=True):
     """The kernel's present state of one network: its bridge, its VXLAN device, and its FDB and neighbour entries.
 
-    An FDB destination begins with ``?`` if its entry is not exactly as the overlay would make it.
+    An FDB destination begins with ``?`` if pyswarm would not have made its entry, for example because it is not
+    permanent.
     """
 
     bridge: BridgeLink | None = None
@@ -329,8 +331,9 @@ class EntryEvent(msgspec.Struct, frozen=True):
     """A kernel notification that an FDB or neighbour entry of an overlay device was added (``present``) or
     removed.
 
-    ``key`` is a MAC for the two kinds of FDB entries, and an address for neighbours. ``value`` is what the entry
-    maps it to.
+    ``kind`` is ``self`` for a VXLAN device's own FDB, ``master`` for its bridge's FDB, or ``neighbour``. ``key``
+    is a MAC for FDB entries, and an IP address for neighbours. ``value`` is the remote host's address for
+    ``self``, empty for ``master``, and the MAC for a neighbour.
     """
 
     kind: str  # "self", "master" or "neighbour"

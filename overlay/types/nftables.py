@@ -57,8 +57,9 @@ class NftTable(msgspec.Struct, frozen=True):
 
 
 def renumbered(want: NftTable, have: NftTable) -> NftTable:
-    """Returns ``want`` with its maps for random choices renumbered, so that each value keeps the key that it has
-    in ``have`` where possible. Adding or removing a value then changes only one or two elements.
+    """Returns the table ``want`` with those maps renumbered from which a rule picks a value by a random number, as
+    for load balancing. Each value keeps the key that it has in the table ``have`` where possible, so adding or
+    removing a value changes only one or two elements.
     """
     former = {name: have.sets[name].elements for name, s in want.sets.items() if s.is_choice and name in have.sets}
     sets = {
@@ -83,7 +84,9 @@ def _numbered(elements: Mapping[str, str], before: Mapping[str, str]) -> dict[st
 
 
 def objects(table: NftTable) -> dict[str, NftChain | NftSet]:
-    """Returns the chains and sets of a table, by keys such as ``chain input``. `listed` uses the same keys."""
+    """Returns the chains and sets of an nftables table, by keys such as ``chain input``. `listed`, which splits
+    nft's listing of a table, uses the same keys.
+    """
     sets = {f"{named.kind} {name}": named for name, named in table.sets.items()}
     return sets | {f"chain {name}": chain for name, chain in table.chains.items()}
 
@@ -136,8 +139,8 @@ def refill(table: NftTable, which: Collection[str]) -> str:
 
 
 def replace(want: NftTable) -> str:
-    """Returns the nft commands that delete the table and create it again. Packets in transit may pass without
-    it.
+    """Returns the nft commands that delete the table and create it again as ``want``. Packets in transit may pass
+    without being filtered by it.
     """
     return f"add table {want.ref}\ndelete table {want.ref}\n{rewrite(want)}"
 

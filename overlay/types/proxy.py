@@ -29,7 +29,8 @@ class ProxyServer(msgspec.Struct, frozen=True):
 
 
 class ProxyRoute(msgspec.Struct, frozen=True):
-    """One route of the HTTPS proxy: a service's domains, and the tasks that serve them, ordered by ID.
+    """One route of the HTTPS proxy: a service's domains, and the tasks that serve them (``servers``), ordered by
+    task ID.
 
     All fields of a server but its ``task_id`` can change while the task runs. A service has a further route for
     its redirects, and for each domain with its own port. The ``service_id`` of such a route has a suffix after a

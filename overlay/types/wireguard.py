@@ -15,13 +15,15 @@ Endpoint = tuple[str, int]
 
 
 def tunnel_addr(mesh_index: int) -> str:
-    """Returns a host's address inside the tunnel."""
+    """Returns a host's address inside the WireGuard tunnel, derived from its number in the routing mesh
+    (``mesh_index``).
+    """
     return str(TUNNEL_SUBNET[mesh_index])
 
 
 def relayed_addr(relay_index: int, mesh_index: int) -> str:
-    """Returns the address inside the tunnel at which the host ``mesh_index`` is reached through the relay
-    ``relay_index``.
+    """Returns the address inside the WireGuard tunnel at which a host is reached through a manager that relays its
+    packets. ``mesh_index`` and ``relay_index`` are the numbers of that host and that manager in the routing mesh.
     """
     return str(_RELAYED_SUBNETS[relay_index * TUNNEL_SUBNET.num_addresses + mesh_index])
 

@@ -74,8 +74,8 @@ class Device:
             tunnel.set_link(self.name, mtu, addrs)
 
     def set_forwarding(self, forwards: bool) -> None:
-        """Turns IP forwarding between the device's peers on or off, as a relay needs it. ICMP redirects are always
-        turned off, as there is no shorter path.
+        """Turns IP forwarding between the WireGuard device's peers on or off. A manager needs it to relay packets
+        for hosts behind NAT. ICMP redirects are always turned off, as there is no shorter path.
         """
         with entered(str(self.namespace)):
             for device, name, value in (

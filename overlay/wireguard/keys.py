@@ -57,7 +57,8 @@ class WireguardKeys:
         return self._private[-1]
 
     def follow_clock(self, now_s: float) -> None:
-        """Generates a new key if the clock was set back since the last call, even across a reboot.
+        """Generates a new WireGuard key if the clock is more than five seconds behind the time of the last call,
+        even across a reboot.
 
         Peers ignore a key's handshakes until their timestamps pass the latest that the peers have seen. The time
         of the last call is kept as the key file's mtime.

@@ -29,7 +29,7 @@ class Tunnel(msgspec.Struct, frozen=True):
 
 def desired_tunnel(nodes: Mapping[str, NodeEntry], node_id: str, underlay_addr: str, port: int) -> Tunnel | None:
     """Returns the desired WireGuard key, addresses and peers of the host ``node_id``. Returns None while that host
-    has no mesh index or is not in ``nodes``, as when etcd is being refilled.
+    has no mesh index (number in the routing mesh) or is not in ``nodes``, as when etcd is being refilled.
     """
     own = nodes.get(node_id)
     if own is None or not own.mesh_index:
@@ -56,11 +56,11 @@ def is_connected(status: PeerStatus, now_s: float) -> bool:
 def plan_peers(
     want: Mapping[str, WireguardPeer], before: Mapping[str, WireguardPeer], have: DeviceStatus, now_s: float
 ) -> tuple[tuple[str, ...], dict[str, WireguardPeer]]:
-    """Returns the public keys of the peers to remove from the device, and the peers to add or update. ``before``
-    has the peers that the last pass wanted.
+    """Returns the public keys of the peers to remove from the WireGuard device, and the peers to add or update.
+    ``before`` has the peers that the last reconciliation wanted.
 
     WireGuard follows a peer to the address that its packets come from. That learned endpoint is overwritten only
-    if the desired endpoint changes, or if the peer has no session.
+    if the desired endpoint changes, or if the peer has no recent handshake.
     """
     remove = tuple(sorted(have.peers.keys() - want.keys()))
     # A host's new key is expected at the endpoint of its old one.

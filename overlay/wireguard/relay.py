@@ -14,8 +14,8 @@ _PREFIX_LENGTH = TUNNEL_SUBNET.prefixlen
 
 
 def relays_among(nodes: Collection[NodeEntry]) -> list[int]:
-    """Returns the sorted mesh indexes of the nodes that relay for hosts behind NAT. The list is empty unless some
-    node is behind NAT.
+    """Returns the sorted mesh indexes (numbers in the routing mesh) of the nodes that relay WireGuard traffic for
+    hosts behind NAT. The list is empty unless some node is behind NAT.
     """
     if not any(node.public_addr for node in nodes):
         return []
@@ -23,15 +23,17 @@ def relays_among(nodes: Collection[NodeEntry]) -> list[int]:
 
 
 def interface_addrs(own: NodeEntry, relays: Iterable[int]) -> list[str]:
-    """Returns the addresses, with their prefix length, that this host's WireGuard device has for relayed traffic:
-    one in the subnet of each relay.
+    """Returns the addresses, with their prefix length, that this host's WireGuard device has for relayed traffic.
+    Each relay (a manager that forwards packets for hosts behind NAT) has its own subnet in the tunnel, and this
+    host gets one address in each.
     """
     return [f"{relayed_addr(relay, own.mesh_index)}/{_PREFIX_LENGTH}" for relay in relays]
 
 
 def allowed_ips(own: NodeEntry, peer: NodeEntry, relays: Collection[int]) -> list[str]:
-    """Returns the additional allowed IPs that a WireGuard peer needs for relaying: the peer's whole subnet if it
-    is a relay, and the peer's address in this host's subnet if this host is a relay.
+    """Returns the additional allowed IPs that a WireGuard peer needs for relaying. Each relay (a manager that
+    forwards packets for hosts behind NAT) has its own subnet in the tunnel. The result has the peer's whole subnet
+    if it is a relay, and the peer's address in this host's subnet if this host is a relay.
     """
     allowed = []
     if peer.mesh_index in relays:
@@ -45,8 +47,9 @@ def endpoint_addr(own: NodeEntry, peer: NodeEntry) -> str:
     """Returns the address to which WireGuard first sends a peer's packets. WireGuard then follows the source of
     the peer's packets.
 
-    For a peer behind NAT it is the router's public address, unless the peer is on this host's LAN or has a
-    separate data path. In all other cases it is the peer's data-path address.
+    For a peer behind NAT it is the router's public address, unless the peer is on this host's LAN, or its
+    data-path address (the one for containers' traffic) differs from the address that it advertises. In all other
+    cases it is the peer's data-path address.
     """
     is_on_same_lan = peer.public_addr == own.public_addr and peer.underlay_addr != own.underlay_addr
     has_own_data_path = bool(peer.advertise_addr)
@@ -61,7 +64,8 @@ def probed_peers(own: NodeEntry, peers: Iterable[NodeEntry]) -> list[NodeEntry]:
 
 
 def choose_relay(current: int | None, round_trips_s: Mapping[int, float]) -> int | None:
-    """Returns the mesh index of the relay to use for a peer that does not answer directly.
+    """Chooses the manager that relays WireGuard traffic to a peer that does not answer directly, and returns its
+    mesh index (number in the routing mesh).
 
     ``round_trips_s`` has the relays through which the peer answered. The ``current`` relay, which may be None, is
     kept if it works or if no relay works. Otherwise the fastest relay is chosen.

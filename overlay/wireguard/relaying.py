@@ -42,10 +42,12 @@ def tunnel_probe(namespace: str, device: str) -> Probe:
 
 
 class Relaying:
-    """Probes the WireGuard peers across NAT, and chooses a relay for each peer that does not answer directly.
+    """Probes the WireGuard peers across NAT, and chooses a relay (a manager that forwards the packets) for each
+    peer that does not answer directly.
 
-    ``relayed`` has the mesh index of the relay for each such peer, by node ID, and is passed to ``on_change`` when
-    it changes. It is saved in ``file``, so that a restarted daemon does not interrupt relayed traffic.
+    ``relayed`` maps each such peer's node ID to its relay's number in the routing mesh, and is passed to
+    ``on_change`` when it changes. It is saved in ``file``, so that a restarted daemon does not interrupt relayed
+    traffic.
     """
 
     def __init__(
@@ -89,8 +91,9 @@ class Relaying:
             await self._clock.sleep(_INTERVAL_S)
 
     async def probe_once(self) -> None:
-        """Pings each peer across NAT directly, and updates the choice of relays. A peer that did not answer the
-        last time, or that uses a relay, is also pinged through all relays.
+        """Pings each WireGuard peer across NAT directly, and updates the choice of relays (managers that forward
+        the packets for peers that do not answer). A peer that did not answer the last time, or that uses a relay,
+        is also pinged through each relay other than itself and this host.
         """
         peers, relays = self._peers(), relays_among(self._nodes.values())
         own = self._nodes[self._node_id].mesh_index if peers else 0
@@ -117,8 +120,8 @@ class Relaying:
         return probed_peers(own, usable.values()) if own is not None else []
 
     def _set(self, relayed: dict[str, int]) -> None:
-        """Stores a new choice of relays, logs the changes, calls ``on_change`` and saves the choice in the file.
-        Does nothing if the choice is unchanged.
+        """Stores which manager relays the WireGuard traffic to each peer that is not reached directly, logs the
+        changes, calls ``on_change`` and saves the choice in a file. Does nothing if the choice is unchanged.
         """
         if relayed == self.relayed:
             return

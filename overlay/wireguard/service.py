@@ -1,4 +1,6 @@
-"""Runs the WireGuard tunnel while anything is encrypted or replicated, and restarts wireguard-go when it ends."""
+"""Runs the WireGuard tunnel while the swarm or one of its networks is encrypted, or a volume is replicated
+synchronously, and restarts wireguard-go when it ends.
+"""
 
 import asyncio
 import os
@@ -178,7 +180,9 @@ class WireGuard:
             await self._clock.sleep(RESYNC_S)
 
     async def _find_key(self) -> None:
-        """Loads or generates this host's key and reports it, or reports why this host cannot run WireGuard."""
+        """Loads or generates this host's WireGuard key, and passes its public key to ``on_change``. If this host
+        cannot run WireGuard or store a key, passes the reason instead.
+        """
         if reason := await self._thread.run(why_unavailable):
             self._report("", reason)
             return
@@ -195,8 +199,9 @@ class WireGuard:
             self._on_change(key, error)
 
     def _is_needed(self) -> bool:
-        """Returns whether this host needs the WireGuard tunnel, because something in the swarm is encrypted or
-        replicated. Without a complete state from etcd, an existing tunnel counts as needed.
+        """Returns whether this host needs the WireGuard tunnel, because the swarm or one of its networks is
+        encrypted, or a volume is replicated synchronously. Without a complete state from etcd, an existing tunnel
+        counts as needed.
         """
         state = self._state
         if self._attached or (state is not None and (needs_tunnel(state) or replicates(state))):
