@@ -37,23 +37,31 @@ class Option:
 
 
 def option(name: str, value: str | None = None) -> Option:
-    """Returns an option with its value, or a switch if there is no value."""
+    """Returns a command-line option for ``command_line`` or ``quoted_command``, such as ``--size 1G``. Without a
+    value, it is a flag such as ``--force``.
+    """
     return Option(name, value)
 
 
 def command_line(start: str, *arguments: str | Option) -> str:
-    """Returns a command as it is typed into a shell."""
+    """Returns a command as it is typed into a shell: the fixed words in ``start``, and then the arguments, each
+    quoted if it needs that.
+    """
     return _spelled(start, arguments, _shell_word)
 
 
 def quoted_command(start: str, *arguments: str | Option) -> str:
-    """Returns a command in quotes, for use inside a sentence. Its arguments have double quotes if they need any,
-    so that the command can stand in single quotes like all others."""
+    """Returns a shell command, made of the fixed words in ``start`` and the arguments, in quotes for use inside a
+    message. Arguments that need quotes get double quotes where these protect them, so that the whole command can
+    usually stand in single quotes.
+    """
     return in_quotes(_spelled(start, arguments, _double_quoted_word))
 
 
 def in_quotes(line: str) -> str:
-    """Returns the result of ``command_line`` in quotes that a reader cannot mistake for those of an argument."""
+    """Returns a command line enclosed in a kind of quotes that the line itself does not contain, so that a reader
+    cannot mistake them for those of an argument.
+    """
     for mark in ("'", '"', "`"):
         if mark not in line:
             return f"{mark}{line}{mark}"
@@ -61,7 +69,9 @@ def in_quotes(line: str) -> str:
 
 
 def _spelled(start: str, arguments: Iterable[str | Option], quote: Callable[[str], str]) -> str:
-    """Returns the words of a command in the order and the spelling in which they are typed."""
+    """Returns a command line made of the words in ``start`` and the ``arguments``, each quoted with ``quote``. If
+    an operand begins with a dash, ``--`` is put before it, and later options move before the ``--``.
+    """
     words = [quote(word) for word in shlex.split(start)]
     last_operands: list[str] = []
     if "--" in words:

@@ -27,14 +27,18 @@ class InvalidArgument(PyswarmError):
 
 
 class NotFound(PyswarmError):
-    """No object has that id, name or id prefix."""
+    """Raised if what was asked for does not exist, such as an object with that ID, name or ID prefix, or a file of
+    a backup.
+    """
 
     http_status = 404
     code = "not_found"
 
 
 class AlreadyExists(PyswarmError):
-    """The name is in use."""
+    """Raised if something cannot be created because its name, or another value that must be unique such as an
+    address or a path, is in use.
+    """
 
     http_status = 409
     code = "already_exists"
@@ -65,14 +69,18 @@ class ManagerUnreachable(FailedPrecondition):
 
 
 class WrongMembership(FailedPrecondition):
-    """This node is in a swarm and should not be, or the other way round. Docker answers 503 here."""
+    """Raised if this node's membership forbids a command such as ``swarm init`` or ``swarm leave``: for example,
+    the node is already in a swarm, or is in none. Docker answers 503 here.
+    """
 
     http_status = 503
     code = "wrong_membership"
 
 
 class NewerRelease(PyswarmError):
-    """The managers' log has an entry that only newer releases can read. This release must not go past it."""
+    """Raised if the managers' Raft log has an entry that only newer releases of pyswarm can read. This manager
+    must not skip the entry and apply later ones.
+    """
 
     code = "newer_release"
 
@@ -90,7 +98,9 @@ class InUse(PyswarmError):
 
 
 class VolumeInUse(InUse):
-    """A container uses the volume. Docker answers 409 here."""
+    """Raised if a volume cannot be removed or changed because it is in use, for example by a container. Docker
+    answers 409 here.
+    """
 
     http_status = 409
     code = "volume_in_use"
@@ -144,7 +154,7 @@ class NotAManager(PyswarmError):
 
 
 class PermissionDenied(PyswarmError):
-    """The caller's certificate does not carry a role that may do this."""
+    """Raised if the caller may not do this, for example because its certificate lacks the needed role."""
 
     http_status = 403
     code = "permission_denied"
@@ -165,7 +175,9 @@ class NodeConflict(PermissionDenied):
 
 
 class Unavailable(PyswarmError):
-    """Nobody could answer: no leader, no route, or too slow. Nothing was changed; asking again may work."""
+    """Raised if a request cannot be served at the moment, for example because there is no leader, a host cannot be
+    reached, or an answer takes too long. Asking again may work.
+    """
 
     http_status = 503
     code = "unavailable"
@@ -187,7 +199,9 @@ class LimitReached(Unavailable):
 
 
 class OutcomeUnknown(PyswarmError):
-    """Leadership was lost while a change was under way: it may or may not have been stored."""
+    """Raised if a change may or may not have taken effect, for example because the leader changed, a manager
+    stopped or a timeout passed while the change was under way.
+    """
 
     http_status = 503
     code = "outcome_unknown"
@@ -238,5 +252,7 @@ _BY_CODE: dict[str, type[PyswarmError]] = {
 
 
 def error_from_code(code: str, message: str) -> PyswarmError:
-    """Rebuilds an error that crossed a process boundary as (code, message)."""
+    """Rebuilds an error that another process has sent as its ``code`` and message. For a code that ``_BY_CODE``
+    lacks, returns a plain ``PyswarmError``.
+    """
     return _BY_CODE.get(code, PyswarmError)(message)

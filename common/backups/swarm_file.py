@@ -1,7 +1,8 @@
-"""A backup of a swarm as one file: a header, the managers' state, and a checksum of both. Pure.
+"""Encodes and decodes the backup file of a swarm, which has a header, the managers' state, and a checksum of both.
+Pure.
 
-The state is a snapshot of the replicated store, which has a format of its own. ``FORMAT`` is that of the file
-around it; the tests keep a file of each format.
+The state is a snapshot of the objects that Raft replicates, and has a format number of its own. ``FORMAT`` is the
+version number of the file's layout around the snapshot; the tests keep a file of each such version.
 """
 
 import hashlib
@@ -26,8 +27,9 @@ _SUM_BYTES = hashlib.sha256().digest_size
 class Head(msgspec.Struct, frozen=True, kw_only=True):
     """The header of a swarm's backup file, which says of which swarm the backup is, and when it was made.
 
-    ``index``, ``term`` and ``generation`` are those of the managers' Raft log at that time. ``release`` is the
-    version of pyswarm that made the backup.
+    ``index`` and ``term`` are the position of the managers' Raft log at that time. ``generation`` numbers the Raft
+    group's history, which ``--force-new-cluster`` starts again. ``release`` is the version of pyswarm that made
+    the backup.
     """
 
     cluster_id: str

@@ -1,1 +1,3 @@
-"""The stores that hold backups, and restic's REST protocol on top of them. Agents and managers both use it."""
+"""Reads and writes the places that hold backups (an S3 bucket or a node's disk), and serves them to the backup
+program restic in its REST protocol. Agents and managers both use this package.
+"""

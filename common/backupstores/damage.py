@@ -1,4 +1,6 @@
-"""Tells errors that mean damage in a repository from others, such as a lack of memory. Pure."""
+"""Tells errors that mean damage in a restic backup repository from other errors, such as a lack of memory.
+Pure.
+"""
 
 from pyswarm.common.backupstores.requests import StoreRequest
 from pyswarm.common.errors import FailedPrecondition
@@ -18,7 +20,9 @@ _SIGNS = (
 
 
 class DamagedFile(FailedPrecondition):
-    """Raised if a backup store answers, but a file of the repository is missing or not as it was written."""
+    """Raised if the storage that holds backups answers, but a file of a restic repository in it is missing or not
+    as it was written.
+    """
 
     def __init__(self, request: StoreRequest, state: str) -> None:
         super().__init__(f"{_DAMAGED_FILE} {state}: {request.type}/{request.name[:12]}")

@@ -15,10 +15,11 @@ _INCOMING = ".incoming"
 
 
 class DiskStore:
-    """An ``ObjectStore`` that keeps each object as a file below a directory of this node.
+    """Storage for backups that keeps each object as a file below a directory of this node. It implements
+    ``ObjectStore``.
 
-    It refuses an object that is larger than what ``free_bytes`` returns, unless the caller may use the reserve.
-    ``host`` names the node in messages.
+    ``put`` refuses an object that is larger than what ``free_bytes`` returns, unless ``use_reserve`` allows it to
+    take the disk space that the node otherwise keeps free. ``host`` names the node in messages.
     """
 
     def __init__(self, directory: Path, host: str, free_bytes: Callable[[], int]) -> None:
@@ -73,8 +74,8 @@ class DiskStore:
 
     @contextmanager
     def _errors(self, missing: str = "") -> Iterator[None]:
-        """Translates an OSError in the block into the errors of an ``ObjectStore``. A missing file raises NotFound
-        only if ``missing`` names its key.
+        """Translates an OSError in the block into FailedPrecondition, with a message that names this backup store.
+        If ``missing`` has the key of the object that is being read, a missing file raises NotFound instead.
         """
         try:
             yield

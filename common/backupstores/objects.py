@@ -4,15 +4,18 @@ from typing import Protocol
 
 
 class ObjectStore(Protocol):
-    """A backup store, which keeps objects under keys such as ``volumes/ID/config``. All methods block.
+    """The interface of a backup store (an S3 bucket or a directory on a node's disk), which keeps objects under
+    keys such as ``volumes/ID/config``. All methods block.
 
-    The methods raise NotFound only for a missing object, Unavailable for a failure that may be temporary, and
-    FailedPrecondition when the store is full or refuses the credentials. The messages name the store.
+    The methods raise NotFound only for a missing object, and Unavailable for a failure that may be temporary.
+    Other failures, such as a full store or refused credentials, raise FailedPrecondition. The messages name the
+    store.
     """
 
     def put(self, key: str, data: bytes, *, use_reserve: bool = False) -> None:
-        """Stores an object durably, in place of any that has the key. With ``use_reserve``, it may take the
-        space that a node keeps free."""
+        """Stores an object durably, in place of any that has the key. With ``use_reserve``, a store on a node's
+        disk may also use the disk space that the node otherwise keeps free.
+        """
         ...
 
     def get(self, key: str, offset: int = 0, length: int = 0) -> bytes:

@@ -1,8 +1,9 @@
-"""Encodes the managers' record of a backup as a file for the store, from which a restored swarm learns of the
-backup.
+"""Encodes the managers' record of a volume's backup (a ``Backup`` object) as a file that is kept beside the
+backups, in S3 or on a node's disk. A swarm that was restored from an older state learns of the backup from this
+file.
 
-The file is encrypted and authenticated with a key that only managers have. The volume and the snapshot are named
-inside, so a copy of the file stands for the same backup wherever it is put.
+The file is encrypted and authenticated with a key that only managers have. The volume and the restic snapshot are
+named inside, so a copy of the file stands for the same backup wherever it is put.
 """
 
 import os
@@ -21,10 +22,10 @@ _NONCE_BYTES = 12
 
 
 def record_name(recovery_key: str, backup: Backup) -> str:
-    """Returns the name of the file in a store that has a backup's record.
+    """Returns the name of the file in which the metadata ``backup`` is saved beside the backup's data.
 
-    The name is a digest of the facts that a restored swarm must learn, such as the backup's state. So a list of
-    the names shows which files are outdated.
+    The name is a keyed digest of the backup's ID and of the facts that a restored swarm must learn, such as the
+    backup's state. So a list of the names shows which files are outdated.
     """
     facts = (backup.repository.node_id, backup.state.value, backup.is_repository_damaged, backup.is_removed)
     redated = () if backup.redated_at is None else (backup.redated_at,)
@@ -32,14 +33,16 @@ def record_name(recovery_key: str, backup: Backup) -> str:
 
 
 def encode_record(recovery_key: str, backup: Backup) -> bytes:
-    """Returns a backup's record as the encrypted content of its file."""
+    """Serializes a backup's metadata and encrypts it with a key derived from the swarm's recovery key. Returns the
+    content of the file that is saved beside the backup's data.
+    """
     nonce = os.urandom(_NONCE_BYTES)
     return nonce + _cipher(recovery_key).encrypt(nonce, msgspec.msgpack.encode(backup), None)
 
 
 def decode_record(recovery_key: str, content: bytes) -> Backup | None:
-    """Decrypts a record file and returns the backup's record. Returns None unless a manager of this swarm has
-    written exactly this content.
+    """Decrypts a file that ``encode_record`` has made, and returns the backup's metadata in it. Returns None if
+    the content was changed, was encrypted for another recovery key, or cannot be decoded.
     """
     try:
         plain = _cipher(recovery_key).decrypt(content[:_NONCE_BYTES], content[_NONCE_BYTES:], None)

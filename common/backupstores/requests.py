@@ -1,4 +1,6 @@
-"""The requests that restic makes of a repository: which are allowed, and what each does to a store."""
+"""Defines the requests that restic makes of a backup repository, checks which of them a node may make, and carries
+them out in the S3 bucket or directory that holds the repository.
+"""
 
 import hashlib
 import re
@@ -50,8 +52,9 @@ class _File(msgspec.Struct):
 
 
 class RelayRequest(msgspec.Struct, frozen=True):
-    """The first message of a stream on which a node asks a manager to carry out a request in a repository. The
-    node then sends the request's body, and reads the result.
+    """The first message of a stream on which a node asks a manager to list, read, write or delete files of a
+    restic repository. ``grant`` is the node's signed permission for that repository. The node then sends the
+    request's body, and reads the result.
     """
 
     grant: RepositoryGrant
@@ -59,7 +62,8 @@ class RelayRequest(msgspec.Struct, frozen=True):
 
 
 class DiskRequest(msgspec.Struct, frozen=True):
-    """A request that the leader has authorized, and passes on to the node whose disk has the repository.
+    """A request for files of a restic repository, which the leader has authorized and passes on to the node whose
+    disk has the repository.
 
     That node opens a stream with ``id`` to the manager at ``addr``, reads the body, and sends the result.
     """
@@ -72,7 +76,9 @@ class DiskRequest(msgspec.Struct, frozen=True):
 
 
 def authorize(request: StoreRequest, access: RepositoryAccess) -> None:
-    """Raises PermissionDenied unless ``access`` allows the request, and InvalidArgument for a malformed one."""
+    """Raises PermissionDenied unless the level ``access`` (read, append or delete) allows this request to a restic
+    repository. Raises InvalidArgument if the request's file name is malformed.
+    """
     if request.type == "records":
         raise PermissionDenied("only the leader may use the records of backups")
     is_named = request.verb != "list" and request.type != "config"
@@ -89,11 +95,15 @@ def authorize(request: StoreRequest, access: RepositoryAccess) -> None:
 def execute(
     store: ObjectStore, volume_id: str, access: RepositoryAccess, request: StoreRequest, body: bytes
 ) -> bytes:
-    """Carries out a request that ``authorize`` has allowed, in the repository of a volume. Blocks.
+    """Carries out a request that ``authorize`` has allowed, or a manager's own request, in the restic repository
+    of a volume. Blocks.
 
-    Returns the content for ``get``, the decimal number for ``size``, and restic's JSON for ``list``. The records
-    of all volumes are in one directory, so that one request lists them. For a request about records, ``volume_id``
-    is the swarm's ID.
+    Returns the content for ``get``, the decimal number for ``size``, restic's JSON for ``list``, and no bytes
+    otherwise.
+
+    Files of the type ``records`` are not restic's: they hold the managers' metadata of backups. Those of all
+    volumes are in one directory, so that one request lists them. In a request for them, ``volume_id`` is the
+    swarm's ID.
     """
     if not _VOLUME_ID.fullmatch(volume_id):
         raise InvalidArgument("this is not the identity of a volume")
@@ -131,11 +141,12 @@ def listed_names(listing: bytes) -> set[str]:
 
 
 def _refuse_changes(store: ObjectStore, root: str, request: StoreRequest, body: bytes) -> None:
-    """Raises an error for a ``put`` that would change what a repository has.
+    """Raises an error for a ``put`` that would corrupt a file of a restic repository, or change its config or
+    keys.
 
-    InvalidArgument means that the content does not match the file's name. PermissionDenied means that the request
-    would change the config, or add a key, in an existing repository. Writing a file again with the same content is
-    allowed, which makes retries safe and repairs a truncated file.
+    InvalidArgument means that the content's SHA-256 is not the file's name. PermissionDenied means that the
+    request would change the config, or write a key file, in an existing repository. Writing any other file again
+    with the same content is allowed, which makes retries safe and repairs a truncated file.
     """
     if request.type not in ("config", "records") and hashlib.sha256(body).hexdigest() != request.name:
         raise InvalidArgument("the content of a file does not match its name")
@@ -148,7 +159,9 @@ def _refuse_changes(store: ObjectStore, root: str, request: StoreRequest, body: 
 
 
 async def read_file(pieces: AsyncIterable[bytes]) -> bytes:
-    """Joins the pieces of a repository's file. Raises InvalidArgument if it is too large."""
+    """Joins the pieces in which a file of a restic repository arrives, and returns its content. Raises
+    InvalidArgument if it exceeds ``MAX_FILE_BYTES``.
+    """
     received, size = [], 0
     async for piece in pieces:
         size += len(piece)

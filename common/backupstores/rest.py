@@ -47,9 +47,11 @@ class ServedRepository:
         return {"RESTIC_REPOSITORY": self.url, "RESTIC_PASSWORD": self.password}
 
     async def guard(self, work: Coroutine[Any, Any, T]) -> T:
-        """Runs ``work``, which uses restic. If a request fails for good, cancels it and raises the store's error.
+        """Runs ``work``, which uses restic with this repository, and returns its result. If one of restic's
+        requests to the backup store fails despite retries, cancels ``work`` and raises that request's error. A
+        missing file is no such failure.
 
-        restic's exit code is not enough: ``forget`` ends with 0 although the store refused.
+        restic's exit code is not enough: ``restic forget`` ends with 0 although the backup store refused.
         """
         task = asyncio.ensure_future(work)
         try:
@@ -83,8 +85,8 @@ async def serve_repository(send: Send, password: str, clock: Clock) -> AsyncIter
 
 
 class _Handler:
-    """Answers restic's HTTP requests by passing them to the store. ``failure`` gets the first error, other than a
-    missing file, that retries did not overcome.
+    """Answers restic's HTTP requests by passing them to ``send``, which carries them out in the backup store. The
+    future ``failure`` gets the first error, other than a missing file, that retries did not overcome.
     """
 
     def __init__(self, send: Send, login: str, clock: Clock) -> None:

@@ -12,8 +12,8 @@ _STUCK_OPTION = "--stuck-request-timeout"
 
 
 class Restic:
-    """Runs the commands of one installed restic, all with the same confinement, options and environment
-    variables.
+    """Runs the commands of one installed restic, all with the same options, environment variables and
+    ``confinement`` (restrictions on the process, such as dropped capabilities).
     """
 
     def __init__(
@@ -61,11 +61,11 @@ class Restic:
         return (int(match[1]), int(match[2])) if match else ()
 
     async def _options_of_release(self) -> list[str]:
-        """Returns the option that raises restic's timeout for stuck requests to a day, if this release has that
-        option.
+        """Returns a list with the option that raises restic's timeout for stuck requests to a day, or an empty
+        list if the installed restic lacks that option.
 
-        Newer releases retry a request after five minutes without progress, and they see no progress while a file
-        travels between the local server and the store.
+        Newer releases of restic retry a request after five minutes without progress, and they see no progress
+        while a file travels between pyswarm's local REST server and the place where backups are stored.
         """
         if self._release_options is None:
             async with started([self._program, "help"], self._confinement) as restic:

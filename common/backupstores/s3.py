@@ -1,7 +1,7 @@
-"""A store in an S3 bucket. This is the only module that imports MinIO's client.
+"""Keeps backups as objects in an S3 bucket. This is the only module that imports MinIO's client.
 
-The client is given its server and its key, and no provider of credentials. So it reads neither the environment nor
-files, and asks no instance metadata service.
+The client is given its server and its access key, and no provider of credentials. So it reads neither the
+environment nor files, and asks no instance metadata service.
 """
 
 import io
@@ -54,12 +54,14 @@ _FAILURES = (MinioException, ParseError, ResponseTooLarge, urllib3.exceptions.HT
 
 
 class _Interrupted(Unavailable):
-    """Raised if the S3 server was reached, but has not completed a request. Such a request is retried at once."""
+    """Raised if the S3 server was reached, but has not completed a request. ``S3Store`` retries such a request a
+    few times, after pauses of at most a second.
+    """
 
 
 class S3Store:
-    """An ``ObjectStore`` in an S3 bucket. The constructor raises InvalidArgument for a URL or credentials that
-    cannot be used.
+    """Storage for backups that keeps objects by key in an S3 bucket. It implements ``ObjectStore``. The
+    constructor raises InvalidArgument for a URL or credentials that cannot be used.
     """
 
     def __init__(self, store: BackupStore) -> None:
@@ -176,10 +178,11 @@ class S3Store:
         return self._location.bucket, self._location.prefix + key
 
     def _run(self, work: Callable[[Minio], T], key: str = "") -> T:
-        """Calls ``work`` with the S3 client, retries it if it is interrupted, and translates its errors into those
-        of an ``ObjectStore``.
+        """Calls ``work`` with the S3 client and returns its result. Retries a few times if the server interrupts a
+        request.
 
-        A missing object raises NotFound only if ``key`` names it.
+        The client's errors become Unavailable if they may be temporary, and otherwise FailedPrecondition. If
+        ``key`` has the key of the object that is being read, a missing object raises NotFound.
         """
         pauses_s = iter(_RETRY_PAUSES_S)
         while True:
@@ -286,8 +289,8 @@ def _named_region(exc: S3Error) -> str:
 
 
 def _system_error(exc: BaseException) -> OSError | None:
-    """Returns the first OSError in an exception's chain of causes, or None. urllib3's own messages bury that error
-    among the names of its objects.
+    """Returns the exception itself if it is an OSError, or else the first OSError in its chain of causes, or None.
+    urllib3's own messages bury that error among the names of its objects.
     """
     cause: BaseException | None = exc
     while cause is not None and not isinstance(cause, OSError):

@@ -1,4 +1,6 @@
-"""The HTTP connections of the S3 client. Their timeouts measure progress, and each response has a size limit."""
+"""The HTTP connections of the S3 client. A transfer times out when it stalls, not when it takes long, and each
+response has a size limit.
+"""
 
 import socket
 import ssl
@@ -32,7 +34,9 @@ _SOCKET_OPTIONS = [
 
 
 class _Connection(HTTPConnection):
-    """An HTTP connection with a size limit for responses, and with timeouts that measure progress."""
+    """An HTTP connection with a size limit for responses. A transfer may take any time, and times out only when it
+    stalls.
+    """
 
     def request(self, *args: Any, **options: Any) -> None:
         # MinIO's client streams only the content of objects.
@@ -64,10 +68,10 @@ class _TlsConnection(_Connection, HTTPSConnection):
 
 
 class S3Connections(urllib3.PoolManager):
-    """The pool of HTTP connections that MinIO's client uses for one store.
+    """The pool of HTTP connections that MinIO's client uses for one S3 backup store.
 
-    It uses no proxy, follows no redirect and retries no request. It raises ValueError for responses that no S3
-    server sends.
+    It uses no proxy, follows no redirect and retries no request. It raises ValueError for a response that defines
+    XML entities, and for a listing with more than ``MAX_REQUESTS`` pages.
     """
 
     def __init__(self, *, uses_tls: bool) -> None:

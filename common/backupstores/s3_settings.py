@@ -56,8 +56,9 @@ def is_s3_url(text: str) -> bool:
 
 
 def canonical_s3_url(text: str) -> str:
-    """Converts any accepted spelling of an S3 store's URL to the spelling that is stored, which ``parse_s3_url``
-    of every release reads. Raises InvalidArgument.
+    """Converts any accepted spelling of an S3 backup store's URL, such as ``https://HOST/BUCKET``, to
+    ``s3://HOST/BUCKET...``, or to ``s3+http://...`` without TLS. That spelling is stored, as every release of
+    pyswarm can parse it. Raises InvalidArgument for an invalid URL.
     """
     url = text.strip()
     if len(url) <= MAX_URL_CHARS and (found := _SPELLING.fullmatch(url)):

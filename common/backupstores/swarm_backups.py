@@ -1,5 +1,6 @@
-"""Saves and loads the backups of the swarm itself in a store. They are the files of ``pyswarm swarm backup``,
-encrypted with the recovery key.
+"""Saves and loads the backups of the swarm's own state in a backup store, such as an S3 bucket. They are the files
+of ``pyswarm swarm backup``, encrypted with the recovery key, which is the secret that opens all backups of a
+swarm.
 
 The rules:
 
@@ -7,7 +8,7 @@ The rules:
 - The five newest backups are kept, and the last backup of each of the latest 30 days that have any.
 - A restore takes the newest backup that is not damaged. A file that is not encrypted counts as damaged.
 
-The functions that take a store block.
+The functions with a ``store`` argument do blocking I/O.
 """
 
 import re
@@ -30,8 +31,8 @@ _KEY = re.compile(rf"{_DIRECTORY}/[0-9a-f]{{16}}/(swarm-\d{{8}}-\d{{6}}\.backup)
 
 
 class SwarmBackup(NamedTuple):
-    """A backup of the swarm that was loaded from a store and decrypted. ``warnings`` name the newer backups that
-    were skipped as damaged.
+    """A backup of the swarm's own state that was loaded from a backup store and decrypted. ``warnings`` name the
+    newer backups that were skipped as damaged.
     """
 
     content: bytes
@@ -46,8 +47,8 @@ def saved_times(store: ObjectStore, recovery_key: str) -> list[datetime]:
 
 
 def outdated(times: Sequence[datetime]) -> list[datetime]:
-    """Returns the times of the swarm's backups that are no longer kept. ``times`` has all backups, the oldest
-    first.
+    """Returns the times of the swarm's backups that are to be deleted: all but the five newest, and the last of
+    each of the latest 30 days that have any. ``times`` has all backups, the oldest first.
     """
     last_of_days = list({time.date(): time for time in times}.values())
     kept = {*times[-KEEP_NEWEST:], *last_of_days[-KEEP_DAYS:]}

@@ -1,1 +1,4 @@
-"""Lets releases share a swarm: the format that each feature and object needs, and that each node reads."""
+"""Lets hosts with different releases of pyswarm share a swarm. Stored and sent data has a version number, called
+its format. This package says which format each feature and object needs, and up to which format each node can
+read.
+"""

@@ -35,8 +35,8 @@ _MARK = b"\xc1"
 
 
 def format_of(obj: Object) -> int:
-    """Returns the lowest format that a reader must know to understand all of this object. Format 1 is what the
-    first release reads.
+    """Returns the object's format: the lowest version number of pyswarm's data schema that has all the fields and
+    values that the object uses. Format N came with release 0.N, so the result is at least 1.
     """
     read = _format_finder(type(obj))
     return 1 if read is None else read(obj)
@@ -44,10 +44,11 @@ def format_of(obj: Object) -> int:
 
 @cache
 def _format_finder(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
-    """Returns a function that finds the format of an object of this type, or None if all such objects have format
-    1.
+    """Returns a function that finds the format of an object of this type, which is the lowest version of the data
+    schema that has all the fields that the object uses. Returns None if all such objects have format 1.
 
-    The function is called for every change of a task, so it looks only at the few fields that matter.
+    The function is called for every change of a task, so it looks only at the fields that were added after format
+    1.
     """
     marked: list[tuple[str, Since, Any]] = []
     single: list[tuple[str, Callable[[Any], int]]] = []
@@ -94,8 +95,12 @@ def _structs_in(hint: Any) -> list[type[msgspec.Struct]]:
 
 
 def encode_spec(spec: Object) -> bytes:
-    """Encodes a spec for a manager. One with new fields begins with a mark and its format, so that a manager that
-    would drop those fields refuses the whole spec."""
+    """Encodes a spec, such as a service's, as MessagePack to send to a manager.
+
+    If the spec uses fields or labels that the first release lacks, the result begins with a marker byte and the
+    version number of the data schema that the spec needs. A manager that is too old then refuses the whole spec
+    instead of ignoring those parts.
+    """
     number = format_of(spec)
     # Earlier releases would store these labels, and serve the domains and ports to everybody.
     if isinstance(spec, ServiceSpec) and protection_of(spec):
@@ -109,22 +114,23 @@ def encode_spec(spec: Object) -> bytes:
 
 
 def decode_spec(data: bytes, kind: type[T], newest: int) -> T:
-    """Decodes a spec for a manager that reads formats up to ``newest``. Raises FailedPrecondition for a newer one,
-    and msgspec.DecodeError for invalid data."""
+    """Decodes the bytes from ``encode_spec`` into a spec of the type ``kind``. Raises FailedPrecondition if the
+    bytes name a format (a version of the data schema) above ``newest``, and msgspec.DecodeError for invalid data.
+    """
     if is_marked(data) and int.from_bytes(data[1:2]) > newest:
         raise FailedPrecondition("this manager's release of pyswarm cannot do that: upgrade it")
     return msgspec.msgpack.decode(spec_part(data), type=kind)
 
 
 def spec_part(data: bytes) -> bytes:
-    """Returns the MessagePack of a spec that ``encode_spec`` has encoded, without the mark and the format number
-    before it.
+    """Returns the plain MessagePack in a result of ``encode_spec``, without the marker byte and the schema version
+    that may precede it.
     """
     return data[2:] if is_marked(data) else data
 
 
 def is_marked(data: bytes) -> bool:
-    """Returns whether an encoded spec begins with the mark that ``encode_spec`` puts before a spec above format
-    1.
+    """Returns whether an encoded spec begins with the marker byte which says that a schema version follows.
+    ``encode_spec`` adds both if the spec needs a later release than the first.
     """
     return data[:1] == _MARK

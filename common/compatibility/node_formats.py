@@ -1,11 +1,12 @@
-"""Which format a node's release reads, and which format a task needs its agent to read. Pure.
+"""Says which format (version of pyswarm's data schema) a node's release reads, and which format a task needs its
+node's agent to read. Pure.
 
 The rules:
 
-- An agent reports its newest format as one of its node's plugins, because earlier managers would drop a new field.
-  A node that reports none reads format 1.
-- A task goes only to a node that reads the format of what the task uses. An earlier agent would run the task
-  without the options that it does not know.
+- An agent reports its newest format as an extra entry in its node's list of engine plugins, because managers of
+  earlier releases would drop a new field. A node that reports none reads format 1.
+- A task goes only to a node that reads the format of what the task uses. An agent of an earlier release would run
+  the task without the options that it does not know.
 """
 
 from collections.abc import Container, Iterable, Iterator
@@ -24,24 +25,27 @@ _PREFIX = "format-"
 
 
 def with_format(description: NodeDescription, newest: int) -> NodeDescription:
-    """Returns the node's description with a plugin entry which says that the node reads formats up to
-    ``newest``.
+    """Returns the node's description with an extra entry ``format-N`` in its list of engine plugins. The entry
+    tells the managers that the node understands pyswarm's data schema up to version ``newest``.
     """
     engine, own = description.engine, PluginDescription(type=PLUGIN_TYPE, name=f"{_PREFIX}{newest}")
     return replace(description, engine=replace(engine, plugins=(*engine.plugins, own)))
 
 
 def read_by(description: NodeDescription) -> int:
-    """Returns the newest format that a node reads. That is 1 for nodes of the first release, which report none."""
+    """Returns the newest format (version of pyswarm's data schema) that a node has reported to understand. That is
+    1 for nodes of the first release, which report none.
+    """
     reported = (p.name.removeprefix(_PREFIX) for p in description.engine.plugins if p.type == PLUGIN_TYPE)
     return max((int(text) for text in reported if is_number(text)), default=1)
 
 
 def require_format(nodes: Iterable[Node], number: int, feature: str) -> None:
-    """Raises FailedPrecondition, with the nodes' names, if any of ``nodes`` does not read the format ``number``
-    that ``feature`` needs.
+    """Raises FailedPrecondition, with the nodes' names, if any of ``nodes`` runs a release that is too old for
+    ``feature``. ``number`` is the format (version of pyswarm's data schema) that the feature needs.
 
-    A node that never had a session is ignored, as it has not reported its release.
+    A node in the state ``unknown`` is ignored, as it may never have connected to the leader and reported its
+    release.
     """
     known = (node for node in nodes if node.status.state is not NodeState.UNKNOWN)
     if old := sorted(n.display_name for n in known if read_by(n.description) < number):
@@ -51,10 +55,10 @@ def require_format(nodes: Iterable[Node], number: int, feature: str) -> None:
 
 
 def format_for(spec: TaskSpec, templated: Container[FileKey]) -> int:
-    """Returns the format that an agent must read to run tasks of ``spec``. Fields that only managers use do not
-    count.
+    """Returns the lowest format (version of pyswarm's data schema) that a node's agent must understand to run
+    tasks of ``spec``. Fields that only managers use do not count.
 
-    ``templated`` has the keys of the secrets and configs that contain templates.
+    ``templated`` has the kind and ID of each secret and config that contains templates.
     """
     fills_in = templated and any(key in templated for key in file_keys(spec.container_spec))
     acted_on = (spec.container_spec, spec.resources.limits, spec.pyswarm, *spec.networks)
@@ -62,5 +66,7 @@ def format_for(spec: TaskSpec, templated: Container[FileKey]) -> int:
 
 
 def templated(files: Iterable[Secret | Config]) -> Iterator[FileKey]:
-    """Yields the keys of the secrets and configs that contain templates, which an agent has to fill in."""
+    """Yields the kind and ID, such as ``("secret", ID)``, of each secret and config that has a template driver, so
+    that a node has to fill in its templates.
+    """
     return (key_of(file) for file in files if file.spec.templating is not None)

@@ -43,8 +43,8 @@ def _mount_at(container: ContainerSpec, path: str) -> Mount | None:
 
 
 def shared_database_warnings(spec: ServiceSpec, before: ServiceSpec | None) -> Iterator[str]:
-    """Yields a warning for each database volume that several replicas of the service would write to, unless they
-    already shared it in the spec ``before``.
+    """Yields a warning for each volume or bind mount with a database's data that several replicas of the service
+    may write to, unless they already shared it in the service's previous spec, ``before``.
     """
     known = {mount.source for mount, _ in _shared_by_replicas(before)} if before is not None else set()
     for mount, database in _shared_by_replicas(spec):

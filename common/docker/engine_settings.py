@@ -8,8 +8,9 @@ _LOOPBACK = ("127.0.0.0/8", "::1/128")
 
 
 def engine_settings(info: Mapping[str, Any]) -> dict[str, list[str]]:
-    """Returns an engine's log driver, registry mirrors, insecure registries and live restore from its ``/info``,
-    by their titles in ``docker info``. Settings without a value are left out.
+    """Returns a Docker Engine's log driver, registry mirrors, insecure registries and live restore from its
+    ``/info``, by their titles in ``docker info``, as in ``{"Logging Driver": ["json-file"]}``. Settings without a
+    value are left out.
     """
     found = {"Logging Driver": [info["LoggingDriver"]] if info.get("LoggingDriver") else []}
     registries = info.get("RegistryConfig") or {}

@@ -96,7 +96,8 @@ class ForeignQuery(msgspec.Struct, frozen=True, rename="pascal"):
     paths: tuple[str, ...] = ()
 
     def shared_by(self, container: ForeignContainer) -> tuple[ForeignMount, ...]:
-        """Returns the mounts through which the container can write to the query's volumes and paths.
+        """Returns the container's writable mounts whose source is one of the query's volumes, or exactly one of
+        its host paths.
 
         The mount of a directory above one of the paths does not count, because backup tools and file managers have
         such mounts.
@@ -109,8 +110,9 @@ class ForeignQuery(msgspec.Struct, frozen=True, rename="pascal"):
         )
 
     def selects(self, container: ForeignContainer) -> bool:
-        """Returns whether the container matches the query: it belongs to the project, or it runs and can write to
-        the query's volumes or paths. Without a project, every container matches.
+        """Returns whether the container matches the query: it belongs to the query's Compose project, or it runs
+        and has a writable mount of one of the query's volumes or host paths. If the query names no project, every
+        container matches.
         """
         is_of_project = self.project in ("", container.project)
         return is_of_project or (container.is_running and bool(self.shared_by(container)))

@@ -33,11 +33,11 @@ _PARENTS_OF_HOMES = ("/home", "/var/home")
 
 
 def why_left_out(source: str, own: Iterable[str] = (), homes: Iterable[str] = ()) -> str:
-    """Returns why the swarm does not keep a host's path like a volume, as a phrase that follows "it", such as "is
-    a socket". Returns "" if the swarm may keep the path.
+    """Returns why the swarm refuses to back up and restore a host's path like a volume, as a phrase that follows
+    "it", such as "is a socket". Returns "" if the path is allowed.
 
-    A host adds what only it knows: ``own`` are the directories of its engine and of pyswarm, and ``homes`` are the
-    home directories of its users.
+    A caller on the host itself adds what only the host knows: ``own`` are the directories of its Docker Engine and
+    of pyswarm, and ``homes`` are the home directories of its users.
     """
     if not source.startswith("/") or source.startswith("//") or source != posixpath.normpath(source):
         return "is not an absolute path in its shortest form"
@@ -64,16 +64,19 @@ def why_left_out(source: str, own: Iterable[str] = (), homes: Iterable[str] = ()
 
 
 def may_hold_data(source: str) -> bool:
-    """Returns whether a host's path may have a user's data, even if the swarm leaves it out. Sockets and paths
-    such as ``/proc`` or ``/etc/localtime`` have none.
+    """Returns whether a host's path may have a user's data, whether or not the swarm can back it up. Paths that
+    end in ``.sock``, and system paths such as ``/proc`` or ``/etc/localtime``, have none.
     """
     path = PurePosixPath(source)
     return path.suffix != ".sock" and not any(map(path.is_relative_to, _WITHOUT_DATA))
 
 
 def _why_part_of_a_home(path: PurePosixPath, known: Iterable[str]) -> str:
-    """Returns why a path is left out because of a home directory, or "". ``known`` are home directories besides
-    those below ``/home`` and ``/var/home``.
+    """Returns why a host's path is excluded from backups because of a home directory, such as "is a home
+    directory", or "". It is excluded if it is or contains a home directory, or lies in a hidden entry or ``bin``
+    at the top of one.
+
+    ``known`` are home directories besides those below ``/home`` and ``/var/home``.
     """
     if str(path) in _PARENTS_OF_HOMES:
         return "contains home directories"

@@ -60,8 +60,9 @@ def repository_of(image: str) -> str:
 
 
 def built_name(tag: str) -> str:
-    """Returns ``shop:1`` for ``shop:1-source-DIGEST``, which is the second tag that ``compose`` gives an image
-    that it builds. Returns "" for any other tag.
+    """Returns the image name in a tag of the form ``NAME:TAG-source-DIGEST``, such as ``shop:1`` for
+    ``shop:1-source-DIGEST``, or "" for any other tag. ``pyswarm compose`` adds such a second tag to each image
+    that it builds, with a digest of the build's source.
     """
     return found[1] if (found := _SOURCE_TAG.fullmatch(tag)) else ""
 
@@ -74,7 +75,9 @@ def source_tags_in(tags: Iterable[str]) -> tuple[str, ...]:
 
 
 def is_swarm_tag(tag: str) -> bool:
-    """Returns whether pyswarm has generated the tag, and no user has chosen it."""
+    """Returns whether an image's tag has one of the forms that pyswarm generates: ``NAME:TAG-source-DIGEST`` or
+    ``NAME:from-swarm-DIGEST``.
+    """
     return bool(built_name(tag) or _FROM_SWARM_TAG.fullmatch(tag))
 
 

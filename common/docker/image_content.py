@@ -29,7 +29,10 @@ _DIGEST_CHARS = len("sha256:") + 64
 
 
 class ImageContent(msgspec.Struct, frozen=True):
-    """Identifies the content of an image on any engine. Two images with the same ``key`` are interchangeable."""
+    """Identifies the content of a container image, which is its platform, configuration and layers, in the same
+    way on every Docker Engine. ``key`` is a SHA-256 of that content, so two images with the same ``key`` are
+    interchangeable.
+    """
 
     #: The canonical JSON of the image's platform, configuration and layers.
     text: bytes
@@ -39,21 +42,23 @@ class ImageContent(msgspec.Struct, frozen=True):
 
 
 def content_from_inspect(shown: Mapping[str, Any]) -> ImageContent:
-    """Returns the content of an image from the engine's ``inspect`` output. Raises ValueError if that does not
-    describe an image with layers.
+    """Returns an image's platform, configuration and layer digests, with a hash of them, from the output of
+    ``docker image inspect``. Raises ValueError if that does not describe an image with layers.
     """
     return _content(shown, "Architecture", "Os", "Config", "RootFS", "Layers")
 
 
 def content_from_configuration(configuration: bytes) -> ImageContent:
-    """Returns the content of an image from its JSON configuration file. Raises ValueError if that does not
-    describe an image with layers.
+    """Returns an image's platform, configuration and layer digests, with a hash of them, from its JSON
+    configuration file. Raises ValueError if that does not describe an image with layers.
     """
     return _content(_read(configuration, Any), "architecture", "os", "config", "rootfs", "diff_ids")
 
 
 def content_from_text(text: bytes) -> ImageContent:
-    """Rebuilds an ``ImageContent`` from its canonical ``text``. Raises ValueError for an invalid text."""
+    """Rebuilds an ``ImageContent`` from its field ``text``, which is the canonical JSON of an image's platform,
+    configuration and layer digests. Raises ValueError for an invalid text.
+    """
     *_, layers = _read(text, tuple[str, str, dict[str, Any], tuple[str, ...]])
     return _of_text(text, layers)
 
@@ -93,11 +98,12 @@ class _Configuration(msgspec.Struct, omit_defaults=True):
 
 
 def configuration_for(content: ImageContent, given: bytes) -> bytes:
-    """Builds the configuration file for an image with this ``content``. Raises ValueError if ``given`` is no such
-    file.
+    """Builds an image's JSON configuration file with the platform, container settings and layers in ``content``.
+    Raises ValueError if ``given`` is no configuration file of an image.
 
     Only the fields that do not matter to containers, such as the history, are taken from the untrusted file
-    ``given``. Engines would find further settings in that file, under keys that are written in capitals or twice.
+    ``given``. That file is not passed on as it is, because Docker Engine would find further settings in it, under
+    keys that are written in capitals or twice.
     """
     made = _read(given, _Configuration)
     made.architecture, made.os, made.config, layers = json.loads(content.text)
@@ -113,8 +119,11 @@ def _read(text: bytes, of: type[T]) -> T:
 
 
 def _content(image: Any, architecture: str, system: str, config: str, root: str, layers: str) -> ImageContent:
-    """Returns the content of a decoded image description. The other arguments are the description's keys, which
-    differ between ``inspect`` and a configuration file.
+    """Returns the platform, configuration and layer digests of the decoded image description ``image``, with a
+    hash of them. Raises ValueError if it describes no image with layers.
+
+    The other arguments are the description's JSON keys, which differ between ``docker image inspect`` and a
+    configuration file.
     """
     try:
         digests = tuple(image[root][layers] or ())

@@ -1,4 +1,4 @@
-"""Which images of a host have to stay for services. Pure."""
+"""Decides which container images must not be removed from a host, because services need them. Pure."""
 
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
@@ -7,8 +7,8 @@ from pyswarm.common.types import ImageInfo
 
 
 class NeededImage(NamedTuple):
-    """An image that a service needs. It is identified by the ``key`` of its content or, without a key, by its
-    ``name``.
+    """A container image that a service needs. It is identified by ``key``, the hash of its platform, configuration
+    and layers, or by its ``name`` if ``key`` is empty.
     """
 
     service: str
@@ -16,7 +16,9 @@ class NeededImage(NamedTuple):
     key: str
 
     def is_met_by(self, image: ImageInfo) -> bool:
-        """Returns whether a host's image is the needed image, by its key or else by its name."""
+        """Returns whether a host's image is the needed image. It compares the hashes of the images' contents, or
+        the names if the needed image's hash is not known.
+        """
         return image.key == self.key if self.key else self.name in image.names
 
 

@@ -1,8 +1,8 @@
-"""The volumes that a Compose project's tasks get for each ``VOLUME`` of their image. Pure.
+"""Names and mounts the volumes that a Compose project's tasks get for each ``VOLUME`` of their image. Pure.
 
 Only a task's node knows which volumes the image declares. The node gives each a name, and reports the volumes that
-were written to. The managers record these, and add their mounts to the slot's later tasks. A service's own spec
-never has such a mount.
+were written to. The managers remember these, and add their mounts to the later tasks of the same replica. A
+service's own spec never has such a mount.
 """
 
 import hashlib
@@ -48,8 +48,8 @@ class RemountedVolume(NamedTuple):
 
 
 def moved_volumes(container_labels: Mapping[str, str]) -> list[RemountedVolume]:
-    """Returns the remounted volumes that a container's ``MOVED_VOLUMES_LABEL`` lists; empty if the label is
-    missing or invalid.
+    """Parses a container's ``MOVED_VOLUMES_LABEL``, which says for each path that the image no longer declares as
+    a ``VOLUME`` where its data is mounted now. Returns an empty list if the label is missing or invalid.
     """
     try:
         return msgspec.json.decode(container_labels.get(MOVED_VOLUMES_LABEL, "[]"), type=list[RemountedVolume])
@@ -58,7 +58,9 @@ def moved_volumes(container_labels: Mapping[str, str]) -> list[RemountedVolume]:
 
 
 def moves_label(moves: Iterable[RemountedVolume]) -> str:
-    """Encodes remounted volumes as the value of ``MOVED_VOLUMES_LABEL``."""
+    """Returns the JSON value of the container label ``MOVED_VOLUMES_LABEL``, which says for each path that the
+    image no longer declares as a ``VOLUME`` where its data is mounted now.
+    """
     return msgspec.json.encode(sorted(moves)).decode()
 
 
@@ -66,9 +68,10 @@ def with_declared(task: Task, declared: Iterable[str]) -> Task:
     """Returns the task with a mount for each path that its image has ``declared`` as a ``VOLUME``, and that its
     spec does not mount.
 
-    A recorded volume at a path that is no longer declared would hide the image's files. So it is left out, as
-    Docker Compose does, unless the user has chosen a new path for it. Raises FailedPrecondition if data would be
-    left behind and the client could not ask the user.
+    A volume that the task has taken over from earlier tasks, at a path that is no longer declared, would hide the
+    image's files. So it is left out, as Docker Compose does, unless the user has chosen a new path for it. Raises
+    FailedPrecondition if data would be left behind, and ``compose up`` could not read the image to ask the user
+    about that.
     """
     container, kept = task.spec.container_spec, added_volumes(task.spec)
     paths, taken = set(map(clean_path, declared)), mounted_paths(container)
@@ -93,8 +96,8 @@ def with_declared(task: Task, declared: Iterable[str]) -> Task:
 
 
 def keeps_image_volumes(service_labels: Mapping[str, str], container: ContainerSpec) -> bool:
-    """Returns whether the data in the volumes of a service's image outlives its tasks. It does for the services of
-    Compose projects, unless it is declared a cache.
+    """Returns whether the data at the ``VOLUME`` paths of a service's image outlives the service's tasks. It does
+    for the services of Compose projects, unless a label declares that data to be a disposable cache.
     """
     return PROJECT_LABEL in service_labels and not is_cache(service_labels, container)
 
@@ -114,8 +117,8 @@ def clean_path(path: str) -> str:
 
 
 def mounted_paths(container: ContainerSpec) -> set[str]:
-    """Returns the paths in a container at which its spec has a mount, a secret or a config. The added volumes of
-    its image do not count.
+    """Returns the paths in a container at which its spec has a mount, a secret or a config. The mounts that
+    pyswarm has added for the ``VOLUME`` paths of its image do not count.
     """
     paths = [unescaped(mount.target) for mount in container.mounts if not _is_added(mount)]
     paths += [posixpath.join(SECRETS_FOLDER, secret.file.name) for secret in container.secrets]
@@ -135,8 +138,9 @@ def new_name(task: Task, path: str) -> str:
 
 
 def named_mount(name: str, labels: Mapping[str, str]) -> ImageMount | None:
-    """Returns the service, slot and path for which an image's volume was made, from the volume's name and labels.
-    Returns None unless ``new_name`` has named the volume.
+    """Returns the service, the replica's number and the path in the container for which a volume was made for a
+    ``VOLUME`` of an image. They are read from the volume's name, such as ``shop_db-var-lib-mysql.1.3f9a1c07``, and
+    its labels. Returns None for any other volume.
     """
     if not (path := labels.get(IMAGE_VOLUME_LABEL)) or STACK_LABEL not in labels:
         return None
@@ -151,9 +155,10 @@ def _path_in_name(path: str) -> str:
 
 
 def is_made_for(task: Task, path: str, name: str) -> bool:
-    """Returns whether the volume ``name`` at ``path`` was newly made for this task, for a ``VOLUME`` of its image.
+    """Returns whether ``name`` is the volume that would be newly made for this task for a ``VOLUME`` of its image
+    at ``path``. Returns False if the task's spec itself mounts something there.
 
-    An anonymous volume counts too, because up to release 0.3 the engine has named such volumes.
+    Any anonymous volume's name counts too, because up to release 0.3 pyswarm let Docker Engine name such volumes.
     """
     is_named = name == new_name(task, path) or is_anonymous(name, {})
     return is_named and path not in mounted_paths(task.spec.container_spec)
@@ -167,8 +172,8 @@ def added_volumes(spec: TaskSpec) -> dict[str, str]:
 
 
 def with_volumes(task: Task, names: Mapping[str, str]) -> Task:
-    """Returns the task with the mounts for its image's volumes replaced by ``names``, which has the name of a
-    volume for each path.
+    """Returns the task with new mounts for the ``VOLUME`` paths of its image, in place of any that were added
+    before. ``names`` has the name of the volume for each path in the container.
     """
     spec, stack = without_volumes(task.spec), task.service_labels.get(STACK_LABEL, "")
     targets = {escaped(path): name for path, name in sorted(names.items())}

@@ -93,7 +93,9 @@ class StreamMark(NamedTuple):
 
 @dataclass
 class Cursor:
-    """The position up to which a task's log was read, with one mark for stdout and one for stderr."""
+    """The position up to which a task's log was read. For stdout and for stderr, it has the time of the last line
+    read, and how many lines with that time were read.
+    """
 
     stdout: StreamMark = field(default_factory=StreamMark)
     stderr: StreamMark = field(default_factory=StreamMark)
@@ -133,7 +135,9 @@ class Cursor:
 
 
 class Resumption:
-    """Filters a log that is read again from a cursor's time on, so that only the lines after the cursor pass."""
+    """Drops the lines that were read before when a container's log is read again from an earlier time. ``cursor``
+    is the position up to which the log was read.
+    """
 
     def __init__(self, cursor: Cursor) -> None:
         self._cursor = cursor
@@ -162,7 +166,8 @@ class Resumption:
 
 
 class FollowedResumption(Resumption):
-    """A ``Resumption`` for a log that is followed. It also drops the lines that Engine 20.10 repeats after a log
+    """Drops the lines that were read before from a container's log that is followed, as with ``docker logs
+    --follow``. Unlike ``Resumption``, it also drops the lines that Docker Engine 20.10 repeats after a log
     rotation, when it reads the new file twice.
 
     A line whose time goes back counts as a repetition only if that time was seen before, because the host's clock

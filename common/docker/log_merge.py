@@ -12,7 +12,9 @@ from pyswarm.common.docker.log_frames import lines
 
 
 class Chunk(NamedTuple):
-    """A piece of one task's log, which consists of whole frames in order."""
+    """A piece of one task's log. ``frames`` has whole log lines in order, each with the 8-byte header of Docker's
+    multiplexed streams.
+    """
 
     task_id: str
     frames: bytes
@@ -51,7 +53,7 @@ class Merge:
 
     @property
     def done(self) -> bool:
-        """Whether every source has ended and everything was taken."""
+        """Whether every log that is being merged has ended, and ``take`` has returned all lines."""
         return not self._owing and not self._heads
 
     def put(self, source: str, chunk: Chunk) -> None:
@@ -89,11 +91,11 @@ class Merge:
 
 
 def _first_line_after(frames: bytes, start: int, bound: bytes) -> tuple[bytes, int]:
-    """Finds the first line after the line at ``start`` that is later than ``bound``, and returns its time and its
-    offset.
+    """Finds the first log line in ``frames``, after the line at the offset ``start``, whose time is later than
+    ``bound``. Returns that line's time and offset.
 
-    Without such a line, the time is empty and the offset is the end of the frames. The line at ``start`` is always
-    passed, as no other source has an earlier line.
+    Without such a line, the time is empty and the offset is the end of ``frames``. The line at ``start`` itself is
+    never the result, as the caller knows that it comes next in the merged log.
     """
     cut = start
     for line in lines(frames, start):

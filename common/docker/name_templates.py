@@ -43,11 +43,11 @@ _Prepared = RenderResult | list[TemplateBlock] | None
 
 @lru_cache(maxsize=1024)
 def expand_names(texts: tuple[str, ...], values: TemplateValues) -> tuple[RenderResult | None, ...]:
-    """Fills in the templates in a task's names. Returns a result for each text, or None if its template is invalid
-    or exceeds a budget.
+    """Fills in the Go templates in a task's hostname and volume names. Returns for each text the expanded text
+    with the fields that it has read, or None if its template is invalid or takes too many evaluation steps.
 
-    The budgets apply here too, because the check of a spec does not see the work in a branch that only some tasks
-    take.
+    Steps are limited here too, because the check of a new service's spec does not see the work in a branch that
+    only some tasks take.
     """
     prepared = _prepare_stored(texts, _with_placeholders(values))
     budget = StepBudget(MAX_TASK_STEPS)
@@ -55,8 +55,9 @@ def expand_names(texts: tuple[str, ...], values: TemplateValues) -> tuple[Render
 
 
 def exceeded_limit(texts: tuple[str, ...], values: TemplateValues) -> int | None:
-    """Returns the limit of steps that the templates in a new service's names exceed, which is ``MAX_NAME_STEPS``
-    or ``MAX_TASK_STEPS``. Returns None if they exceed neither.
+    """Returns the limit of evaluation steps that the Go templates in a new service's hostname and volume names
+    exceed: ``MAX_NAME_STEPS`` for the work that is done once for the service, or ``MAX_TASK_STEPS`` for the work
+    for each task. Returns None if they exceed neither.
     """
     of_service, of_task = StepBudget(MAX_NAME_STEPS), StepBudget(MAX_TASK_STEPS)
     shared = _with_placeholders(values)
@@ -79,8 +80,12 @@ def _prepare_stored(texts: tuple[str, ...], shared: TemplateValues) -> tuple[_Pr
 
 
 def _prepare(text: str, shared: TemplateValues, budget: StepBudget) -> _Prepared:
-    """Does the work on a template that all tasks of a service share. Returns its result with placeholders; or its
-    blocks, if it has to be executed for each task; or None, if it cannot be parsed.
+    """Executes a Go template once for all tasks of a service, with the values ``shared``, which have placeholders
+    for what differs between tasks.
+
+    Returns the expanded text with the placeholders in it. If the execution fails, for example because a function
+    needs a task's real value, returns the parsed template, to be executed for each task. Returns None if the text
+    cannot be parsed within the budget.
     """
     if not has_template(text):
         return RenderResult(text, frozenset())
@@ -93,8 +98,10 @@ def _prepare(text: str, shared: TemplateValues, budget: StepBudget) -> _Prepared
 
 
 def _finish(prepared: _Prepared, values: TemplateValues, budget: StepBudget) -> RenderResult | None:
-    """Returns one task's result for a prepared template, by replacing the placeholders or executing the blocks.
-    Returns None if that fails.
+    """Returns the expanded text of a Go template for the task with these ``values``, or None if that fails.
+
+    ``prepared`` is a text whose placeholders are replaced with the task's values, or a parsed template that is
+    executed with them, or None for an invalid template.
     """
     if isinstance(prepared, RenderResult):
         text = prepared.text

@@ -58,14 +58,17 @@ def cluster_network_of(labels: Mapping[str, str]) -> str:
 
 
 def is_own_egress(labels: Mapping[str, str]) -> bool:
-    """Returns whether an engine's network is the egress bridge that pyswarm has made. The label decides, because
-    Docker Swarm leaves a network of the same name behind.
+    """Returns whether a Docker network with these labels is pyswarm's egress bridge, through which containers
+    reach addresses outside the swarm. The label decides, because Docker Swarm leaves a network of the same name
+    behind.
     """
     return EGRESS_LABEL in labels
 
 
 def is_own_network(labels: Mapping[str, str]) -> bool:
-    """Returns whether pyswarm has made an engine's network, as the bridge of an overlay network or for egress."""
+    """Returns whether pyswarm has made the Docker network with these labels: as the local bridge of an overlay
+    network, or as the bridge through which containers reach addresses outside the swarm.
+    """
     return bool(cluster_network_of(labels)) or is_own_egress(labels)
 
 

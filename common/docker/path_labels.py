@@ -1,5 +1,6 @@
-"""The label with which a Compose file includes a host's path in the swarm's care, excludes it, or declares it a
-cache. Pure.
+"""The label ``pyswarm.path.TARGET`` of a service in a Compose file. It says whether the swarm backs up and
+recovers the host's path that is mounted at TARGET (``include``), leaves it alone (``exclude``), or treats its data
+as disposable (``cache=true``). Pure.
 """
 
 #: The mount's target follows this prefix. The source would not do: most sources have a variable, and Compose fills
@@ -9,7 +10,7 @@ INCLUDE, EXCLUDE, CACHE = "include", "exclude", "cache=true"
 
 
 def path_label(target: str, value: str) -> str:
-    """Returns the label for the mount at ``target`` as users write it in a Compose file, in quotes, for a
-    message.
+    """Returns the text ``'pyswarm.path.TARGET: VALUE'``, with the quotes, for a message that suggests this label.
+    In a Compose file, the label says whether the swarm backs up the host's path that is mounted at ``target``.
     """
     return f"'{PATH_LABEL_PREFIX}{target}: {value}'"

@@ -1,4 +1,6 @@
-"""Errors of Docker's API for clients whose request reaches no HTTP application. Pure."""
+"""Builds error responses of Docker's API as raw bytes, for connections that are refused before an HTTP handler
+sees their request. Pure.
+"""
 
 import json
 from http import HTTPStatus

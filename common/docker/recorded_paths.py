@@ -23,7 +23,9 @@ MAX_PATHS = 150
 
 
 class PathUse(NamedTuple):
-    """Says how a service uses a path of its host."""
+    """Says how a service uses a directory or file of its host: whether it writes to it, which volume settings
+    (such as backups) the path has, and which network file system it is on, if any.
+    """
 
     #: A path that is not written gets no record of its own. It only joins a record that contains it.
     is_written: bool = True
@@ -34,7 +36,9 @@ class PathUse(NamedTuple):
 
 
 def encode_paths(uses: Mapping[str, PathUse]) -> str:
-    """Encodes a service's uses of host paths as the JSON value of ``PATHS_LABEL``."""
+    """Returns the JSON value of the service label ``PATHS_LABEL``, which tells the managers which paths of its
+    host a service uses, and how. ``uses`` is keyed by path.
+    """
     given = {}
     for path, use in uses.items():
         fields = {"written": use.is_written, "options": dict(use.options), "share": use.share}
@@ -43,8 +47,9 @@ def encode_paths(uses: Mapping[str, PathUse]) -> str:
 
 
 def decode_paths(text: str) -> dict[str, PathUse]:
-    """Parses the value of ``PATHS_LABEL`` into the use of each path. Anybody can set a label, so a malformed value
-    gives no paths, and paths that are not normalized are skipped.
+    """Parses the JSON value of the service label ``PATHS_LABEL``, and returns for each path of the host how the
+    service uses it, such as whether it writes there. Anybody can set a label, so a malformed value gives no paths,
+    and paths that are not normalized are skipped.
     """
     uses = {}
     try:
@@ -73,7 +78,9 @@ def is_below(path: str, directory: str) -> bool:
 
 
 def source_of(mount: "Mount") -> str:
-    """Returns the host's path behind a bind mount or a volume with ``o: bind``, or "" for any other mount."""
+    """Returns the host's path behind a bind mount or a volume with ``o: bind``. Returns "" for any other mount,
+    and if the path is not absolute.
+    """
     if mount.type != "bind":
         return bound_path(local_options(mount))
     return normalized(mount.source) if mount.source.startswith("/") else ""

@@ -1,8 +1,8 @@
-"""Secrets that hold a directory, or a file that one secret cannot: an empty, large or executable one. Pure.
+"""Packs into secrets a directory, or a file that one secret cannot hold: an empty, large or executable one. Pure.
 
-The content is a tar archive, compressed with gzip and cut into parts. A task names its path in
-``HostOptions.secret_archives``, and refers to each part with a target below that path. The agent mounts what it
-unpacks in place of the parts.
+The content is a tar archive, compressed with gzip and cut into parts, each of which is one secret. A task names
+the archive's mount path in ``HostOptions.secret_archives``, and refers to each part with a target below that path.
+The task's node unpacks the archive, and mounts the result in place of the parts.
 """
 
 import gzip
@@ -34,8 +34,8 @@ _TAR_TYPES = {file_type: tar_type for tar_type, file_type in _FILE_TYPES.items()
 
 @dataclass(frozen=True)
 class FileInMemory:
-    """A file, directory or symbolic link with its content, as an entry of a secret archive or as a file for a
-    task.
+    """A file, directory or symbolic link with its content, as an entry of a tar archive that is stored in secrets,
+    or as a file to be mounted into a task's container.
 
     ``mode`` includes the file type, as ``st_mode`` does; without a type it is a regular file. A link has its
     target in ``data``.
@@ -49,15 +49,16 @@ class FileInMemory:
 
 
 def part_target(path: str, number: int) -> str:
-    """Returns the target with which a task refers to one part of the secret archive that is mounted at
-    ``path``.
+    """Returns the target path, such as ``PATH/.archive-001``, under which a task refers to the secret with part
+    ``number`` of a tar archive. The archive is split over secrets, and is mounted unpacked at ``path``.
     """
     return f"{path}/.archive-{number:03}"
 
 
 def archive_of(target: str) -> str | None:
-    """Returns the path at which a secret archive is mounted, given the target of one of its parts. Returns None
-    for the target of an ordinary secret.
+    """Returns ``PATH`` for a secret's target of the form ``PATH/.archive-001``, or None for the target of an
+    ordinary secret. A secret with such a target holds a part of a tar archive that is mounted unpacked at
+    ``PATH``.
     """
     return match[1] if (match := _PART.fullmatch(target)) else None
 
@@ -82,10 +83,11 @@ def pack(entries: Iterable[FileInMemory]) -> list[bytes]:
 
 
 def unpack(parts: Iterable[bytes]) -> list[FileInMemory]:
-    """Unpacks the parts of a secret archive, and returns its entries, each after its directory.
+    """Joins the parts of a compressed tar archive that was split over secrets, and returns its entries, each after
+    its directory.
 
-    The archive is not trusted. Raises InvalidArgument, which quotes no content, if it is damaged or too large, or
-    has an entry outside ``ROOT`` or behind a link.
+    The archive is not trusted. Raises InvalidArgument, which quotes no content, if it is damaged, empty or too
+    large, or has an unsafe entry, such as one outside the top directory ``ROOT`` or behind a link.
     """
     try:
         with gzip.GzipFile(fileobj=io.BytesIO(b"".join(parts))) as compressed:
@@ -99,7 +101,9 @@ def unpack(parts: Iterable[bytes]) -> list[FileInMemory]:
 
 
 def check_size(entries: int, size_bytes: int) -> None:
-    """Raises InvalidArgument if a task's secret archives would have too many entries or too many bytes."""
+    """Raises InvalidArgument if ``entries`` or ``size_bytes`` exceeds the limit for the files that one task may
+    get from tar archives that are stored in secrets.
+    """
     if entries > MAX_ENTRIES or size_bytes > MAX_BYTES:
         raise _too_large()
 
@@ -127,8 +131,9 @@ def _entries(archive: tarfile.TarFile, data: bytes) -> list[FileInMemory]:
 
 
 def _is_valid(member: tarfile.TarInfo, earlier: dict[str, FileInMemory]) -> bool:
-    """Returns whether an entry of an archive is safe to unpack: it has a supported type, a valid owner and a new
-    name, and is the root or lies in one of the ``earlier`` directories.
+    """Returns whether an entry of a tar archive is safe to unpack. For example, it must have a supported type, a
+    valid owner and a new name, and must be the top entry ``ROOT`` or lie in a directory among the ``earlier``
+    entries.
     """
     if member.type not in _FILE_TYPES or member.name in earlier or "\0" in member.name + member.linkname:
         return False

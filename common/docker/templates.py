@@ -23,7 +23,7 @@ _SOME_ID = "0" * 25
 
 
 class TooManySteps(InvalidArgument):
-    """Raised if the templates of a service together take more steps than their budget allows."""
+    """Raised if the Go templates in a service's spec together take more evaluation steps than are allowed."""
 
 
 class TemplateValues(msgspec.Struct, frozen=True):
@@ -42,7 +42,9 @@ class TemplateValues(msgspec.Struct, frozen=True):
     task_slot: str = ""
 
     def __hash__(self) -> int:
-        """Hashes only the fields that identify the task. The labels cannot be included, as a dict has no hash."""
+        """Hashes only the IDs of the task, its service and its node, the service's name and the task's replica
+        number. The labels cannot be included, as a dict has no hash.
+        """
         return hash((self.service_id, self.service_name, self.node_id, self.task_id, self.task_slot))
 
     def record(self) -> GoStruct:
@@ -115,8 +117,9 @@ def expand(text: str, values: TemplateValues, where: str) -> str:
 
 
 def expander(values: TemplateValues) -> Callable[[str, str], str]:
-    """Returns a function ``(text, where)`` that fills in templates as ``expand`` does. All its calls share one
-    limit of steps and characters, so use one such function for each service.
+    """Returns a function ``(text, where)`` that returns ``text`` with its Go templates filled in, or raises
+    InvalidArgument with a message that says ``where`` the text is. All its calls share one limit of evaluation
+    steps and of characters produced, so use one such function for each service.
     """
     budget, chars = StepBudget(), 0
 

@@ -1,7 +1,8 @@
-"""Decides whether a new task can start before the old task stops. Pure.
+"""Decides whether, in an update of a service, a new task can start before the old task stops. Pure.
 
-``compose up`` writes into labels what a service's spec cannot say. Earlier releases ignore these labels, and a
-change of them replaces no task.
+``compose up`` writes into labels of the service what its spec has no field for, such as the ports under
+``expose``, or that the Compose file sets no update order. Earlier releases ignore these labels, and a change of
+them replaces no task.
 """
 
 from collections.abc import Iterable, Mapping
@@ -51,7 +52,9 @@ def _order(spec: ServiceSpec, config: UpdateConfig | None, label: str) -> str:
 
 
 def why_exclusive(task: Task) -> str:
-    """Returns why two tasks of this task's slot cannot run at once, such as "a host port", or "" if they can."""
+    """Returns why this task cannot run at the same time as the task that replaces it, or that it replaces, such as
+    "a host port" or "a writable mount". Returns "" if both can run at once.
+    """
     spec, traits = task.spec, task.status.traits
     # An empty volume counts too, because a program may write to it only when it stops, as Redis does.
     if traits is not None and traits.has_image_volume:
@@ -68,8 +71,9 @@ def why_exclusive(task: Task) -> str:
 
 
 def is_server(task: Task) -> bool:
-    """Returns whether the task takes requests, and its readiness can be observed. It then has a domain, a declared
-    port, or both an exposed port and a health check.
+    """Returns whether the task takes requests, so that it can be observed when it is ready. That holds if
+    pyswarm's HTTPS proxy serves it under a domain, if its service publishes a port or lists one under ``expose``,
+    or if its container has both an exposed port and a health check.
     """
     if task.domain_port is not None or declared_ports(task.ports, task.service_labels):
         return True
@@ -78,8 +82,9 @@ def is_server(task: Task) -> bool:
 
 
 def declared_ports(published: Iterable[PortConfig], labels: Mapping[str, str]) -> set[Port]:
-    """Returns the container's ports that ``ports`` and ``expose`` declare, each as protocol and number. Of a
-    range, only the first port counts.
+    """Returns a service's container ports, each as protocol and number: the targets of the ``published`` ports,
+    and the ports of the Compose file's ``expose``, which are in the service's ``labels``. Of a range, only the
+    first port counts.
     """
     found = {(port.protocol, port.target_port) for port in published}
     for text in labels.get(EXPOSE_LABEL, "").split(","):
@@ -90,10 +95,12 @@ def declared_ports(published: Iterable[PortConfig], labels: Mapping[str, str]) -
 
 
 def awaited_ports(task: Task) -> set[Port]:
-    """Returns the ports on which a task without a health check must listen before it takes over from another task.
+    """Returns the ports, as protocol and number, on which a task without a health check must listen before it
+    takes over from another task.
 
-    The result is empty unless the task comes from an update of a Compose project or from a rebalancing, and can
-    run beside the old task. Other tasks do not wait: no task serves meanwhile, and the ports may be unused.
+    The result is empty unless the task can run beside the old task, and comes from an update of a Compose project
+    or from a move that evens out the load of the nodes. Other tasks do not wait: no task serves meanwhile, and the
+    ports may be unused.
     """
     is_update = PROJECT_LABEL in task.service_labels and (task.reason == MADE_BY_UPDATE or bool(task.replaces))
     if not (is_update or task.reason == MADE_BY_REBALANCE) or why_exclusive(task):

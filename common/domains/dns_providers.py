@@ -1,7 +1,8 @@
-"""The table of DNS providers. Pure.
+"""Lists the DNS providers at which the swarm can maintain DNS records, and the kind of credentials that each
+needs. Pure.
 
 The code of each provider is the module of its name in ``manager/resources/zones/providers``. The client's options
-and the managers' checks follow from the provider's row.
+and the managers' checks follow from the provider's entry in ``DNS_PROVIDERS``.
 """
 
 from enum import Enum, auto
@@ -9,7 +10,9 @@ from typing import Final
 
 
 class CredentialKind(Enum):
-    """What a zone's secret and ``--server`` mean for a provider."""
+    """Says how the swarm logs in to a DNS provider: with an API token, or with a TSIG key. That decides what the
+    secret of a DNS zone must contain, and what the zone's option ``--server`` means.
+    """
 
     #: The secret has a token. The server is optional, and replaces the URL of the provider's API.
     API_TOKEN = auto()

@@ -93,7 +93,9 @@ def protection_of(spec: ServiceSpec) -> dict[str, str]:
 
 
 def ignores_errors(spec: ServiceSpec) -> bool:
-    """Returns whether a label of the service turns off the warning about responses with a 5xx status."""
+    """Returns whether the service has the label ``pyswarm.domain.errors=ignore``, which turns off the warning that
+    most requests to its domains end with a 5xx status.
+    """
     try:
         return parse_ignores_errors(labels_of(spec).get(DOMAIN_ERRORS_LABEL, "").strip())
     except InvalidArgument:
@@ -101,8 +103,9 @@ def ignores_errors(spec: ServiceSpec) -> bool:
 
 
 def lost_protection(present: ServiceSpec, previous: ServiceSpec) -> dict[str, str]:
-    """Returns the labels that protect the domains of ``present``, and that ``previous`` lacks. The result is empty
-    if ``previous`` has no domains.
+    """Returns the labels with a login or a list of allowed networks that protect the domains of the service spec
+    ``present``, and that the spec ``previous``, which is to replace it, lacks. The result is empty if ``previous``
+    has no domains.
     """
     if not labels_of(previous).get(DOMAIN_LABEL, "").strip():
         return {}
@@ -163,7 +166,9 @@ def parse_domains(text: str) -> dict[Domain, int]:
 
 
 def parse_redirects(text: str) -> tuple[str, ...]:
-    """Parses the value of ``DOMAIN_REDIRECT_LABEL`` into its names, each name once."""
+    """Parses the value of the label ``pyswarm.domain.redirect``, and returns the domain names that redirect to the
+    service's first domain, each once.
+    """
     names = []
     for part in _parts(text, "redirects"):
         domain, port = parse_domain(part)
@@ -273,8 +278,8 @@ def _to_ascii(name: str, given: str) -> str:
 
 
 def _path(path: str, given: str) -> str:
-    """Checks a domain's path, and returns it with a leading and without a trailing slash. ``given`` is the user's
-    text, which errors quote.
+    """Checks the URL path that follows a domain name, and returns it with a leading and without a trailing slash,
+    or "" if it is empty. ``given`` is the user's text, which errors quote.
     """
     if not path:
         return ""

@@ -1,6 +1,6 @@
 """Reads the values of the labels ``pyswarm.domain.*``. Pure, and shared by the client and the managers.
 
-Every function that parses raises InvalidArgument.
+Every function that parses raises InvalidArgument for an invalid value.
 """
 
 import math
@@ -27,8 +27,9 @@ def parse_port(text: str) -> int:
 
 
 def parse_secret_name(option: str, text: str) -> str:
-    """Checks and returns the name of the secret for the domain option ``certificate`` or ``auth``. A version or
-    ``user:hash`` is refused.
+    """Checks and returns the name of the secret for the domain option ``certificate`` or ``auth``. Raises
+    InvalidArgument for a name with a version, such as ``tok@2``, and for a text with a colon, which may be a login
+    ``user:hash``.
     """
     if ":" in text:  # Other proxies take "user:hash" here, which no message should repeat.
         raise InvalidArgument(f"invalid domain {option}: give the name of a secret, not its content")
@@ -94,8 +95,8 @@ def parse_ignores_errors(text: str) -> bool:
 
 
 def empty_protection(label: str) -> str:
-    """Returns the message that refuses one of ``PROTECTION_LABELS`` with an empty value, which happens when a
-    variable was not set.
+    """Returns the error message for a label that restricts access, such as ``pyswarm.domain.auth``, but has an
+    empty value. That happens when a variable in a Compose file was not set.
     """
     return f"the label {label} is empty, which protects nothing: give it a value, or remove it"
 

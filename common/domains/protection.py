@@ -24,7 +24,7 @@ class Site(NamedTuple):
     options: DomainOptions
 
     def without(self, domains: Collection[Domain]) -> "Site":
-        """Returns a copy of the site without the given domains."""
+        """Returns a copy of this list of a service's domains and options, without the given domains."""
         return self._replace(domains=tuple(domain for domain in self.domains if domain not in domains))
 
 
@@ -38,11 +38,13 @@ def dropped_labels(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
 
 
 def paths_to_close(before: Site, sites: Collection[Site]) -> list[Domain]:
-    """Returns the protected paths of ``before`` that must answer 403 because none of ``sites`` has them any more,
-    while their domain name is still served.
+    """Returns the domains, such as ``example.org/admin``, for which the proxy must answer 403 so that their
+    requests do not reach another service unprotected.
 
-    A name without a path is closed too if a wildcard covers it. A path stays open if its requests go to a site
-    with exactly the same protection.
+    ``before`` has one service's domains before a change, and ``sites`` those of all services after it. A domain is
+    returned if ``before`` protected it with a login or a list of networks, none of ``sites`` has it any more, and
+    its name is still served. For a name without a path, that means that a wildcard covers it. A domain stays open
+    if its requests go to a service with exactly the same protection.
     """
     if not before.options.is_protected:
         return []
@@ -71,8 +73,9 @@ def closed_warnings(domains: Sequence[Domain]) -> Iterator[str]:
 
 
 def shadowed_paths(wildcard: Site, sites: Collection[Site]) -> Iterator[str]:
-    """Yields warnings for the protected paths of a wildcard whose requests go to a site with an exact name and
-    less protection.
+    """Yields warnings for the paths of a wildcard domain, such as ``*.example.org/admin``, whose login or list of
+    allowed networks is bypassed. That happens if one of ``sites`` (the domains of each service) serves an exact
+    name such as ``www.example.org`` without that protection, because an exact name wins over a wildcard.
     """
     covered = []
     for name in names_of(_routes(sites)):
@@ -84,8 +87,9 @@ def shadowed_paths(wildcard: Site, sites: Collection[Site]) -> Iterator[str]:
 
 
 def exposed_paths(absent: Site, sites: Collection[Site]) -> Iterator[str]:
-    """Yields warnings for the protected domains of the site ``absent`` whose requests go to another of ``sites``
-    with less protection.
+    """Yields warnings for the domains of one service, ``absent``, whose requests go to another service that lacks
+    its login or its list of allowed networks. ``sites`` has the domains and options of each service that the proxy
+    serves.
     """
     if not absent.options.is_protected:
         return
@@ -106,7 +110,9 @@ def _routes(sites: Collection[Site]) -> dict[Domain, Site]:
 
 
 def _serving(domain: Domain, routes: Mapping[Domain, Site]) -> Site | None:
-    """Returns the site that gets the requests for a domain, or None."""
+    """Returns the entry of ``routes`` for the service to which the proxy sends the requests for a domain name and
+    path, or None. The longest matching path of the exact name wins, and then that of its wildcard.
+    """
     return next((routes[prefix] for prefix in _prefixes(domain) if prefix in routes), None)
 
 
@@ -120,7 +126,9 @@ def _prefixes(domain: Domain) -> Iterator[Domain]:
 
 
 def _redirects(site: Site, name: str) -> bool:
-    """Returns whether the site only redirects the requests for this name."""
+    """Returns whether the service that ``site`` describes answers requests for this domain name only with a
+    redirect to its first domain.
+    """
     return (name if name in names_of(site.domains) else wildcard_of(name)) in site.options.redirects
 
 

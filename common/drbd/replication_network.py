@@ -16,10 +16,14 @@ REPLICATION_PORTS: Final = range(62000, 63000)
 
 
 def replication_addr(mesh_index: int) -> str:
-    """Returns the address at which DRBD reaches the node with this ``Node.mesh_index``."""
+    """Returns the link-local IPv4 address at which DRBD reaches a node. ``mesh_index`` is the number that the
+    swarm has given to the node for its routing mesh.
+    """
     return str(REPLICATION_SUBNET[mesh_index])
 
 
 def replication_port(resource_number: int) -> int:
-    """Returns the TCP port of a resource, the same on both of its hosts. Numbers begin at 0."""
+    """Returns the TCP port of the DRBD resource (one replicated volume) with this number, the same on both of its
+    hosts. Numbers begin at 0.
+    """
     return REPLICATION_PORTS[resource_number]

@@ -1,7 +1,9 @@
-"""Whether a node can keep synchronous volumes, and what to install if not. Pure.
+"""Decides whether a node can keep synchronous volumes, which DRBD replicates write by write, and says what to
+install if not. Pure.
 
-Agents report their DRBD among their node's plugins. A new field would be stored only once the swarm has another
-object of that field's format, and so would be missing when the first synchronous volume is checked.
+A node reports its DRBD module and tools as extra entries in its list of engine plugins. A new field would not do:
+the managers store such a field only once the swarm uses another feature of the same release, so it would be
+missing when the first synchronous volume is checked.
 """
 
 from typing import Final, NamedTuple
@@ -45,7 +47,9 @@ class DrbdSupport(NamedTuple):
 
 
 def with_drbd_support(description: NodeDescription, support: DrbdSupport) -> NodeDescription:
-    """Returns the node's description with plugin entries that report its DRBD module and tools."""
+    """Returns the node's description with extra entries in its list of engine plugins, which report the version of
+    its DRBD module and whether it has DRBD's tools.
+    """
     names = []
     if support.module_version:
         names.append(_MODULE_PREFIX + support.module_version)
@@ -63,7 +67,10 @@ def drbd_support(description: NodeDescription) -> DrbdSupport:
 
 
 def why_no_synchronous_volumes(node: Node) -> str:
-    """Returns why a node of this release cannot keep a synchronous volume, and what to do; empty if it can."""
+    """Returns why a node cannot keep a volume that DRBD replicates synchronously, and what to do: it lacks a
+    usable DRBD or WireGuard. Returns "" if it has both. Whether the node's release of pyswarm is new enough is not
+    checked.
+    """
     description = node.description
     if error := drbd_support(description).error:
         return error

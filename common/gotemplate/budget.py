@@ -1,4 +1,6 @@
-"""Limits the work of templates. It is counted in steps, which all take about the same time."""
+"""Limits the work that parsing and executing Go templates may take. The work is counted in steps, such as the
+evaluation of one operand, which all take about the same time.
+"""
 
 from pyswarm.common.gotemplate.lex import TemplateError
 
@@ -10,8 +12,8 @@ PARSED_CHARS_PER_STEP = 4
 
 
 class StepBudget:
-    """Counts the steps that one or several templates take, and limits their sum. The steps of a template that
-    fails count too.
+    """Counts the steps (small units of work, such as the evaluation of one operand) that one or several Go
+    templates take, and limits their sum. The steps of a template that fails count too.
     """
 
     __slots__ = ("_spent_steps", "max_steps")

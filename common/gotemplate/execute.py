@@ -187,8 +187,8 @@ class _Run:
         return self._call(first.value, values)
 
     def _call(self, name: str, values: list[Any]) -> Any:
-        """Calls a template function and returns its result. The size of the arguments is charged to the budget
-        first, so that no single call can take long.
+        """Calls a template function and returns its result. The size of the arguments is first counted against the
+        template's limit of work, so that no single call can take long.
         """
         charged = values[1:] if _only_looks_up(name, values) else values
         for value in charged:
@@ -254,7 +254,9 @@ class _Run:
         return text_of(value)
 
     def _read_whole(self, value: Any) -> None:
-        """Charges the budget for the size of a value, and notes all fields of a struct in it as read."""
+        """Counts the size of a value against the template's limit of work, and adds the paths of all struct fields
+        in the value to ``read``, the set of fields on which the output depends.
+        """
         if isinstance(value, str):
             self._spend(len(value) // CHARS_PER_STEP)
         elif isinstance(value, GoStruct):
@@ -269,8 +271,8 @@ class _Run:
 
 
 def _only_looks_up(function: str, values: list[Any]) -> bool:
-    """Returns whether a call of a template function only looks into the map that is its first argument, so that
-    the map's size need not be charged to the budget.
+    """Returns whether a call of a template function only looks into the map that is its first argument, as
+    ``index``, ``len`` and ``not`` do. The map's size then need not count against the template's limit of work.
     """
     return (
         function in ("index", "len", "not")

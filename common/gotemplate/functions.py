@@ -1,4 +1,4 @@
-"""The functions that Go predefines in templates, and Swarm's ``join``. Pure."""
+"""Implements the functions that Go predefines in templates, except ``call``, and Docker Swarm's ``join``. Pure."""
 
 import operator
 from collections.abc import Callable, Mapping

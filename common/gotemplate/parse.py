@@ -59,7 +59,9 @@ def _parse_cached(text: str) -> tuple[TemplateBlock, ...]:
 
 
 def parse_once(text: str, functions: Container[str] = ()) -> tuple[TemplateBlock, ...]:
-    """Parses a text without keeping the result in the cache, with ``functions`` allowed in addition to Go's."""
+    """Parses a Go template into blocks, without caching the result. ``functions`` has the names of the functions
+    that are allowed in addition to Go's. Raises TemplateError.
+    """
     return _TemplateParser(text, functions).whole()
 
 
@@ -167,7 +169,9 @@ class _TemplateParser:
     def _commands(
         self, words: list[Token], context: str, depth: int
     ) -> tuple[tuple[tuple[Operand, ...], ...], list[Token]]:
-        """Parses the commands up to a closing parenthesis or the end; returns the remaining tokens too."""
+        """Parses the commands of a template's pipeline, which ``|`` separates, up to a closing parenthesis or the
+        end of ``words``. Returns the operands of each command, and the remaining tokens.
+        """
         if depth > MAX_DEPTH:
             raise TemplateError("it is nested too deeply")
         commands: list[tuple[Operand, ...]] = []

@@ -36,7 +36,7 @@ def candidates(links: Sequence[dict[str, Any]]) -> tuple[HostAddress, ...]:
 
 def public_candidates(links: Sequence[dict[str, Any]]) -> tuple[str, ...]:
     """Returns the public addresses in the output of ``ip -j addr``, without temporary and deprecated IPv6
-    addresses.
+    addresses, and without those on interfaces for containers or virtual machines.
     """
     return tuple(
         info["local"]
@@ -64,7 +64,9 @@ def is_private(addr: str) -> bool:
 
 
 def is_public(addr: str) -> bool:
-    """Returns whether the internet may route an IP address."""
+    """Returns whether an IP address counts as public: it is not loopback, link-local, private (RFC 1918),
+    carrier-grade NAT, or a unique local IPv6 address.
+    """
     return not is_local(addr) and not any(ip_address(addr) in network for network in _NOT_PUBLIC)
 
 

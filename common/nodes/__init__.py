@@ -1,1 +1,3 @@
-"""What nodes report of their hosts, and what the gateway asks of its node."""
+"""What nodes report of their hosts, and the interface through which the gateway (the process that serves Docker's
+API) controls its node.
+"""

@@ -1,4 +1,6 @@
-"""The interface through which the gateway controls the node that it runs on. The daemon implements it."""
+"""The interface through which the gateway (the process that serves Docker's API) controls the node that it runs
+on, for example to join or leave a swarm. The daemon, ``pyswarmd``, implements it.
+"""
 
 from typing import Protocol
 
@@ -29,7 +31,9 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_manager(self) -> bool:
-        """Whether cluster commands can be answered through this node."""
+        """Whether this node is an active manager of a swarm, so that it can answer commands such as ``service
+        ls``.
+        """
         return self.local_state == "active" and self.role == "manager"
 
 
@@ -106,20 +110,27 @@ class ContainerAttachment(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NodeControl(Protocol):
-    """Reads and changes this node's membership. Each method raises a ``PyswarmError`` whose text is for the
-    user."""
+    """The interface that reads and changes this node's membership in a swarm, prunes its images, and attaches its
+    standalone containers to overlay networks. A method that fails raises a ``PyswarmError`` whose text is for the
+    user.
+    """
 
     async def info(self) -> NodeInfo:
         """Returns this node's identity and its present membership in a swarm."""
         ...
 
     async def init(self, options: InitOptions) -> str:
-        """Starts a new cluster with this node as its first manager; returns the node's id."""
+        """Starts a new cluster with this node as its first manager, and returns the node's ID. With
+        ``options.force_new_cluster``, it instead makes this node the only manager of the existing swarm whose data
+        this host has.
+        """
         ...
 
     async def restore(self, backup: bytes, options: InitOptions) -> str:
-        """Starts a swarm from a backup, with this node as its only manager; returns the node's id. Of the options
-        only the addresses to advertise and to listen on are used."""
+        """Starts a swarm from the content of its backup file, with this node as its only manager, and returns the
+        node's ID. The swarm's settings come from the backup. From ``options`` come this node's addresses,
+        ``hosts_lost`` and ``force_new_cluster``.
+        """
         ...
 
     async def join(self, options: JoinOptions) -> NodeInfo:
@@ -135,14 +146,17 @@ class NodeControl(Protocol):
         ...
 
     async def leave(self, force: bool) -> tuple[str, ...]:
-        """Leaves the cluster and forgets it; a manager leaves only with ``force``.
+        """Leaves the cluster and forgets it. A manager leaves only with ``force``, unless it no longer counts as a
+        member, for example because it was removed from the swarm.
 
         Returns warnings, such as of something that could not be removed from this host, or of a lost quorum.
         """
         ...
 
     async def unlock(self, key: str) -> None:
-        """Unlocks this host's manager with the unlock key, and returns once the manager runs."""
+        """Decrypts the data of this host's manager with the swarm's unlock key, and starts the manager. A host
+        that is in no swarm, but holds a lost manager's encrypted data, only remembers the key.
+        """
         ...
 
     async def network_map(self, ref: str) -> NetworkMap:
@@ -156,14 +170,21 @@ class NodeControl(Protocol):
         ...
 
     async def check_image_removal(self, ref: str) -> RemovalCheck:
-        """Says whether the image with this name or id may be removed from this host."""
+        """Checks whether the image with this name or ID may be removed from this host. The result's ``needed_by``
+        names a service that needs the image, and is empty if the image may be removed.
+        """
         ...
 
     async def attach(self, options: AttachOptions) -> ContainerAttachment:
-        """Reserves an attachment to a cluster network for a container on this host; the network is ready when this
-        returns. It is released when no such container appears soon, or when the container is removed."""
+        """Reserves an address on an overlay network for a standalone container on this host, and returns the
+        settings that the container needs. The network is ready on the host when this returns.
+
+        The address is released when no such container appears soon, or when the container is removed.
+        """
         ...
 
     async def detach(self, place_id: str) -> None:
-        """Releases an attachment for which no container was created; does nothing if it is unknown."""
+        """Releases the address on an overlay network that ``attach`` has reserved under ``place_id``, when no
+        container was created for it. Does nothing if the ID is unknown.
+        """
         ...

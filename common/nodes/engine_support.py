@@ -1,7 +1,7 @@
-"""Which options of a task an engine refuses or ignores on its host, and what to do about it. Pure.
+"""Says which options of a task Docker Engine refuses or ignores on a host, and what to do about it. Pure.
 
-Agents report what their host lacks among their node's plugins, which managers of every release store. Earlier
-agents report nothing: they reject such a task themselves.
+A node reports what its host lacks as extra entries in its list of engine plugins, which managers of every release
+store. Nodes of earlier releases report nothing: they reject such a task themselves.
 """
 
 import re
@@ -107,13 +107,17 @@ def _mount_options(mount: Mount) -> Iterator[str]:
 
 
 def with_lacking(description: NodeDescription, options: Iterable[str]) -> NodeDescription:
-    """Returns the node's description with a plugin entry for each option that its host does not support."""
+    """Returns the node's description with an extra entry in its list of engine plugins, such as
+    ``no-limit-memory``, for each of the task ``options`` that its host does not support. The managers learn of the
+    limits from these entries.
+    """
     return _with_plugins(description, [_LACKS_PREFIX + option for option in options])
 
 
 def with_cpuset(description: NodeDescription, cpus: str) -> NodeDescription:
-    """Returns the node's description with a plugin entry for the CPUs that a cpuset may name on its host, if they
-    are known.
+    """Returns the node's description with an extra entry in its list of engine plugins, such as ``cpus-0-3``,
+    which tells the managers which CPUs a cpuset may name on this host. Adds nothing if ``cpus`` is empty,
+    malformed or too long.
     """
     return _with_plugins(description, [_CPUS_PREFIX + cpus] if _CPU_LIST.fullmatch(cpus) else [])
 

@@ -1,7 +1,8 @@
-"""A host's part of ``pyswarm support``: its system, the doctor's findings, its configuration and its logs.
+"""Collects a host's part of the diagnostics of ``pyswarm support``: facts about its system, the output of
+``pyswarm doctor``, its configuration and its logs.
 
-A shell script collects it, so that it can also be had over SSH from a host of any release, and without a daemon.
-Nothing is redacted here: the client does that.
+A shell script collects them, so that they can also be had over SSH from a host of any release, and without a
+daemon. Nothing is redacted here: the client does that.
 """
 
 import os
@@ -48,7 +49,10 @@ _FILES = {
 
 
 def report_script(run_dir: str, *pyswarm: str) -> str:
-    """Returns the script that prints the report. ``pyswarm`` is the command that runs the client on the host."""
+    """Returns the shell script that prints a host's diagnostics for ``pyswarm support``: facts about its system,
+    the output of ``pyswarm doctor``, its configuration and its logs. ``pyswarm`` is the command that runs the
+    client on the host.
+    """
     parts = (
         f"echo '{_HEADING}{name}'; {{ {commands}; }} 2>&1 | last {max_bytes}\n"
         for name, (commands, max_bytes) in _FILES.items()
@@ -73,13 +77,15 @@ def collect_report(run_dir: str) -> bytes:
 
 
 def files_in(report: str) -> dict[str, str]:
-    """Splits a host's report into the text of each file, by name, without the empty files. Only the known names
-    count, so a host cannot choose a name.
+    """Splits the output of the script that collects a host's diagnostics into the text of each file, by names such
+    as ``system.txt``, without the empty files. Only the known names count, so a host cannot choose a name.
     """
     _, *parts = re.split(f"^{_HEADING}({'|'.join(map(re.escape, _FILES))})\n", report, flags=re.MULTILINE)
     return {name: text for name, text in zip(parts[::2], parts[1::2], strict=True) if text.strip()}
 
 
 def hostname_in(files: dict[str, str]) -> str:
-    """Returns the hostname in the files of a host's report, or ""."""
+    """Returns the hostname in a host's diagnostic files for ``pyswarm support``, which is the first line of
+    ``system.txt``, or "".
+    """
     return files.get("system.txt", "").partition("\n")[0]

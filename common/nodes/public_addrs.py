@@ -1,8 +1,8 @@
 """The addresses at which clients and certificate authorities reach a node. Pure.
 
-A node reports the public addresses of its configuration, or else of its interfaces, among its plugins, which
-managers of every release store. Behind 1:1 NAT a host cannot see its public address, so ``swarm create`` records
-the address that SSH has used in a label.
+A node reports the public addresses of its configuration, or else of its interfaces, as extra entries in its list
+of engine plugins, which managers of every release store. Behind 1:1 NAT a host cannot see its public address, so
+``swarm create`` puts the address at which it reached the host over SSH into a label of the node.
 """
 
 from collections.abc import Iterable, Iterator
@@ -33,7 +33,9 @@ def parse_public_addr(text: str) -> str:
 
 
 def check_public_addr_label(value: str) -> None:
-    """Raises InvalidArgument unless the value has only addresses, separated by commas."""
+    """Raises InvalidArgument unless the value of the node label ``pyswarm.public-addr`` has only IP addresses that
+    a host can have, separated by commas, and at most ``MAX_PUBLIC_ADDRS`` of them.
+    """
     parts = _parts(value)
     if len(parts) > MAX_PUBLIC_ADDRS:
         raise InvalidArgument(f"the label {PUBLIC_ADDR_LABEL} may have at most {MAX_PUBLIC_ADDRS} addresses")
@@ -45,19 +47,24 @@ def check_public_addr_label(value: str) -> None:
 
 
 def with_public_addrs(description: NodeDescription, addrs: Iterable[str]) -> NodeDescription:
-    """Returns the node's description with a plugin entry for each public address that its host knows by itself."""
+    """Returns the node's description with an extra entry ``public-ADDRESS`` in its list of engine plugins for each
+    of the first ``MAX_PUBLIC_ADDRS`` of ``addrs``. That is how a host reports its public addresses to the
+    managers.
+    """
     own = [PluginDescription(type=PLUGIN_TYPE, name=_PREFIX + addr) for addr in addrs][:MAX_PUBLIC_ADDRS]
     return replace(description, engine=replace(description.engine, plugins=(*description.engine.plugins, *own)))
 
 
 def is_public_addr(plugin: PluginDescription) -> bool:
-    """Returns whether an entry in a node's list of plugins reports a public address."""
+    """Returns whether an entry in a node's list of engine plugins is no real plugin, but pyswarm's entry
+    ``public-ADDRESS``, with which the node reports a public address.
+    """
     return plugin.type == PLUGIN_TYPE and plugin.name.startswith(_PREFIX)
 
 
 def public_addrs(node: Node) -> list[str]:
-    """Returns the node's public addresses, IPv4 before IPv6. Within each version, the addresses of the node's
-    label come last, as the label may be outdated.
+    """Returns the node's public IP addresses, IPv4 before IPv6. Within each IP version, the addresses that the
+    node has reported come before those in its label ``pyswarm.public-addr``, as the label may be outdated.
     """
     labelled = _parts(node.spec.labels.get(PUBLIC_ADDR_LABEL, ""))
     reported = [

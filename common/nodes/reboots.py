@@ -11,7 +11,10 @@ _PLUGIN = PluginDescription(type=PLUGIN_TYPE, name="reboot-required")
 
 
 def with_reboot_required(description: NodeDescription, is_required: bool) -> NodeDescription:
-    """Returns the node's description, with a plugin entry added if its host asks for a reboot."""
+    """Returns the node's description with the extra entry ``reboot-required`` in its list of engine plugins if
+    ``is_required``, and otherwise unchanged. The entry tells the managers that the host's operating system asks
+    for a reboot.
+    """
     if not is_required:
         return description
     return replace(description, engine=replace(description.engine, plugins=(*description.engine.plugins, _PLUGIN)))

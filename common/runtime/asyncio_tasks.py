@@ -44,10 +44,11 @@ async def wait_at_most(event: asyncio.Event, clock: Clock, delay_s: float | None
 
 
 class TaskGroupOwner:
-    """Holds the background tasks of one component.
+    """Holds the background asyncio tasks of one component.
 
-    ``on_failure`` is called for each task that ends with an exception; without it, the failure is logged with its
-    traceback. ``stop()`` cancels all tasks, waits for them, and logs the names of those that do not end.
+    ``on_failure`` is called for each task that ends with an exception. Without it, the failure is logged with its
+    traceback, unless ``stop()`` was called. ``stop()`` cancels all tasks, waits for them, and logs the names of
+    those that do not end.
     """
 
     def __init__(self, name: str, on_failure: Callable[[str, BaseException], None] | None = None) -> None:
@@ -88,7 +89,9 @@ class TaskGroupOwner:
             await asyncio.wait(self._tasks)
 
     async def stop(self, timeout_s: float = 10.0) -> None:
-        """Cancels every task and waits for all of them, at most ``timeout_s`` seconds."""
+        """Cancels every background task, except the one that calls this, and waits for them for at most
+        ``timeout_s`` seconds. Logs those that have not ended by then.
+        """
         self._stopping = True
         current = asyncio.current_task()
         waiting = [t for t in self._tasks if t is not current]

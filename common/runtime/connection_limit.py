@@ -6,8 +6,8 @@ from collections.abc import Callable, Hashable
 
 
 class ConnectionLimit:
-    """Limits a listener's open connections, in all and for each source, by closing idle connections to make room
-    for new ones.
+    """Limits a listener's open connections, in all and for each source (client address), by closing idle
+    connections to make room for new ones.
 
     At the overall limit, the oldest idle connection of the source with the most idle connections is closed. A
     source at its own limit loses its own oldest idle connection. A connection is known by any ``key``, and is idle

@@ -1,4 +1,6 @@
-"""The server and the runner of every aiohttp application that others can reach."""
+"""An aiohttp server and runner that limit the number of open connections and their idle time, for HTTP
+applications that others can reach.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable

@@ -1,4 +1,6 @@
-"""A size limit for the responses that aiohttp's client reads whole. It limits headers and lines by itself."""
+"""Limits the size of the response bodies that aiohttp's client reads whole. aiohttp itself limits only headers and
+lines.
+"""
 
 import aiohttp
 

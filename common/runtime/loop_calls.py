@@ -1,4 +1,6 @@
-"""Calls into an event loop from any thread. From the loop's own thread they cost no more than a plain call."""
+"""Schedules callbacks on an asyncio event loop from any thread. A call from the loop's own thread skips the costly
+wake-up of ``call_soon_threadsafe``.
+"""
 
 import asyncio
 import threading

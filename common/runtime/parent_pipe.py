@@ -1,4 +1,7 @@
-"""A pipe by which the daemon and a child process detect that the other has failed or exited."""
+"""The child's side of the socket pair between the daemon and one of its child processes. Through it, the child
+detects that the daemon has ended, and reports that it has released its ports and files. The module also defines
+the exit codes and the signal on which both sides agree.
+"""
 
 import asyncio
 import os
@@ -16,7 +19,9 @@ REPLACE_SIGNAL = signal.SIGHUP
 
 
 def watch_parent(fd: int, gone: Callable[[], None]) -> None:
-    """Calls ``gone`` on the running loop once the daemon has ended, for whatever reason."""
+    """Calls ``gone`` on the running event loop once the daemon, which is this process's parent, has ended for
+    whatever reason. ``fd`` is this process's end of a socket pair whose other end the daemon holds.
+    """
     loop = asyncio.get_running_loop()
     os.set_blocking(fd, False)
 
@@ -35,6 +40,8 @@ def watch_parent(fd: int, gone: Callable[[], None]) -> None:
 
 
 def report_released(fd: int) -> None:
-    """Tells the daemon that this process has released its ports and files, so that the next one can start."""
+    """Tells the daemon, this process's parent, through ``fd`` that this process has released its ports and files,
+    so that the process that replaces it can start.
+    """
     with suppress(BrokenPipeError):
         os.write(fd, b"\n")

@@ -1,7 +1,8 @@
-"""How many requests and streams may be open at once, and the share of each user of the swarm.
+"""Limits how many API requests and streams may be open at once, in all and for each user (the holder of a client
+certificate for the API over TCP).
 
-All users together get three quarters of each limit. The rest is reserved for callers on the hosts' own sockets, so
-that root can always find and remove a user who takes too much.
+All users together get three quarters of each limit. The rest is reserved for local callers on a host's unix
+socket, so that root can always find and remove a user who takes too much.
 """
 
 from collections import Counter
@@ -23,13 +24,15 @@ class QuotaLimit(NamedTuple):
 
     @property
     def all_users(self) -> int:
-        """The part of the limit that all users may have together, which is three quarters."""
+        """The part of the limit that all users of the API over TCP may have together, which is three quarters. The
+        rest is reserved for local callers on a host's unix socket.
+        """
         return users_share(self.total)
 
 
 def users_share(total: int) -> int:
-    """Returns the part of a limit that all users may have together, which is three quarters. The rest is reserved
-    for the hosts' own sockets.
+    """Returns the part of a limit, such as that of open requests, that all users of the API over TCP may have
+    together, which is three quarters. The rest is reserved for local callers on a host's unix socket.
     """
     return total * 3 // 4
 
@@ -45,8 +48,8 @@ NODE_QUERIES: Final = QuotaLimit("unanswered queries to the node", total=64, per
 
 
 class Quota:
-    """Counts how much of one ``QuotaLimit`` is in use, in all and by each user, and refuses callers beyond the
-    limit.
+    """Counts how many of something, such as API requests, are open at once, in all and for each user, and refuses
+    callers beyond ``limit``.
     """
 
     def __init__(self, limit: QuotaLimit) -> None:
@@ -57,8 +60,8 @@ class Quota:
 
     @contextmanager
     def slot(self, origin: Origin | None) -> Iterator[None]:
-        """Counts one use by the caller while the block lasts. Raises LimitReached, naming the limit, if the caller
-        may have no more.
+        """Counts one open request or stream of the caller ``origin`` while the ``with`` block lasts. Raises
+        LimitReached, naming the limit, if the caller may have no more.
         """
         self._require_free(origin)
         user = origin.certificate if origin is not None else ""

@@ -17,8 +17,8 @@ class TcpProbeResult(Enum):
 
 
 async def tcp_probe(addr: str, limit_s: float) -> TcpProbeResult:
-    """Tries a TCP connection to ``host:port``, and returns whether it was accepted, refused, or not answered
-    within ``limit_s``.
+    """Tries a TCP connection to ``host:port``. Returns ``CONNECTED``, ``REFUSED``, or ``UNREACHABLE`` for any
+    other failure, such as no answer within ``limit_s``.
 
     The connection is closed again. The result is read from the socket, so an answer counts even if this process is
     too slow to see it in time.

@@ -1,12 +1,12 @@
-"""What a node reports about its certificate. Pure.
+"""Encodes and reads what a node reports to the managers about its TLS certificate. Pure.
 
 From these reports, managers learn which nodes have followed the replacement of the root certificate, and whose key
-it is when a node comes back with a certificate that is no longer valid. The report is one of the node's plugins,
-like the format that the node reads (``common.compatibility.node_formats``), because earlier managers would drop a
-new field.
+it is when a node comes back with a certificate that is no longer valid. The report is an extra entry in the node's
+list of engine plugins, because managers of earlier releases would drop a new field.
 
-While a manager is locked, its host uses a second certificate, which can be stolen with the disk. So the managers
-store the two reports apart, by what the caller's certificate says (``as_reported``).
+While a manager is locked (it waits for the unlock key of autolock), its host uses a second certificate, which can
+be stolen with the disk. So the managers store the two reports apart, by what the caller's certificate says
+(``as_reported``).
 """
 
 from typing import NamedTuple
@@ -37,7 +37,9 @@ class Credentials(NamedTuple):
 
 
 def credentials_in(identity: TLSIdentity) -> Credentials:
-    """Returns the report about its certificate and trusted roots that a node with this TLS identity makes."""
+    """Returns what a node with this certificate and these trusted roots reports to the managers: the IDs of its
+    key, of its certificate's issuer and of the roots, and when the certificate expires.
+    """
     certificate = x509.load_pem_x509_certificate(identity.cert_pem)
     return Credentials(
         key=key_id(certificate),
@@ -48,7 +50,9 @@ def credentials_in(identity: TLSIdentity) -> Credentials:
 
 
 def with_credentials(description: NodeDescription, credentials: Credentials) -> NodeDescription:
-    """Returns the node's description with a plugin entry that reports its credentials."""
+    """Returns the node's description with an extra entry in its list of engine plugins, which tells the managers
+    about the node's TLS certificate: its key ID, its issuer, its expiry, and the roots that the node trusts.
+    """
     name = (
         f"{_PREFIX}{credentials.key}/{credentials.issuer}/{'+'.join(credentials.trusted)}/{credentials.expires_s}"
     )
@@ -60,8 +64,10 @@ def as_reported(given: NodeDescription, known: NodeDescription, *, is_locked: bo
     """Returns the description that the managers store when a node reports ``given``, in place of the ``known``
     description.
 
-    If the node's manager ``is_locked``, the reported credentials are marked as those of a locked host, and the
-    credentials from before the lock are kept. A node cannot set that mark itself.
+    A description has an entry with facts about the node's TLS certificate. If the node's manager ``is_locked`` (it
+    waits for the unlock key of autolock), its host uses a second certificate. The new entry then gets the prefix
+    ``locked-certificate/``, and the entry from before the lock is kept. Entries that the node itself sends with
+    that prefix are dropped.
     """
     plugins = [plugin for plugin in given.engine.plugins if not _has_prefix(plugin, _LOCKED_PREFIX)]
     if is_locked:
@@ -71,24 +77,31 @@ def as_reported(given: NodeDescription, known: NodeDescription, *, is_locked: bo
 
 
 def credentials_of(description: NodeDescription) -> Credentials | None:
-    """Returns the credentials that a node uses now, or None if it has reported none, as nodes of the first release
-    do.
+    """Returns what a node has reported about the TLS certificate that it uses now: its key ID, issuer and expiry,
+    and the trusted roots. Returns None if it has reported nothing, as with nodes of the first release.
     """
     return _parse_credentials(description, _LOCKED_PREFIX) or _parse_credentials(description, _PREFIX)
 
 
 def unlocked_credentials_of(description: NodeDescription) -> Credentials | None:
-    """Returns the credentials that a node last reported while it was not the host of a locked manager, or None."""
+    """Returns what a node last reported about its regular TLS certificate (key ID, issuer, expiry and trusted
+    roots), or None. The second certificate, which a host uses while its manager waits for the unlock key of
+    autolock, is ignored.
+    """
     return _parse_credentials(description, _PREFIX)
 
 
 def is_locked(description: NodeDescription) -> bool:
-    """Returns whether a node's stored description shows that it is the host of a locked manager."""
+    """Returns whether a node's stored description shows that its manager is locked: the manager's data is
+    encrypted by autolock, and it waits for ``swarm unlock``.
+    """
     return any(_has_prefix(plugin, _LOCKED_PREFIX) for plugin in description.engine.plugins)
 
 
 def is_credentials(plugin: PluginDescription) -> bool:
-    """Returns whether an entry in a node's list of plugins reports its credentials."""
+    """Returns whether an entry in a node's list of engine plugins is no real plugin, but pyswarm's entry with
+    facts about the node's TLS certificate.
+    """
     return _has_prefix(plugin, _PREFIX) or _has_prefix(plugin, _LOCKED_PREFIX)
 
 

@@ -2,8 +2,9 @@
 
     file = magic, length, head, encrypted backup
 
-The passphrase is one that an operator chose, the unlock key of a swarm that locks its managers, or in a backup
-store the recovery key. ``head`` says which, as a file may be needed years later.
+The passphrase is one that an operator chose, the unlock key of a swarm with autolock, or the swarm's recovery key,
+which opens all backups that the swarm saves by itself. The unencrypted header ``head`` says which, as a file may
+be needed years later.
 """
 
 import os

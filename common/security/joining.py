@@ -1,8 +1,9 @@
-"""What a manager exchanges with a node that has no certificate, or only one that is no longer accepted.
+"""The messages with which a node that has no certificate, or only one that is no longer accepted, gets a
+certificate from a manager.
 
-They use HTTPS on the port after the cluster's, with these structs as JSON bodies. Python's gRPC can neither
-connect to a server whose certificate is not known yet, nor serve callers with and without a certificate on one
-port (ADR 0003).
+They are JSON bodies of HTTPS requests to the port after the managers' gRPC port, which is 2378 by default.
+Python's gRPC can neither connect to a server whose certificate is not known yet, nor serve callers with and
+without a certificate on one port (ADR 0003).
 """
 
 import msgspec
@@ -90,7 +91,9 @@ class ReturnRequest(msgspec.Struct, frozen=True):
 
 
 class ReturnReply(msgspec.Struct, frozen=True):
-    """The reply to a ``ReturnRequest``: the member's new certificate, and the roots to trust."""
+    """A manager's reply to a node that has asked for a new certificate because its old one is no longer accepted:
+    the new certificate, and the root certificates to trust.
+    """
 
     certificate_pem: str
     roots_pem: str
@@ -104,8 +107,8 @@ def return_proof_text(cluster_id: str, csr_pem: str) -> bytes:
 
 
 class ErrorReply(msgspec.Struct, frozen=True):
-    """A manager's refusal of a joining or returning node's request. With the code ``not_leader``, ``leader`` is
-    the ``ip:port`` of the listener to ask instead.
+    """A manager's refusal of a request for a certificate, by a node that joins or whose old certificate is no
+    longer accepted. With the code ``not_leader``, ``leader`` is the ``ip:port`` to ask instead.
     """
 
     code: str

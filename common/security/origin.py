@@ -1,4 +1,5 @@
-"""The caller and source address of a request. The gateway sends them with each call to the managers.
+"""Says who has made an API request, and from which address. The gateway (the process that serves Docker's API)
+sends this origin with each gRPC call to the managers.
 
 An origin is believed only from managers, as only they may make these calls (``proto.roles``).
 """
@@ -30,7 +31,9 @@ ORIGIN: ContextVar[Origin | None] = ContextVar("origin", default=None)
 
 
 def origin_metadata() -> tuple[tuple[str, str], ...]:
-    """Returns the origin of the request that is being answered as gRPC metadata; empty outside a request."""
+    """Returns gRPC metadata that says who has made the API request that is being answered, and from where. Empty
+    outside a request.
+    """
     origin = ORIGIN.get()
     if origin is None:
         return ()
@@ -39,8 +42,8 @@ def origin_metadata() -> tuple[tuple[str, str], ...]:
 
 
 def origin_in(metadata: Iterable[tuple[str, str]]) -> Origin | None:
-    """Decodes the origin in a gRPC call's metadata. Returns None if the caller, such as a manager of the first
-    release, sent none.
+    """Decodes from a gRPC call's metadata who has made the original API request, and from where. Returns None if
+    the gRPC caller, such as a manager of the first release, has not sent that.
     """
     text = next((value for key, value in metadata if key == ORIGIN_KEY), "")
     return msgspec.msgpack.decode(base64.b64decode(text), type=Origin) if text else None

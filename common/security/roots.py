@@ -31,7 +31,7 @@ def id_of_key(key: CertificatePublicKeyTypes) -> str:
 
 
 def key_id(certificate: x509.Certificate) -> str:
-    """Returns the ID of the public key in a certificate."""
+    """Returns the ID of the public key in a certificate, which is the first 40 hex digits of the key's SHA-256."""
     return id_of_key(certificate.public_key())
 
 

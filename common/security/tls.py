@@ -78,7 +78,8 @@ def node_name(node_id: str, cluster_id: str) -> str:
 
 
 def locked_name(node_id: str) -> str:
-    """Returns the common name in the certificate that a manager's host uses while its manager is locked.
+    """Returns the common name, ``locked.NODE_ID``, in the certificate that a manager's host uses while the manager
+    waits for the unlock key of autolock.
 
     The host counts as a worker then. The name differs from the node's ID so that this also holds for etcd, which
     knows nodes by their common name.

@@ -1,8 +1,9 @@
-"""Decides which services stay on one host, for the client and for the managers. Pure.
+"""Decides which services, or replicas of services, must run on the same host, for the client and for the managers.
+Pure.
 
-Two members are in one *group*, and so run on one host, if:
+Two such members are in one *group*, and so run on one host, if:
 
-1. they share a network namespace, as a sidecar does with its owner,
+1. they share a network namespace, as with Compose's ``network_mode: service:NAME``,
 2. one is a Traefik proxy whose Docker provider has to see the other's container,
 3. they use the same data on a host's disk, or
 4. a chain of such links connects them through other members.
@@ -17,8 +18,8 @@ The callers differ on purpose:
 - *Traefik.* Only the managers apply rule 2. A proxy also serves other projects, which the Compose file does not
   show, so ``compose up`` only marks the proxy with a label.
 - *Data.* ``compose up`` compares the names of volumes, including tmpfs volumes, and the host paths that one of the
-  two members writes to. The managers compare their records of volumes and paths. Data without a record is unknown
-  to them, so ``compose up`` holds its services together with a constraint.
+  two members writes to. The managers compare the volumes and paths that they keep track of. Other data is unknown
+  to them, so ``compose up`` holds its services together with a placement constraint.
 """
 
 from collections.abc import Callable, Iterable, Set
@@ -40,13 +41,14 @@ def find_group(
     proxy_peers: Callable[[Member], Set[Member]] | None,
     data_users: Callable[[Member], Iterable[Set[Member]]],
 ) -> list[Member]:
-    """Returns the ``first`` members and all members that have to be on their host, sorted.
+    """Returns the ``first`` members and all members that have to run on the same host as one of them, sorted. A
+    member is a service or one replica of a service, as the caller chooses.
 
-    Each of the functions is called once for each member of the group, in a deterministic order:
+    Each of the functions is called once for each member of the result, in a deterministic order:
 
     - ``network_peers`` returns the members that share the member's network namespace.
-    - ``proxy_peers`` returns the proxies in front of the member, and the members behind it if it is a proxy. None
-      leaves proxies out of the rule.
+    - ``proxy_peers`` returns the Traefik proxies in front of the member, and the members behind it if it is such a
+      proxy. None leaves proxies out of the rule.
     - ``data_users`` returns the members that share data with the member, as any number of sets, such as one for
       each volume.
     """

@@ -107,7 +107,9 @@ def _advice(key: str, kind: str) -> str:
 
 
 def _domain_label_like(key: str) -> str:
-    """Returns the domain label that ``key`` was probably meant to be, or ""."""
+    """Returns the label ``pyswarm.domain`` or ``pyswarm.domain.*`` of which ``key`` is probably a misspelling, or
+    "".
+    """
     project, *words = re.split(r"[._-]+", key[:_MAX_LABEL_CHARS].strip().lower())
     if not words or not _is_near(project, "pyswarm"):
         return ""

@@ -23,7 +23,9 @@ MAX_IPV6_PORTS: Final = 256
 
 
 def port_key(protocol: str, published: int, target: int) -> str:
-    """Returns how the labels name a port: ``8080/tcp``, or ``:80/tcp`` if the swarm chooses the number."""
+    """Returns how a port is written in the service labels that limit ports to IPv4 or IPv6: ``8080/tcp`` with the
+    published number, or ``:80/tcp`` with the target if the swarm chooses the published number.
+    """
     return f"{published}/{protocol}" if published else f":{target}/{protocol}"
 
 
@@ -50,8 +52,9 @@ def _named_ports(labels: Mapping[str, str], label: str) -> set[str]:
 
 
 class PortFamilies:
-    """Tells over which IP versions each published port of one service answers, from the service's labels.
-    ``numbered`` has the protocol and the published number of each port in its spec.
+    """Tells whether each published port of one service answers over IPv4, IPv6 or both, from the service's labels
+    that limit ports to one IP version. ``numbered`` has the protocol and the published number of each port in the
+    service's spec.
     """
 
     def __init__(self, labels: Mapping[str, str], numbered: Iterable[tuple[str, int]]) -> None:

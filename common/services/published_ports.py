@@ -60,11 +60,11 @@ def allowed_by(spec: ServiceSpec) -> tuple[str, ...]:
 
 
 def kept_by_rollback(present: ServiceSpec, previous: ServiceSpec) -> dict[str, str]:
-    """Returns the labels that a rollback from ``present`` to ``previous`` must keep, so that it opens no domain or
-    published port to more clients.
+    """Returns the labels of the service spec ``present`` that a rollback to the spec ``previous`` must keep,
+    because ``previous`` lacks them and would open a domain or published port to more clients.
 
-    They are the labels that protect domains, that limit ports to some networks, and that limit ports to one IP
-    version.
+    They are the labels that give domains a login or a list of allowed networks, that limit ports to some networks,
+    and that limit ports to one IP version.
     """
     kept, allow = lost_protection(present, previous), labels_of(present).get(PORTS_ALLOW_LABEL, "").strip()
     kept |= kept_families(present, previous)
@@ -74,7 +74,9 @@ def kept_by_rollback(present: ServiceSpec, previous: ServiceSpec) -> dict[str, s
 
 
 def opened_ports(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
-    """Yields the warnings for an update that keeps publishing ports, but to more clients."""
+    """Yields a warning if an update of a service keeps publishing ports but removes the label
+    ``pyswarm.ports.allow``, and one for each label from which it removes a port that was limited to IPv4 or IPv6.
+    """
     if PORTS_ALLOW_LABEL in kept_by_rollback(before, after):
         yield f"the update removes {PORTS_ALLOW_LABEL} from service {after.name}: everybody reaches its ports"
     for label in kept_families(before, after):

@@ -1,7 +1,7 @@
 """Decides when a service counts as up, for the client and for the leader. Pure.
 
-A slot is *filled* if one of its up-to-date tasks serves, or has completed and need not run again. A service is up
-if:
+A slot is one replica of a service. It is *filled* if one of its tasks with the current spec serves (runs and is
+healthy), or has completed and need not run again. A service is up if:
 
 1. as many slots are filled as the service wants,
 2. no update or rollback is under way, and
@@ -11,9 +11,9 @@ The callers differ on purpose:
 
 - ``compose up`` is strict: it also waits until outdated and surplus tasks are gone, and until every serving task
   is stable.
-- The leader, which marks deployments as healthy in the history, needs only enough slots with a stable task. It
-  waits longer than ``compose up``, so that the verdict of a waiting client comes first. For a job it asks instead
-  whether a service that depends on the job's completion could start.
+- The leader, which marks a Compose project's deployments as healthy in its history, needs only enough slots with a
+  stable task. It waits longer than ``compose up``, so that the verdict of a waiting client comes first. For a job
+  it asks instead whether a service that depends on the job's completion could start.
 - ``service create`` and ``service update`` take only ``CLIENT_STABLE_S`` from here. As Docker does, they time the
   service as a whole instead of each task, and prefer the monitor period of the service's update settings.
 """
@@ -42,15 +42,17 @@ class Readiness(enum.Enum):
 
 
 class ServingTask(NamedTuple):
-    """An up-to-date task that serves, with its slot and the time for which it has run."""
+    """A running and healthy task that has its service's current spec. ``slot`` identifies the replica that it is,
+    and ``running_s`` is for how long it has run.
+    """
 
     slot: Hashable
     running_s: float
 
 
 class ServiceSlots(NamedTuple):
-    """How many slots a service wants, and what fills them at one moment. A global service's slots are its
-    nodes.
+    """How many slots (replicas) a service wants, and which of them have a running and healthy, or a completed,
+    task at one moment. A global service's slots are its nodes.
     """
 
     wanted: int
@@ -64,14 +66,18 @@ class ServiceSlots(NamedTuple):
 
     @property
     def filled(self) -> int:
-        """The number of slots that have a serving or a completed task."""
+        """The number of the service's replicas that have a running and healthy task, or a completed task, with the
+        current spec.
+        """
         return len({*self.completed, *(task.slot for task in self.serving)})
 
 
 def readiness_of(slots: ServiceSlots, stable_s: float, *, strict: bool) -> Readiness:
-    """Returns how close a service is to being up, if a task counts as stable after running for ``stable_s``.
+    """Returns ``INCOMPLETE`` while a service has fewer running or completed replicas than it wants, ``VERIFYING``
+    while too few of them have run for ``stable_s`` or an update is under way, and otherwise ``UP``.
 
-    With ``strict``, no outdated or surplus task may remain, and every serving task must be stable.
+    With ``strict``, the result is also ``INCOMPLETE`` while tasks with an earlier spec or surplus tasks remain,
+    and every running task must have run for ``stable_s``.
     """
     if slots.filled < slots.wanted:
         return Readiness.INCOMPLETE
@@ -86,7 +92,8 @@ def readiness_of(slots: ServiceSlots, stable_s: float, *, strict: bool) -> Readi
 
 
 def wanted_global_slots(with_wanted_task: Set[Hashable], completed: Set[Hashable]) -> int:
-    """Returns how many slots a global service must fill, given the slots that have a wanted or a completed task.
+    """Returns on how many nodes a global service must have a task to count as up: those in ``with_wanted_task``,
+    where the managers want one of its tasks to run, and those in ``completed``, where one has completed.
 
     Only its tasks show on which nodes a global service belongs. The result is at least 1, so that a service
     without any task is not up.

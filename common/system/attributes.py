@@ -26,7 +26,9 @@ def remove_xattr(path: PurePath, name: str) -> None:
 
 
 def remove_acls(path: PurePath) -> None:
-    """Removes the ACLs that a new file or directory has inherited from the default ACL of its parent."""
+    """Removes the access ACL and the default ACL of a file or directory, such as those that it has inherited from
+    its parent when it was created.
+    """
     remove_xattr(path, DEFAULT_ACL)
     remove_xattr(path, ACCESS_ACL)
 

@@ -13,8 +13,9 @@ _ANSWER_LIMIT_S = 5.0
 
 
 def received_from(control_path: Path, connection: socket.socket, count: int) -> list[socket.socket]:
-    """Fetches up to ``count`` sockets from the holder process that listens at ``control_path``, using
-    ``connection`` to reach it. Returns an empty list if no holder answers. Blocks.
+    """Fetches up to ``count`` sockets from the helper process that keeps them open across restarts of the daemon,
+    and that listens on the unix socket ``control_path``. ``connection`` is an unconnected socket with which to
+    reach it. Returns an empty list if no such process answers. Blocks.
     """
     connection.settimeout(_ANSWER_LIMIT_S)
     try:

@@ -33,7 +33,9 @@ def bind_socket(path: Path, group: str = DOCKER_GROUP) -> socket.socket:
 
 
 def admit_group(path: Path, group: str) -> None:
-    """Lets ``group`` use the socket at ``path``, besides root; nobody else if there is no such group."""
+    """Lets ``group`` use the unix socket at ``path``, besides its owner. Only the owner may use it if there is no
+    such group, or this process may not give the socket to that group.
+    """
     try:
         os.chown(path, -1, grp.getgrnam(group).gr_gid)
         path.chmod(0o660)

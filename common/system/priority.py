@@ -10,11 +10,12 @@ _WRITE_ZERO = '{ echo 0 >"$0"; } 2>/dev/null; exec "$@"'
 
 
 def without_priority(root: Path = Path("/")) -> list[str]:
-    """Returns the words to put before a command so that it runs without the daemon's priority: in the cgroup of
-    ``pyswarm-jobs.service``, and without protection from the OOM killer.
+    """Returns the words to put before a command so that it runs without the priority over containers that the
+    daemon's systemd unit has: in the cgroup of ``pyswarm-jobs.service``, and without protection from the OOM
+    killer.
 
-    The result is empty outside the daemon's unit. The process moves itself before the program starts, so none of
-    its children stays behind.
+    The result is empty outside the daemon's unit, and if that cgroup does not exist. The process moves itself
+    before the program starts, so none of its children stays behind.
     """
     cgroups = list(_jobs_cgroups(root))
     if not cgroups:

@@ -150,7 +150,9 @@ class Program:
         return exit_code, kept.decode(errors="replace")
 
     def kill(self) -> None:
-        """Kills the program, together with its process group if it has a session of its own."""
+        """Kills the program, together with its process group if it has a session of its own. Does nothing if the
+        program has ended and its output is a pipe, as its process ID may be another's by then.
+        """
         if self._process.returncode is not None and self._process.stdout is not None:
             return  # a pipe may be read long after the end, when the process id may be another's
         with suppress(ProcessLookupError):
@@ -226,8 +228,11 @@ async def started(
 
 
 async def output_of(argv: Sequence[str | Path], *, cwd: Path | None = None) -> bytes:
-    """Runs a program in isolation and unable to create devices, as fits work on a volume's files. Returns the last
-    MiB of its output. Raises ProgramFailed.
+    """Runs a program that works on a volume's files, and returns the last MiB of its output. Raises ProgramFailed
+    unless its exit code is 0.
+
+    The program runs in a session of its own, with only ``PATH`` of the daemon's environment, without the daemon's
+    priority, and without the capability to create devices.
     """
     async with started(argv, NO_DEVICES, cwd=cwd) as program:
         return await _read_all(program.stdout, end_bytes=_MAX_LINE_BYTES)

@@ -1,4 +1,6 @@
-"""Domain objects: immutable, encoded as MessagePack in the log and as Docker's JSON for clients."""
+"""The data types of the swarm, such as services, tasks and nodes. They are immutable, and are encoded as
+MessagePack in the Raft log and as Docker's JSON for clients.
+"""
 
 from pyswarm.common.types.base import (
     EPOCH,

@@ -1,4 +1,6 @@
-"""Backups of volumes, the orders with which nodes make and read backups, and the results of these orders."""
+"""The types for backups of volumes: what the managers store about a backup, the orders (messages from the leader)
+that tell nodes to make and read backups, and the nodes' results.
+"""
 
 import enum
 from datetime import datetime
@@ -87,7 +89,9 @@ class Backup(Object, frozen=True):
 
     @property
     def is_good(self) -> bool:
-        """Whether the backup counts as a copy of its volume: it is not removed, and its state is ``GOOD``."""
+        """Whether the backup can be relied on to restore its volume: it is not removed, and its state is ``GOOD``,
+        so that no damage is known or suspected.
+        """
         return not self.is_removed and self.state is BackupState.GOOD
 
     #: Whether the swarm's default schedule made the backup.
@@ -118,14 +122,16 @@ class Backup(Object, frozen=True):
 
     @property
     def expires_with_volume(self) -> bool:
-        """Whether the backup is deleted a week after its volume is removed, which holds for backups that no user
-        has asked for.
+        """Whether the backup is deleted a week after its volume is removed. That holds if the swarm's default
+        schedule made the backup, or if it was made automatically before a deployment of a Compose project.
         """
         return self.is_default or self.is_for_deployment
 
     @property
     def original_id(self) -> str:
-        """The ID by which users know the backup. All copies of a backup share it."""
+        """The ID by which users know the backup: its own ID or, if this object stands for a copy of a backup on a
+        second host, the ID of the original.
+        """
         return self.copy_of or self.id
 
     @property
@@ -221,11 +227,11 @@ class ReadOrder(Object, frozen=True):
 
 
 class CheckOrder(Object, frozen=True):
-    """The order for a node to look for damage in a repository.
+    """The leader's order for a node to look for damage in a restic repository.
 
     With a ``snapshot``, the node reads all data of that snapshot. Otherwise it checks the repository's structure,
-    divides the data into ``parts``, and reads the part with the number ``part``. The job's result describes the
-    damage, and is empty if there is none.
+    divides the data into ``parts``, and reads the part with the number ``part``. The node answers with a
+    description of the damage, which is empty if there is none.
     """
 
     grant: RepositoryGrant
@@ -247,8 +253,8 @@ class RestoreOrder(Object, frozen=True):
 
 
 class CopyOrder(Object, frozen=True):
-    """The order for a manager's node to copy snapshots from one repository to another, which the node creates if
-    necessary.
+    """The leader's order for a manager's node to copy restic snapshots (backups of a volume) from one repository
+    to another, which the node creates if necessary.
     """
 
     source: RepositoryGrant
@@ -257,7 +263,9 @@ class CopyOrder(Object, frozen=True):
 
 
 class CopyResult(Object, frozen=True):
-    """A node's result of a ``CopyOrder``."""
+    """A node's result of copying restic snapshots to another repository: the ID of each snapshot in the target, by
+    its ID in the source, and why the others were not copied.
+    """
 
     #: For each snapshot that the target has now: its ID in the target, by its ID in the source.
     snapshot_ids: dict[str, str] = {}
@@ -266,7 +274,9 @@ class CopyResult(Object, frozen=True):
 
 
 class PruneOrder(Object, frozen=True):
-    """The order for a manager's node to delete snapshots from a repository."""
+    """The leader's order for a manager's node to delete snapshots (backups of a volume) from a restic
+    repository.
+    """
 
     grant: RepositoryGrant
     snapshot_ids: tuple[str, ...] = ()

@@ -1,4 +1,6 @@
-"""The stores and repositories in which backups are kept, and the grants that let a node use a repository."""
+"""The types that say where backups are kept (S3 buckets, and restic repositories in them or on nodes' disks), and
+the signed permissions that let a node use a repository.
+"""
 
 import enum
 from datetime import datetime
@@ -27,7 +29,9 @@ class BackupStore(Object, frozen=True):
 
 
 class BackupStores(Object, frozen=True):
-    """The swarm's S3 stores for backups, and the recovery key that opens every backup."""
+    """The S3 buckets in which the swarm keeps backups, and the recovery key, which is the secret from which the
+    keys of these backups are derived.
+    """
 
     recovery_key: str = ""
     #: The first store is the default.
@@ -38,7 +42,9 @@ class BackupStores(Object, frozen=True):
 
 
 class BackupStoreStatus(Object, frozen=True):
-    """The state of an S3 store as the leader reports it to clients. Not stored."""
+    """What the leader tells clients about an S3 bucket for backups, such as when it last saved a backup of the
+    swarm there, and any error. Not stored.
+    """
 
     name: str
     url: str = ""
@@ -65,7 +71,9 @@ class Repository(Object, frozen=True):
 
     @property
     def directory(self) -> str:
-        """The name of the repository's directory in its store."""
+        """The name of the restic repository's directory in the bucket or on the node's disk: the volume's ID,
+        followed by ``.N`` if N earlier repositories of the volume were given up as damaged.
+        """
         return f"{self.volume_id}.{self.generation}" if self.generation else self.volume_id
 
 
@@ -80,9 +88,10 @@ class RepositoryAccess(enum.Enum):
 
 
 class RepositoryGrant(Object, frozen=True):
-    """A signed permission for one node to use one repository while an operation runs. Not stored.
+    """A signed permission for one node to use one restic repository, with the repository's password. A worker's
+    permission holds only while the operation ``operation_id``, such as a backup or a restore, runs. Not stored.
 
-    Any manager can check ``signature``, so a grant outlasts a change of leader.
+    Any manager can check ``signature``, so the permission outlasts a change of leader.
     """
 
     repository: Repository

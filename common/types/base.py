@@ -1,4 +1,6 @@
-"""The base of all domain objects: a frozen struct whose JSON field names are Docker's."""
+"""The base of the swarm's data types, such as services and tasks: a frozen struct whose JSON field names are
+Docker's.
+"""
 
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -24,17 +26,21 @@ def docker_name(name: str) -> str:
 
 
 class Object(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name, omit_defaults=True):
-    """Base of all domain objects and their parts: immutable, compared by value, every new field with a default.
+    """The base class of the swarm's data types, such as services and tasks, and of their parts. They are immutable
+    and compared by value, and every new field has a default.
 
-    ``msgspec.msgpack`` encodes them for log and snapshots, ``msgspec.json`` gives Docker's JSON. Decoding drops
-    unknown fields, so a new field is marked: ``raft: Annotated[RaftSettings, Since(2)] = RaftSettings()``.
+    ``msgspec.msgpack`` encodes them for the Raft log and its snapshots, and ``msgspec.json`` gives Docker's JSON.
+    An earlier release would drop unknown fields when decoding, so a new field is annotated with the version of the
+    data schema that introduced it: ``raft: Annotated[RaftSettings, Since(2)] = RaftSettings()``.
     """
 
 
 class Since(msgspec.Struct, frozen=True):
-    """An annotation that says with which format a field was introduced.
+    """An annotation that says with which format (version of pyswarm's data schema; format N came with release 0.N)
+    a field was introduced.
 
-    An object needs at least this ``format`` unless the field has its default value. See docs/design/raft.md,
+    Only releases that know this ``format`` can read an object in which the field has another than its default
+    value. With ``when``, that holds only for the values for which ``when`` returns True. See docs/design/raft.md,
     "Managers of two releases".
     """
 

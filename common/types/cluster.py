@@ -31,7 +31,8 @@ PERMISSIONS = tuple(sorted({*ALLOWED_AT_INIT, "device", *(o.permission for o in 
 class Policy(Object, frozen=True):
     """The swarm's policy for what services may use of their hosts, such as bind mounts and devices.
 
-    The default is that of the first release, whose swarms stored no policy unless it was changed.
+    The default value allows what pyswarm 0.1 allowed by default, because swarms of that release stored no policy
+    unless a user changed it.
     """
 
     #: The granted permissions, from ``PERMISSIONS``.

@@ -22,7 +22,9 @@ class ConntrackUsage(Object, frozen=True):
 
     @property
     def is_full(self) -> bool:
-        """Whether the kernel drops new connections, or is about to."""
+        """Whether the connection tracking table is at least 95 % full, so that the kernel drops new connections or
+        is about to.
+        """
         return 0 < self.limit * _FULL <= self.entries
 
     @property

@@ -1,4 +1,6 @@
-"""The conversion of a plain volume into a volume with a size, which has its own file system."""
+"""The types for converting an ordinary Docker volume into a volume with a fixed size, which has its own file
+system.
+"""
 
 from msgspec import field
 
@@ -11,8 +13,8 @@ CONVERSION = "conversion"
 
 
 class ConversionData(Object, frozen=True):
-    """What the operation that gives a plain volume a size stores: the volume, and the settings that it has at the
-    end.
+    """What the managers store while they convert an ordinary Docker volume into a file system of its own with a
+    fixed size: the volume's node and name, and the settings that the volume has at the end.
     """
 
     node_id: str = ""
@@ -21,7 +23,9 @@ class ConversionData(Object, frozen=True):
 
 
 class VolumeConversion(Object, frozen=True):
-    """The order for a node to convert one of its plain volumes into a volume with this size and file system."""
+    """The leader's order for a node to convert one of its ordinary Docker volumes into a file system of its own,
+    with this size and type.
+    """
 
     name: str = ""
     size_bytes: int = 0
@@ -29,8 +33,9 @@ class VolumeConversion(Object, frozen=True):
 
 
 class VolumeUpdated(Object, frozen=True):
-    """The reply to an update of a volume's settings. If it has an ``operation``, the settings take effect when
-    that operation has completed.
+    """The reply to an update of a volume's settings. ``operation`` is set if the update has started background
+    work, such as giving an ordinary volume a fixed size. The settings then take effect when that work has
+    completed.
     """
 
     operation: Operation | None = field(default=None, name="Conversion")

@@ -29,7 +29,8 @@ class DeploymentState(enum.Enum):
 
 
 class DeploymentSpec(Object, frozen=True):
-    """The state in which a deployment has left the project ``name``: its services, networks, secrets and configs.
+    """The services, networks, secrets and configs that the Compose project ``name`` had after one ``compose up``
+    or rollback, which are kept so that a later rollback can return to them.
 
     Services refer to networks, secrets and configs by name instead of by ID, because these may be removed and
     created again.
@@ -45,7 +46,9 @@ class DeploymentSpec(Object, frozen=True):
 
 
 class DeploymentNote(Object, frozen=True):
-    """The client's description of a deployment, which the project's history shows."""
+    """The client's description of one ``compose up`` or rollback, such as the Git commit and the list of changes,
+    which the Compose project's history shows.
+    """
 
     #: The machine on which the command ran.
     client: str = ""
@@ -116,7 +119,9 @@ class ProjectLock(Object, frozen=True):
 
 
 class DeploymentInfo(Object, frozen=True):
-    """A deployment as the history lists it. Not stored."""
+    """One ``compose up`` or rollback as a Compose project's history lists it for clients, with its number, user
+    and outcome. Not stored.
+    """
 
     number: int = 0
     created_at: datetime = EPOCH
@@ -148,8 +153,8 @@ class FileStep(Object, frozen=True):
 
 
 class ServiceStep(Object, frozen=True):
-    """A step of a rollback that creates or updates one service. The specs refer to other objects by name, as in
-    ``DeploymentSpec``.
+    """A step of a Compose project's rollback that creates or updates one service, from the spec ``present`` to
+    ``wanted``. Both specs refer to networks, secrets and configs by name instead of by ID.
     """
 
     wanted: ServiceSpec = ServiceSpec()
@@ -167,13 +172,17 @@ class ServiceStep(Object, frozen=True):
 
     @property
     def has_other_image(self) -> bool:
-        """Whether the wanted image, or its build, differs from the one that the service has now."""
+        """Whether this step of a rollback gives the service another image than it has now: one with another name,
+        or with other content under the same name.
+        """
         old, new = self.present or ServiceSpec(), self.wanted
         return (old.image, old.pyswarm.image_key) != (new.image, new.pyswarm.image_key)
 
 
 class RollbackPlan(Object, frozen=True):
-    """The steps by which a project returns to its deployment ``number``. Not stored."""
+    """The steps by which ``compose rollback`` returns a project to the state after the earlier deployment (run of
+    ``compose up`` or rollback) with this ``number`` in its history. Not stored.
+    """
 
     number: int = 0
     commit: str = ""

@@ -20,8 +20,10 @@ class Domain(Object, frozen=True, order=True):
 
 
 class ClosedPath(Object, frozen=True):
-    """A protected path that has lost its service. The proxy refuses its requests, which would otherwise go to the
-    service of a shorter path. ``service_name`` and ``stack`` are those of the service that had it."""
+    """A URL path of a domain, such as ``example.org/admin``, that had a login or a list of allowed networks, and
+    that no service serves any more. The HTTPS proxy refuses its requests, which would otherwise go to the service
+    of a shorter path. ``service_name`` and ``stack`` are those of the service that had it.
+    """
 
     domain: Domain
     service_name: str

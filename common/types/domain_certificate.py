@@ -127,7 +127,7 @@ class DomainCertificate(Object, frozen=True):
 
     @property
     def served(self) -> CertifiedKey | None:
-        """The certificate that the proxies show to clients: the user's own, or else the issued one. None if there
-        is neither, or no service has the name.
+        """The certificate that the HTTPS proxies show to clients for this domain name: the user's own, or else the
+        one from an ACME CA or the swarm's own CA. None if there is neither, or no service has the name.
         """
         return (self.own or self.issued) if self.is_used else None

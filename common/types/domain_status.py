@@ -32,7 +32,9 @@ class IssuerKind(StrEnum):
 
 
 class DomainProblem(Object, frozen=True):
-    """One reason why a domain is in ``state``."""
+    """One problem of a service's domain, such as a missing certificate, with advice for the user. ``state`` is the
+    state that this problem gives the domain, such as ``failed``.
+    """
 
     state: DomainState
     text: str

@@ -31,9 +31,10 @@ class LeftBy(Object, frozen=True):
 
 
 class Secret(Object, frozen=True):
-    """A secret as stored. Its content must be removed before clients see it.
+    """A secret as the managers store it. Its content must be removed before clients see it.
 
-    Each later version of the content is an object of its own (``common.docker.secret_versions``).
+    A secret's content can be updated. Each later version of the content is a ``Secret`` object of its own, with
+    that version's ``number`` (``common.docker.secret_versions``).
     """
 
     id: str
@@ -66,7 +67,11 @@ class ConfigSpec(Object, frozen=True):
 
 
 class Config(Object, frozen=True):
-    """A config as stored. The fields from ``number`` on mean the same as in ``Secret``."""
+    """A config (a small file for services that is not secret) as the managers store it.
+
+    A config's content can be updated. Each later version of the content is a ``Config`` object of its own, with
+    that version's ``number``. The fields from ``number`` on are described in ``Secret``.
+    """
 
     id: str
     version: Version = Version()

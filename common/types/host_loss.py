@@ -29,7 +29,9 @@ class LossObstacle(Object, frozen=True, omit_defaults=False):
 
 
 class VolumePlan(Object, frozen=True, omit_defaults=False):
-    """The plan for one volume of a lost host: which copy replaces the volume, and how much data that loses."""
+    """The plan for one volume of a lost host: whether it is replaced by its standby (a copy on another node), by a
+    backup or by an empty volume, and how many seconds of writes that loses.
+    """
 
     volume_id: str = ""
     name: str = ""
@@ -58,7 +60,9 @@ class VolumePlan(Object, frozen=True, omit_defaults=False):
 
     @property
     def is_cache(self) -> bool:
-        """Whether the volume is a cache, which starts empty on its new host."""
+        """Whether the user has declared the volume's data to be a disposable cache, so that the volume starts
+        empty on its new host.
+        """
         return self.source == "cache"
 
 
@@ -123,5 +127,7 @@ class HostLossPlan(Object, frozen=True, omit_defaults=False):
 
     @property
     def is_survivable(self) -> bool:
-        """Whether the swarm, all services and all domains continue."""
+        """Whether everything can continue after the loss of the host: the managers keep their quorum, no service
+        is blocked, and no domain resolves only to this host.
+        """
         return self.quorum is None and not self.blocked and not self.domains

@@ -40,8 +40,8 @@ class PathInfo(Object, frozen=True):
 
 
 class PathDetails(Object, frozen=True):
-    """What a client learns about one path of one node. The first three fields are copied from the node's
-    ``PathInfo``.
+    """What a client learns about one path on one node's host, such as why the swarm cannot back it up
+    (``left_out``), which network file system it is on (``share``), and which services keep data in it.
     """
 
     left_out: str = ""
@@ -56,7 +56,9 @@ class PathDetails(Object, frozen=True):
 
 
 class PathsRecord(Object, frozen=True):
-    """A client's request that the managers record the paths in which services keep data on a node."""
+    """A client's request that the managers keep track of the host paths in which services keep data on a node, so
+    that the swarm can back up and recover these paths like volumes.
+    """
 
     node_id: str = ""
     #: For each service, the value of its ``PATHS_LABEL``.
@@ -66,8 +68,9 @@ class PathsRecord(Object, frozen=True):
 
 
 class HostsQuery(Object, frozen=True):
-    """A client's question about all nodes: which ``placements`` each node fits, what it has at ``paths``, and for
-    which ``groups`` it has room.
+    """A client's question about all nodes: which of the ``placements`` (constraints and platforms) each node
+    meets, whether it has data at each of the host's ``paths``, and for which of the ``groups`` (services that must
+    run on one node) it has room.
     """
 
     placements: tuple[Placement, ...] = ()
@@ -78,8 +81,10 @@ class HostsQuery(Object, frozen=True):
 
 
 class HostAnswer(Object, frozen=True):
-    """The answer to a ``HostsQuery`` for one node. ``fits``, ``paths``, ``path_details`` and ``has_room`` are in
-    the order of the query.
+    """The managers' answer about one node to a client that chooses nodes for services. It says which of the
+    queried placement constraints the node meets (``fits``), what it has at each queried path (``paths``,
+    ``path_details``), and for which groups of services it has room (``has_room``), each in the order of the
+    ``HostsQuery``.
     """
 
     id: str = ""

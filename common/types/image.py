@@ -5,9 +5,11 @@ from pyswarm.common.types.service import RegistryAuth
 
 
 class ImageQuery(Object, frozen=True):
-    """Asks a node for its image with this ``name``, or with this ``key`` if a key is given.
+    """Asks a node for its container image with this ``name`` or, if ``key`` is given, for its image whose content
+    has that hash.
 
-    With a ``push_id``, it asks instead how far the transfer of the image is that this push has sent to the node.
+    With a ``push_id``, it asks instead how much the node has received of the image that this run of ``image push``
+    sends to it.
     """
 
     name: str = ""
@@ -16,7 +18,9 @@ class ImageQuery(Object, frozen=True):
 
 
 class ImageCopy(Object, frozen=True):
-    """Describes the image that one node has under a name."""
+    """Describes the container image that one node has under a name, for example by the hash of its content
+    (``key``), its size and its CPU architecture.
+    """
 
     node_id: str = ""
     hostname: str = ""
@@ -66,7 +70,9 @@ class ImageArrival(Object, frozen=True):
 
 
 class WantedImage(Object, frozen=True):
-    """The order for a node to fetch an image: from the swarm if it has a ``key``, otherwise from its registry."""
+    """The leader's order for a node to fetch a container image: from within the swarm if ``key``, the hash of the
+    image's content, is set, and otherwise from its registry.
+    """
 
     name: str = ""
     key: str = ""
@@ -78,7 +84,9 @@ class WantedImage(Object, frozen=True):
 
 
 class ImagePush(Object, frozen=True):
-    """The progress of ``image push`` on each node, for the image whose content has this ``key``."""
+    """The progress on each node of one ``image push``, which copies a container image to the swarm's nodes.
+    ``key`` is the hash of the image's content.
+    """
 
     key: str = ""
     push_id: str = ""

@@ -1,4 +1,6 @@
-"""The orders of a move of volumes to another node (``agent.volumes.moves``), and their results. Not stored."""
+"""The messages between the leader and the nodes while volumes are moved to another node (``agent.volumes.moves``).
+Not stored.
+"""
 
 from typing import Annotated
 
@@ -13,8 +15,8 @@ STAGING_PREFIX = "pyswarm-move-"
 
 
 class MovedVolume(Object, frozen=True):
-    """Describes a volume that is being moved, as its source node has it. A plain volume has no size and no file
-    system.
+    """Describes a volume that is being moved to another node, as its source node has it. ``size_bytes`` and
+    ``file_system`` are set only if the volume is a file system of its own, and not for an ordinary Docker volume.
     """
 
     name: str = ""

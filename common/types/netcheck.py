@@ -22,7 +22,9 @@ class Finding(Object, frozen=True, omit_defaults=False):
 
 
 class TransportProbe(Object, frozen=True, omit_defaults=False):
-    """The result of probing one transport to another host."""
+    """The result of sending test packets to another host over one transport, such as VXLAN or WireGuard: whether
+    they came back, and up to which size.
+    """
 
     #: ``vxlan``, ``routed``, ``udp``, ``wireguard`` or ``relayed``.
     name: str = ""
@@ -111,8 +113,8 @@ class MapEntry(Object, frozen=True):
 
 
 class NetworkMap(Object, frozen=True):
-    """What one host knows about a network in order to recognize its frames, and to name their senders and
-    receivers.
+    """What one host knows about an overlay network in order to recognize its Ethernet frames in a packet capture,
+    and to name their senders and receivers.
     """
 
     name: str = ""

@@ -44,7 +44,9 @@ class NetworkSpec(Object, frozen=True):
 
 
 class Network(Object, frozen=True):
-    """A network as stored. ``subnet``, ``gateway`` (without a mask) and ``vni`` are chosen by the allocator."""
+    """An overlay network as the managers store it: the user's spec, and the ``subnet``, ``gateway`` (without a
+    mask) and ``vni`` (VXLAN network identifier) that the managers have assigned.
+    """
 
     id: str
     version: Version = Version()

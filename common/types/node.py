@@ -147,7 +147,9 @@ MAX_REPORTED_VOLUMES = 256
 
 
 class VolumeSpace(Object, frozen=True):
-    """A node's report of its disk space for volumes with a size."""
+    """A node's report of its disk space for volumes with a fixed size, each of which is a file system in a
+    preallocated file.
+    """
 
     #: The space for new volumes, without the reserve that the disk keeps free. It is reported again when it has
     #: changed by a twentieth.
@@ -161,7 +163,9 @@ class VolumeSpace(Object, frozen=True):
 
 
 class NodeDescription(Object, frozen=True):
-    """What a node reports about itself at each session."""
+    """What a node reports to the leader about itself, such as its hostname, resources and Docker Engine, each time
+    it connects.
+    """
 
     hostname: str = ""
     platform: Platform = Platform()
@@ -240,8 +244,9 @@ class ManagerStatus(Object, frozen=True):
 
 
 class NodeImage(Object, frozen=True):
-    """A service's image that a node has, by the ``key`` of its content. ``source_tags`` say what ``compose`` built
-    it from."""
+    """A service's container image that a node has. ``key`` is the hash of the image's content. ``source_tags`` are
+    its tags of the form ``NAME:TAG-source-DIGEST``, which say from which source ``pyswarm compose`` built it.
+    """
 
     key: str = ""
     source_tags: tuple[str, ...] = ()
@@ -279,7 +284,9 @@ class Node(Object, frozen=True):
 
     @property
     def effective_data_path_addr(self) -> str:
-        """Where other hosts send the packets of containers."""
+        """The IP address to which other hosts send the packets for this node's containers: its
+        ``--data-path-addr`` if it has one, or else its advertised address.
+        """
         return self.data_path_addr or self.underlay_addr
 
     @property

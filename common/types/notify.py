@@ -41,7 +41,9 @@ class NotifyTarget(Object, frozen=True):
 
     @property
     def has_lost_message(self) -> bool:
-        """Whether the target's error is about a message that was given up."""
+        """Whether this notification URL's ``error`` says that a message could not be delivered and will not be
+        sent again.
+        """
         return self.error.startswith(GIVEN_UP)
 
     def __repr__(self) -> str:
@@ -113,30 +115,35 @@ class Notifications(Object, frozen=True):
 
     @property
     def receivers(self) -> tuple[NotifyTarget, ...]:
-        """The targets that get messages, which are all but the heartbeat."""
+        """The targets (named URLs) that get notifications. That is all but the target named ``heartbeat``, whose
+        URL is only called each minute as a sign of life.
+        """
         return tuple(target for target in self.targets if target.name != HEARTBEAT)
 
     def is_silent(self, now: datetime) -> bool:
-        """Returns whether a silence holds back all problems at this time."""
+        """Returns whether ``now`` lies in a period in which notifications about all problems are suppressed."""
         return _is_in_effect(self.silent_until, now)
 
     def silenced_reboots(self, now: datetime) -> frozenset[str]:
-        """Returns the IDs of the nodes whose reboots are silenced."""
+        """Returns the IDs of the nodes that are being rebooted, and for which the notifications about problems
+        that the reboot causes are suppressed at ``now``.
+        """
         return frozenset(
             silence.node_id for silence in self.reboot_silences if _is_in_effect(silence.silent_until, now)
         )
 
     def with_reboot_silence(self, new: RebootSilence, now: datetime) -> Self:
-        """Returns a copy in which ``new`` replaces the silence of its node's reboot, without the silences that
-        have ended.
+        """Returns a copy of these settings with ``new``, a period in which the problems from one node's reboot
+        cause no notifications. It replaces that node's earlier period, and periods that have ended are dropped.
         """
         others = [silence for silence in self.reboot_silences if silence.node_id != new.node_id]
         lasting = tuple(silence for silence in (*others, new) if _is_in_effect(silence.silent_until, now))
         return replace(self, reboot_silences=lasting)
 
     def with_queued(self, notifications: Iterable[Notification]) -> Self:
-        """Returns a copy with the notifications queued for all receivers. No target is told of its own failure,
-        and the oldest entries beyond ``MAX_QUEUED`` are dropped.
+        """Returns a copy of this state with the notifications queued for all targets (named URLs) except
+        ``heartbeat``. No target is told of its own failure, and the oldest entries beyond ``MAX_QUEUED`` are
+        dropped.
         """
         queue = list(self.queue)
         for notification in notifications:
@@ -173,11 +180,15 @@ class Notifications(Object, frozen=True):
         return replace(self, targets=tuple(targets))
 
     def with_lost_message(self, target: NotifyTarget, reason: str, now: datetime) -> Self:
-        """Returns a copy that records that a message to the target was given up just now."""
+        """Returns a copy of this state in which the target's error says that a notification could not be delivered
+        to it for ``reason``, and will not be sent again.
+        """
         return self.with_result(target, "", now).with_result(target, f"{GIVEN_UP}: {reason}", now)
 
     def without_old_losses(self, now: datetime) -> Self:
-        """Returns a copy without the targets' errors about messages that were given up a day or more ago."""
+        """Returns a copy of this state without the targets' errors which say that a notification was dropped
+        undelivered, if that happened a day or more ago.
+        """
         changed = self
         for target in self.targets:
             if target.has_lost_message and abs(now - (target.failing_since or now)) >= GIVEN_UP_SHOWN_FOR:
@@ -186,7 +197,9 @@ class Notifications(Object, frozen=True):
 
 
 def _is_in_effect(silent_until: datetime, now: datetime) -> bool:
-    """Returns whether a silence that ends at ``silent_until`` is in effect now."""
+    """Returns whether a period without notifications, which ends at ``silent_until``, is in effect ``now``. An end
+    that is more than 25 hours ahead does not count, as a wrong clock must have set it.
+    """
     # An end that is much further away than any silence lasts was set by a clock that has been corrected since.
     return now < silent_until <= now + timedelta(seconds=MAX_SILENCE_S, hours=1)
 
@@ -208,7 +221,9 @@ def check_name(name: str) -> str:
 
 
 def check_url(name: str, url: str) -> None:
-    """Raises InvalidArgument unless ``url`` has the form of a URL for the target with this name."""
+    """Raises InvalidArgument unless ``url`` has the form ``SCHEME://...`` and is not too long for a target of
+    notifications. For the target with the ``name`` ``heartbeat``, the scheme must be http or https.
+    """
     if name == HEARTBEAT and not url.lower().startswith(("http://", "https://")):
         raise InvalidArgument("invalid heartbeat URL: it must begin with http:// or https://")
     if len(url) > MAX_URL_CHARS or not _URL.fullmatch(url):

@@ -1,4 +1,6 @@
-"""Long operations on volumes, such as backups and moves, and the jobs that nodes do for them."""
+"""The types for long operations on volumes, such as backups and moves, and for their jobs. A job is the work that
+one node does for one step of an operation.
+"""
 
 import enum
 from datetime import datetime
@@ -8,7 +10,7 @@ from pyswarm.common.types.base import EPOCH, Object, Since, Version
 
 
 class OperationState(enum.Enum):
-    """Whether an operation is still running, or how it has ended."""
+    """Whether a long operation on volumes, such as a backup or a move, is still running, or how it has ended."""
 
     RUNNING = "running"
     #: The operation has failed or was cancelled, and nodes are removing what it has left behind.
@@ -24,7 +26,9 @@ class OperationState(enum.Enum):
 
 
 class OperationSpec(Object, frozen=True):
-    """Says what kind of work an operation is, and which volumes it uses."""
+    """Says what kind of long work on volumes an operation is, such as a backup or a move, and which volumes it
+    uses.
+    """
 
     kind: str = ""
     #: What the operation works on, for people, as in ``h1/data``.
@@ -72,7 +76,9 @@ class Operation(Object, frozen=True):
 
 
 class OperationProgress(Object, frozen=True):
-    """The progress of an operation's present step, which only the leader knows."""
+    """The progress in bytes of the present step of a long operation on volumes, such as a backup or a move. Only
+    the leader knows it.
+    """
 
     done_bytes: int = 0
     #: 0 if it is not known.
@@ -83,7 +89,9 @@ class OperationProgress(Object, frozen=True):
 
 
 class OperationStatus(Object, frozen=True):
-    """An operation with its progress, as clients get it. Not stored."""
+    """A long operation on volumes, such as a backup or a move, with its progress, as clients get it. Not
+    stored.
+    """
 
     operation: Operation
     progress: OperationProgress = OperationProgress()
@@ -104,11 +112,12 @@ HAS_LATER_ORDER = "this node has a later order for the operation"
 
 
 class JobOrder(Object, frozen=True):
-    """The order for a node to run a job, which is the node's part in one step of an operation, and to report its
-    progress.
+    """The leader's order for a node to run a job and to report its progress. A job is the node's part in one step
+    of a long operation on volumes, such as a backup or a move.
 
-    The node starts the job unless it already has the job with this ``key`` and ``sequence``. A job with the same
-    key and a lower sequence is replaced.
+    ``key`` identifies the job, and ``sequence`` rises with each step and each retry. The node starts the job
+    unless it already has one with this ``key`` and ``sequence``. A job with the same key and a lower sequence is
+    replaced.
     """
 
     key: str = ""
@@ -121,7 +130,9 @@ class JobOrder(Object, frozen=True):
 
 
 class NodeJobStatus(Object, frozen=True):
-    """A node's report of the progress of a job. A job that has ``ended`` has a ``result`` or an error."""
+    """A node's report of the progress of its part in a long operation on volumes, such as a backup or a move. Once
+    the work has ``ended``, the report has a ``result`` or an error.
+    """
 
     ended: bool = False
     result: bytes = b""

@@ -12,7 +12,7 @@ MAX_KINDS = 255
 
 class PathKind(Object, frozen=True, omit_defaults=False):
     """One result of probing the network path between two hosts, which many pairs of hosts may share: the
-    transports in use, as `TransportProbe` names them, and why one of them fails.
+    transports in use, such as ``vxlan`` or ``wireguard``, and why one of them fails.
     """
 
     transports: tuple[str, ...] = ()
@@ -72,8 +72,9 @@ class SwarmPaths(Object, frozen=True, omit_defaults=False):
 
 
 def kind_number(kinds: dict[PathKind, int], kind: PathKind) -> int:
-    """Returns the byte that stands for a kind of path, and adds a new kind to ``kinds``. Returns 0 for a new kind
-    if there are ``MAX_KINDS`` already.
+    """Returns the number, from 1, that stands for one result of probing the network path between two hosts.
+    ``kinds`` has the numbers given so far, and a new result is added to it. Returns 0 for a new result if there
+    are ``MAX_KINDS`` already.
     """
     if kind not in kinds and len(kinds) < MAX_KINDS:
         kinds[kind] = len(kinds) + 1

@@ -20,7 +20,9 @@ class ProjectBackupRequest(Object, frozen=True):
 
     @property
     def is_automatic(self) -> bool:
-        """Whether the user has not asked for the backup, so that it has to leave out large data."""
+        """Whether the backup is made without the user asking for it: before a deployment, or after the swarm has
+        taken over the project from Docker Compose. Such a backup has to leave out large data.
+        """
         return self.is_for_deployment or self.is_first
 
 
@@ -39,10 +41,11 @@ class ProjectRestoreRequest(Object, frozen=True):
 
 
 class UnsentRestoreRequest(Object, frozen=True):
-    """A request to bring back the unsent data of one task: the copies that a failover has left on the former host,
-    with writes that the standby never got.
+    """A request to bring back one task's volumes as a failover has left them on their former host. These copies
+    have unsent writes, which never reached the standby copy that took over.
 
-    A request for the plan has no backups.
+    ``backups`` has a backup of each of the ``copies``, and is empty in a request that only asks what would be
+    done.
     """
 
     #: The copies, each as ``NODE/VOLUME`` or ``NODE:/PATH``.

@@ -4,8 +4,8 @@ from pyswarm.common.types.base import Object
 
 
 class TaskMove(Object, frozen=True, omit_defaults=False):
-    """One step of a rebalancing, in which the task of a slot is replaced by a task on another node. ``source`` and
-    ``target`` are hostnames.
+    """One step of ``swarm rebalance``, in which the task of one replica of a service is replaced by a task on
+    another node. ``source`` and ``target`` are hostnames.
     """
 
     service_id: str

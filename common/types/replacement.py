@@ -43,15 +43,15 @@ class Swap(Object, frozen=True):
 
     @property
     def location(self) -> str:
-        """Where the data is replaced: at the target of the path's symbolic link if it has one, or else under
-        ``name``.
+        """The name of the volume, or the host's path, whose data is replaced: ``real_path`` if the path lies
+        behind a symbolic link, or else ``name``.
         """
         return self.real_path or self.name
 
     @property
     def exchanges_entries(self) -> bool:
-        """Whether the volume is a mount point. That cannot be renamed, so the swap exchanges its entries, and
-        keeps the replaced data inside it.
+        """Whether the host's path whose data is replaced is a mount point. A mount point cannot be renamed, so the
+        files and directories in it are exchanged instead, and the replaced data is kept in a directory inside it.
         """
         return posixpath.dirname(self.kept) == posixpath.join(self.location, KEPT_DIRECTORY)
 
@@ -70,7 +70,8 @@ class FormerData(enum.Enum):
 
 
 def kept_stem(path: str, *, is_mount_point: bool) -> str:
-    """Returns the path to which a suffix is added to name the replaced or outdated data of ``path``. For a mount
-    point, the result lies inside ``KEPT_DIRECTORY``.
+    """Returns the path that, with a suffix added, names the place where the old data of a host's ``path`` is set
+    aside. That is ``path`` itself or, as a mount point cannot be renamed, ``PATH/.pyswarm-kept/BASENAME`` for a
+    mount point.
     """
     return posixpath.join(path, KEPT_DIRECTORY, posixpath.basename(path)) if is_mount_point else path

@@ -14,7 +14,9 @@ Epoch = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
 
 
 class Replication(Object, frozen=True):
-    """The stored state of a volume's copies on other nodes: its epoch, and its standby."""
+    """What the managers store about a volume's copies on other nodes: its standby (a copy that is ready to take
+    over), and its epoch (a number that rises whenever another copy becomes the volume).
+    """
 
     #: Grows whenever a copy on another node becomes the volume. Of two copies, the higher epoch is the newer one.
     epoch: int = 0
@@ -41,13 +43,15 @@ class Replication(Object, frozen=True):
 
     @property
     def any_standby_id(self) -> str:
-        """The ID of the node with the volume's asynchronous or synchronous standby; empty without a standby."""
+        """The ID of the node with the volume's standby, which is a copy that is ready to take over, whether it is
+        updated periodically or with each write. Empty without a standby.
+        """
         return self.standby_node_id or (self.synchronous.roles.standby_id if self.synchronous is not None else "")
 
 
 class ReplicaOrder(Object, frozen=True):
-    """Describes a volume, as the swarm knows it, to a node that runs a job on a copy of it, such as sending or
-    receiving a standby.
+    """Describes a volume, as the managers know it, in the leader's order for a node to work on a copy of the
+    volume, for example to send or receive the changes for its standby copy.
     """
 
     uid: str = ""
@@ -86,7 +90,9 @@ class Replica(Object, frozen=True):
 
 
 class StandbyStatus(Object, frozen=True):
-    """The state of a volume's standby as users see it. Not stored."""
+    """What users see of a volume's standby, which is a copy on another node that is ready to take over: for
+    example its host, its age and warnings. Not stored.
+    """
 
     is_wanted: bool = False
     hostname: str = ""
@@ -112,7 +118,9 @@ class FailoverVolume(Object, frozen=True):
 
 
 class FailoverPlan(Object, frozen=True):
-    """What a failover would do now. ``source`` and ``target`` are host names. Not stored."""
+    """What would happen now if volumes of the host ``source`` were failed over, so that they continue from their
+    copies on the host ``target``. Not stored.
+    """
 
     source: str = ""
     target: str = ""

@@ -24,8 +24,8 @@ class Limit(Object, frozen=True):
 
 
 def _reserves_named_resource(reserved: Resources) -> bool:
-    """Returns whether a reservation asks for a generic resource by name. The first release would give any resource
-    of that kind.
+    """Returns whether a reservation asks for a generic resource, such as a GPU, by its name. Such a spec needs
+    release 0.2 or later, as release 0.1 would give the task any resource of that kind.
     """
     return any(resource.named_resource_spec is not None for resource in reserved.generic_resources)
 
@@ -99,8 +99,8 @@ class NetworkAttachmentSpec(Object, frozen=True):
 
 
 class TaskSpec(Object, frozen=True):
-    """The template for the tasks of a service. An update replaces the tasks when this part of the service's spec
-    changes.
+    """The template for the tasks of a service: their container, resources, restart policy, networks and placement.
+    An update of the service that changes it usually replaces the tasks.
     """
 
     container_spec: ContainerSpec = ContainerSpec()
@@ -150,8 +150,8 @@ class GlobalJob(Object, frozen=True):
 
 
 class ServiceMode(Object, frozen=True):
-    """Says whether a service is replicated or global, and whether it is a job. Exactly one of the fields is
-    set.
+    """Says whether a service is replicated or global, and whether it is a job. In a valid spec, at most one of the
+    fields is set, and none means replicated.
     """
 
     replicated: ReplicatedMode | None = None
@@ -248,7 +248,9 @@ class Endpoint(Object, frozen=True):
 
     @property
     def has_domain_options(self) -> bool:
-        """Whether the service's domains have any option, own port or protocol, none of which release 0.3 knows."""
+        """Whether the service's domains have an option (such as a login), a port of their own or another protocol
+        than HTTP. Release 0.3 knows none of these.
+        """
         return self.domain_options != DomainOptions() or self.domain_target != DomainTarget()
 
 
@@ -420,7 +422,9 @@ class Service(Object, frozen=True):
 
     @property
     def has_new_build(self) -> bool:
-        """Whether the service's spec has another build of the image than its previous spec."""
+        """Whether the service's image was rebuilt under the same name, so that its spec means other image content
+        than its previous spec.
+        """
         extras, before = self.spec.pyswarm, self.previous_spec
         return extras.image_rebuilt and before is not None and before.pyswarm.image_key != extras.image_key
 

@@ -1,4 +1,6 @@
-"""What users are told about a synchronous standby. No decision about the volume's data is based on it."""
+"""What users are told about a volume's synchronous standby, which is a copy on another node that gets every write
+through DRBD. No decision about the volume's data is based on these types.
+"""
 
 import enum
 from datetime import datetime
@@ -7,7 +9,9 @@ from pyswarm.common.types.base import Object
 
 
 class Condition(enum.Enum):
-    """The state of a volume with a synchronous standby, as the leader last saw it."""
+    """The state of a volume that DRBD replicates synchronously to a standby on another node, as the leader last
+    saw it, such as ``current``, ``resynchronizing`` or ``degraded``.
+    """
 
     #: The hosts are setting up, connecting, or ending the replication.
     PENDING = "pending"
@@ -36,8 +40,8 @@ class Condition(enum.Enum):
 
 
 class SyncStatus(Object, frozen=True):
-    """The condition of a volume's synchronous standby, with details for users. It is stored, so that every manager
-    can explain the volume's state.
+    """The state of a volume's synchronous replication through DRBD, such as ``current`` or ``degraded``, with
+    details for users. It is stored, so that every manager can explain the volume's state.
     """
 
     condition: Condition = Condition.PENDING

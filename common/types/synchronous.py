@@ -1,4 +1,6 @@
-"""A volume's synchronous standby: the managers' record, what a host is told, what it reports, and what it asks.
+"""The types for a volume's synchronous standby, which is a copy on another node that gets every write through
+DRBD. They are what the managers store about it, what the leader tells the two hosts, and what these report and
+request.
 
 The protocol is in docs/design/failover.md.
 """
@@ -16,8 +18,8 @@ Count = Annotated[int, msgspec.Meta(ge=0, lt=2**62)]
 
 
 class Stage(enum.Enum):
-    """Whether a volume is an ordinary volume, runs alone on its primary, or is paired with a synchronous
-    standby.
+    """How far DRBD replicates a volume: not at all (``OFF``), with only the host that writes to it (``ALONE``), or
+    connected to a standby host that gets every write (``PAIRED``).
     """
 
     #: The volume is an ordinary one. The record stays, so that a former standby that returns can be told so.
@@ -29,8 +31,9 @@ class Stage(enum.Enum):
 
 
 class Roles(Object, frozen=True):
-    """Says which node is the primary and which the standby of a synchronous volume. A host saves the roles before
-    it acts on them, and never goes back to earlier roles.
+    """Says, for a volume that DRBD replicates, which node is the primary (it mounts the volume and writes) and
+    which the standby (it gets every write). A host saves the roles to its disk before it acts on them, and never
+    goes back to earlier roles.
     """
 
     #: Rises with every change of the other fields.
@@ -50,8 +53,8 @@ class Roles(Object, frozen=True):
 
 
 class Intent(enum.Enum):
-    """The change of a synchronous volume's roles that the managers are preparing. No host may connect
-    meanwhile.
+    """The change that the managers are preparing for a volume that DRBD replicates, such as making its standby
+    host the primary. Neither host may open the DRBD connection meanwhile.
     """
 
     NONE = ""
@@ -66,8 +69,9 @@ class Intent(enum.Enum):
 
 
 class Synchronous(Object, frozen=True):
-    """The managers' stored record of a volume's synchronous standby: the roles, and whether the standby has every
-    write. Only ``manager.volume_data.roles.decisions`` makes new records.
+    """What the managers store about a volume that DRBD replicates synchronously: which node is the primary and
+    which the standby, and whether the standby has every write. Only ``manager.volume_data.roles.decisions`` makes
+    new instances.
     """
 
     roles: Roles = Roles()
@@ -88,8 +92,9 @@ class Synchronous(Object, frozen=True):
 
 
 class SyncOrder(Object, frozen=True):
-    """What the leader tells a node about a synchronous volume, because the node is its primary or its standby, or
-    has reported a copy of it.
+    """What the leader tells a node about a volume that DRBD replicates synchronously, such as its size, the two
+    hosts' roles and their addresses. A node gets it because it is the volume's primary or standby, or has reported
+    a copy of it.
     """
 
     uid: str = ""
@@ -136,8 +141,8 @@ class DrbdDisk(enum.Enum):
 
 
 class DrbdCopy(Object, frozen=True):
-    """The state of a host's copy of a synchronous volume. The fields that come from DRBD are all from one
-    reading.
+    """The state of a host's copy of a volume that DRBD replicates, such as its DRBD role, connection and disk
+    state, and whether it is mounted. The fields that come from DRBD were all read at the same moment.
     """
 
     #: The roles as the host has saved them. They outlast the copy's data, until the volume is removed.
@@ -165,8 +170,10 @@ class DrbdCopy(Object, frozen=True):
 
 
 class SyncReport(Object, frozen=True):
-    """A host's report to the leader of its copy of a synchronous volume. The copy was read after the host got the
-    order with this ``counter``, and between two steps.
+    """A host's report to the leader of the state of its copy of a volume that DRBD replicates.
+
+    The host read that state after it got the leader's ``SyncOrder`` with this ``counter``, and not in the middle
+    of an action such as mounting or connecting.
     """
 
     uid: str = ""
@@ -177,8 +184,9 @@ class SyncReport(Object, frozen=True):
 
 
 class FenceRequest(Object, frozen=True):
-    """A host's request that the managers record that a volume's standby may lack writes. The managers take the
-    requesting node from its certificate.
+    """A host's request that the managers record that the standby copy of a DRBD volume may lack writes, so that
+    the standby no longer counts as up to date. A host sends it before it writes on without the standby, and before
+    it connects DRBD. The managers take the requesting node from its certificate.
     """
 
     uid: str = ""
@@ -189,7 +197,9 @@ class FenceRequest(Object, frozen=True):
 
 
 class FenceVerdict(enum.Enum):
-    """The managers' decision on a ``FenceRequest``: whether the host may go on."""
+    """The managers' decision when a host asks whether it may write to a DRBD volume without its standby, or
+    connect to the other host: it may, it may not because another host is the primary, or it has to ask again.
+    """
 
     #: Ask again, as after any error.
     RETRY = ""
@@ -200,6 +210,8 @@ class FenceVerdict(enum.Enum):
 
 
 class FenceAnswer(Object, frozen=True):
-    """The reply to a ``FenceRequest``, which carries the managers' verdict."""
+    """The managers' reply to a host that has asked whether it may write to a DRBD volume without its standby, or
+    connect to the other host.
+    """
 
     verdict: FenceVerdict = FenceVerdict.RETRY

@@ -124,7 +124,9 @@ class TaskStatus(Object, frozen=True):
 
     @property
     def is_stopped(self) -> bool:
-        """Whether the user's own container that the task stands for is stopped."""
+        """Whether the standalone container that this task stands for is stopped. Such a task runs nothing, and
+        only holds the address of a user's container on an overlay network.
+        """
         return self.state is TaskState.RUNNING and self.message.startswith(self.STOPPED)
 
     @property
@@ -217,7 +219,9 @@ class Task(Object, frozen=True):
 
     @property
     def network_task_id(self) -> str:
-        """For a sidecar, the ID of the task whose network namespace it uses; otherwise empty."""
+        """The ID of the other service's task whose network namespace this task uses. Empty if this task has its
+        own, or has no node yet.
+        """
         return self.network_container.rpartition(".")[2]
 
     @property
@@ -227,7 +231,9 @@ class Task(Object, frozen=True):
 
     @property
     def is_successor(self) -> bool:
-        """Whether the task is kept ready to take over from the running task that it ``replaces``."""
+        """Whether the task is being prepared, in a stop-first update, to take over from the running task whose ID
+        is in ``replaces``. Its desired state is then ``ready``, and it has not ended.
+        """
         return bool(self.replaces) and self.desired_state is TaskState.READY and not self.status.state.ended
 
     @property
@@ -238,13 +244,16 @@ class Task(Object, frozen=True):
 
     @property
     def is_attachment(self) -> bool:
-        """Whether the task only stands for a user's own container on a network, and runs nothing."""
+        """Whether the task runs nothing, and only holds the address of a user's standalone container on an overlay
+        network.
+        """
         return self.spec.network_attachment_spec is not None
 
     @property
     def own_names(self) -> tuple[str, ...]:
-        """The names of a user's own container on its network: the engine's name for it, as last reported, then its
-        aliases."""
+        """The DNS names of the standalone container for which this task holds an address on an overlay network:
+        the container's name, as last reported, and then its aliases. Empty for the task of a service.
+        """
         spec = self.spec.network_attachment_spec
         if spec is None:
             return ()
@@ -264,14 +273,15 @@ class Task(Object, frozen=True):
 
     @property
     def slot_key(self) -> int | str:
-        """What identifies the task's slot within its service: the slot's number or, for a global service, the
-        node."""
+        """What identifies the task's slot (the replica that successive tasks fill) within its service: the
+        replica's number or, for a global service, the node's ID.
+        """
         return self.slot or self.node_id
 
     @property
     def number(self) -> int | None:
-        """The number of the task's slot as users see it, which is from 0 for jobs, as with Docker; None for a
-        global service's task.
+        """The number of the task's replica as users see it, such as 3 in ``web.3``. As with Docker, it counts from
+        0 for jobs and otherwise from 1. None for a global service's task.
         """
         if not self.slot:
             return None
@@ -279,14 +289,17 @@ class Task(Object, frozen=True):
 
     @property
     def slot_name(self) -> str:
-        """The part of the task's name that follows the service's name: ``number``, or the node's ID for a global
-        service's task.
+        """The part of the task's name that follows the service's name: the replica's number, as in ``web.3``, or
+        the node's ID for a global service's task.
         """
         return self.node_id if self.number is None else str(self.number)
 
     @property
     def http_port(self) -> int:
-        """The port to which the proxy sends requests; 0 without domains, and until the image's is reported."""
+        """The task's port to which the HTTPS proxy sends the requests for domains that name no port of their own.
+        It is the service's configured port, or else the port that the task's node has read from the image. 0 if
+        the service has no domains, or the node has not reported that port yet.
+        """
         return 0 if self.domain_port is None else self.domain_port or self.status.image_port
 
     @property
@@ -296,8 +309,9 @@ class Task(Object, frozen=True):
 
     @property
     def drain_timeout_s(self) -> float:
-        """How long the task's stop signal may wait for the proxies' requests in flight. It is 0 without domains,
-        and for an unhealthy task, whose requests are unlikely to end.
+        """For how many seconds the task's stop signal may be delayed, so that the HTTPS proxies can finish the
+        requests that they have sent to it. That is the task's stop grace period. It is 0 if its service has no
+        domains, and for an unhealthy task, whose requests are unlikely to end.
         """
         return 0.0 if self.domain_port is None or self.status.unhealthy else self.stop_grace_s
 
@@ -314,17 +328,20 @@ class Task(Object, frozen=True):
 
     @property
     def network_ids(self) -> tuple[str, ...]:
-        """The networks that the task joins: those of its spec, in order, then the one it is published on."""
+        """The IDs of the overlay networks that the task joins: those of its spec, in order, and then the one on
+        which the routing mesh reaches it, each once. ``host``, ``none`` and ``bridge`` are left out.
+        """
         attached = (attachment.target for attachment in self.spec.networks)
         targets = [target for target in attached if target not in ENGINE_NETWORKS]
         return tuple(dict.fromkeys([*targets, self.mesh_network_id] if self.mesh_network_id else targets))
 
     @property
     def name(self) -> str:
-        """The task's name, such as ``web.3``, or ``web.NODE`` for a global service. The tasks that follow one
-        another in a slot share it.
+        """The task's name for users, such as ``web.3``, or ``web.NODE`` for a global service. The tasks that
+        follow one another as the same replica share it. A task that only stands for a standalone container has
+        that container's name.
 
-        It is for users only: code identifies slots by ``slot_key``.
+        Code identifies a replica by ``slot_key`` instead.
         """
         if self.is_attachment:
             return next(iter(self.own_names), self.id)

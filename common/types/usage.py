@@ -23,8 +23,8 @@ _Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class Used(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What a host or a service has used in one step: the CPU time and the requests since the previous sample, and
-    the memory at the end.
+    """What a host or a service has used in one sampling interval of 15 seconds: the CPU time and the HTTP requests
+    since the previous sample, and the memory at the end.
     """
 
     cpu_s: _Amount = 0
@@ -76,8 +76,8 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SampleQuery(Object, frozen=True):
-    """Asks a node for its usage samples after the step with the number ``after_step``. ``now_s`` is the leader's
-    time.
+    """Asks a node for its samples of resource usage after the one with the number ``after_step``. Samples are
+    numbered by their 15-second interval of the leader's clock. ``now_s`` is the leader's time.
     """
 
     now_s: Annotated[float, msgspec.Meta(ge=0, le=1e12)]
@@ -85,7 +85,9 @@ class SampleQuery(Object, frozen=True):
 
 
 class SamplePage(msgspec.Struct, Generic[T], frozen=True):
-    """A node's reply to a ``SampleQuery``: usage samples with the numbers of their steps, the oldest first."""
+    """A node's reply with its samples of resource usage, the oldest first, each with the number of its 15-second
+    interval.
+    """
 
     samples: list[tuple[int, T]]
     #: Whether the node has later samples.
@@ -121,8 +123,8 @@ class Usage(Object, frozen=True):
 
 
 class UsageHistory(Object, frozen=True):
-    """Resource usage over time. Each list has a value for each step from ``start_s`` on, or None where there is no
-    sample.
+    """Resource usage over time. Each list has a value for each interval of ``step_seconds`` from ``start_s`` on,
+    or None where there is no sample.
     """
 
     start_s: int

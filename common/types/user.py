@@ -13,7 +13,9 @@ MAX_USERS = 1000
 
 
 def _has_new_permissions(allowed: tuple[str, ...]) -> bool:
-    """Returns whether any of a user's permissions needs format 3."""
+    """Returns whether a user's permissions include one that release 0.2 refuses: ``exec``, ``host-port``,
+    ``oom-score-adj`` or ``ulimit``. Such a user can be stored only by managers of release 0.3 or later.
+    """
     return not _PERMISSIONS_OF_FORMAT_3.isdisjoint(allowed)
 
 
@@ -64,8 +66,9 @@ class Access(Object, frozen=True):
 
     @property
     def isolated_stacks(self) -> frozenset[str]:
-        """The stacks that have or had an operator who is limited to stacks. Other stacks share names as they do in
-        Docker.
+        """The names of the stacks that have or had a user with the role operator who is limited to certain stacks.
+        The managers guard against name clashes with these stacks, for example of volumes. Other stacks share names
+        as they do in Docker.
         """
         current = (stack for user in self.users if user.role == "operator" for stack in user.stacks)
         return frozenset((*current, *self.formerly_limited))

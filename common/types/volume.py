@@ -12,8 +12,8 @@ from pyswarm.common.types.synchronous import Stage, Synchronous
 
 
 class VolumeClaim(Object, frozen=True):
-    """Records that a slot of a service keeps data in a volume, which keeps the slot's tasks on the volume's
-    node.
+    """Records that one slot (numbered replica) of a service keeps data in a volume, which keeps that replica's
+    tasks on the volume's node.
     """
 
     service_id: str = ""
@@ -25,7 +25,9 @@ class VolumeClaim(Object, frozen=True):
 
 
 class ImageMount(Object, frozen=True):
-    """Where the tasks of a slot mount a volume that was made for a ``VOLUME`` of their image."""
+    """Says for which service, replica (``slot``) and path in the container (``target``) a volume is mounted at a
+    ``VOLUME`` of the service's image.
+    """
 
     service_name: str = ""
     slot: int = 0
@@ -44,8 +46,8 @@ class VolumeSpec(Object, frozen=True):
 
 
 class VolumeSettings(Object, frozen=True):
-    """The settings that pyswarm adds to a volume: its size, its backups and its standby.
-    ``common/volumes/settings.py`` has the options that set them.
+    """The settings that pyswarm adds to a volume, such as a fixed size, scheduled backups, and a standby (a copy
+    on another node that is ready to take over). ``common/volumes/settings.py`` has the options that set them.
     """
 
     #: 0 for a plain volume, which is a directory of the engine.
@@ -72,22 +74,22 @@ class VolumeSettings(Object, frozen=True):
 
     @property
     def has_asynchronous_standby(self) -> bool:
-        """Whether the volume's settings ask for a standby that is updated in periodic rounds, and not with each
-        write.
+        """Whether the volume's settings ask for a standby (a copy on another node that is ready to take over) that
+        is updated periodically, and not with each write.
         """
         return bool(self.standby) and not self.is_synchronous
 
     @property
     def reserved_bytes(self) -> int:
-        """The disk space that the volume's size reserves in the swarm, which is twice the size if it has a
-        standby.
+        """The disk space that the volume's fixed size reserves in the swarm, which is twice the size if the volume
+        has a standby copy on another node.
         """
         return self.size_bytes * (1 + self.standby)
 
 
 class RestoreState(enum.Enum):
     """The state of the restore that fills a volume. Tasks wait while the restore is ``RUNNING`` or has ``FAILED``,
-    and are pinned to the volume once it is ``COMPLETE``.
+    and run on the volume's node once it is ``COMPLETE``.
     """
 
     NONE = ""
@@ -102,15 +104,18 @@ class RestoreState(enum.Enum):
 
 
 class RemovedNode(Object, frozen=True):
-    """What is remembered of a node that was removed while slots had data on it."""
+    """The hostname of a node that was removed from the swarm while services had data on it, and when it was last
+    seen.
+    """
 
     hostname: str = ""
     last_seen_at: datetime = EPOCH
 
 
 class ExceededPause(Object, frozen=True):
-    """Remembers the longest pause of containers that was too short to copy a volume for a default backup, and the
-    volume's size at that time.
+    """Records that a backup by the swarm's default schedule has failed because the volume could not be copied
+    within the time for which its containers may be paused. It has the longest such pause, and the volume's size at
+    that time.
     """
 
     pause_s: float = 0.0
@@ -118,8 +123,9 @@ class ExceededPause(Object, frozen=True):
 
 
 class Replacement(Object, frozen=True):
-    """Records when a volume's data was last replaced: by ``restore --replace``, by ``adopt``, or by a recovery
-    although a newer copy existed.
+    """Records when a volume's data was last replaced by other data, for example by ``restore --replace``, by a
+    user's choice of another node's copy (``adopt``), or by a recovery from an older copy although a newer one
+    existed.
     """
 
     at: datetime = EPOCH
@@ -128,11 +134,11 @@ class Replacement(Object, frozen=True):
 
 
 class OutdatedCopy(Object, frozen=True):
-    """Records that a node still has an outdated copy of a volume under the volume's name, as after the loss of
-    that node.
+    """Records that a node still has old data under a volume's name after the volume has continued on another node,
+    as after the loss of that node.
 
-    Only volumes with a standby record their epoch on their host, so the swarm remembers the epoch for the other
-    volumes.
+    ``epoch`` is the volume's count of failovers and recoveries when that data was current. The swarm remembers it
+    because a host itself stores that count only for volumes with a standby copy.
     """
 
     node_id: str = ""
@@ -157,7 +163,9 @@ class RemovedVolume(Object, frozen=True):
 
 
 class RemovedStandby(Object, frozen=True):
-    """Records that a node has a synchronous copy of a removed volume, until the node has deleted the copy."""
+    """Records that a node still has the DRBD copy of a volume that was removed, until the node has deleted the
+    copy.
+    """
 
     uid: str = ""
     name: str = ""
@@ -235,12 +243,15 @@ class Volume(Object, frozen=True):
 
     @property
     def is_on_drbd(self) -> bool:
-        """Whether the volume has a synchronous standby, or its hosts are still setting one up or giving it up."""
+        """Whether DRBD replicates the volume to another node, or its hosts are still setting that up or ending
+        it.
+        """
         state = self.replication.synchronous
         return state is not None and state.roles.stage is not Stage.OFF
 
     def is_superseded(self, copied_at: datetime, backup_id: str = "") -> bool:
-        """Returns whether a backup or standby from ``copied_at`` has data that was replaced in the volume since.
+        """Returns whether a backup or standby copy made at ``copied_at`` is from before the volume's data was last
+        replaced, for example by ``restore --replace``.
 
         Such a copy never counts as the newest one, although it may be younger than the backup that was restored.
         That backup itself, given as ``backup_id``, is not superseded.
@@ -268,7 +279,9 @@ class TaskVolume(Object, frozen=True):
 
 
 class VolumeUsage(Object, frozen=True):
-    """How full a volume with a size is. Snapshots and the file system's own structures count as used."""
+    """How full a volume is that has a fixed size and a file system of its own. Snapshots and the file system's own
+    structures count as used.
+    """
 
     size_bytes: int = 0
     used_bytes: int = 0
@@ -280,8 +293,8 @@ class VolumeUsage(Object, frozen=True):
 
 
 class Protection(Object, frozen=True):
-    """Tells users which copies of a volume would survive the loss of its host, or why there are none. Not
-    stored.
+    """Tells users which kinds of copies of a volume (backup, standby on another node) would survive the loss of
+    its host, or why there are none. Not stored.
     """
 
     #: The kinds of its copies outside its host: ``backup``, ``standby``.

@@ -35,8 +35,10 @@ class TaskDiagnosis(Object, frozen=True):
 
 
 class VolumeCopy(Object, frozen=True):
-    """A node's volume that has, or may have, the data of a slot such as ``db.1``. ``text`` says whether the slot
-    uses it, and ``hint`` is the command that changes that."""
+    """A node's volume that has, or may have, the data of one replica of a service. ``slot`` names the replica,
+    such as ``db.1``. ``text`` says whether the replica uses this volume, and ``hint`` is the command that changes
+    that.
+    """
 
     slot: str = ""
     name: str = ""
@@ -47,7 +49,7 @@ class VolumeCopy(Object, frozen=True):
 
 
 class ServiceDiagnosis(Object, frozen=True):
-    """Explains why the wanted tasks of one service do not run."""
+    """Explains why tasks of one service that are meant to run do not run."""
 
     service_id: str = ""
     service_name: str = ""

@@ -17,8 +17,8 @@ class ZoneSpec(Object, frozen=True):
 
 
 class Withdrawal(Object, frozen=True):
-    """Records when an address was removed from the last of a zone's records, and until when resolvers may still
-    have it in their caches.
+    """Records when the swarm removed an IP address from the last DNS record of a zone that had it, and until when
+    resolvers may still have the address in their caches.
     """
 
     addr: str
@@ -27,8 +27,8 @@ class Withdrawal(Object, frozen=True):
 
 
 class Zone(Object, frozen=True):
-    """The stored record of a DNS zone, with the records that the swarm keeps in it. ``id`` is the zone's name. All
-    names are fully qualified, without a trailing dot.
+    """What the managers store about a DNS zone, including the DNS records that the swarm maintains in it. ``id``
+    is the zone's name. All names are fully qualified, without a trailing dot.
     """
 
     id: str
@@ -80,7 +80,9 @@ class ZoneHost(Object, frozen=True, kw_only=True, omit_defaults=False):
 
 
 class ZoneStatus(Object, frozen=True, kw_only=True, omit_defaults=False):
-    """A zone as clients see it. Made on request, never stored."""
+    """A DNS zone that the swarm maintains, as clients see it: for example its provider, the names and hosts in its
+    records, and any error. Made on request, never stored.
+    """
 
     name: str
     provider: str

@@ -1,7 +1,8 @@
-"""The table of plain service options: single values that go unchanged into the engine's ``HostConfig``. Pure.
+"""The table of plain service options, such as ``--shm-size``. Each is a single value, and all but ``--limit-disk``
+go unchanged into Docker Engine's ``HostConfig``. Pure.
 
-The flag, the key in stack files, the range check, the permission and the container's configuration are all
-derived from it. The client loads it at every ``service`` command, so it does not import ``common.types``.
+The flag, the key in stack files, the range check, the permission and the container's configuration are all derived
+from the table. The client loads it at every ``service`` command, so it does not import ``common.types``.
 """
 
 from functools import cache
@@ -11,7 +12,9 @@ from pyswarm.common.text import excerpt
 
 
 class ComposeKey(NamedTuple):
-    """The key under which a stack file sets a plain option of a service."""
+    """The key, such as ``shm_size``, under which a stack file sets a single-valued option of a service, and the
+    minor version of Compose file format 3 that introduced the key.
+    """
 
     name: str
     #: The minor version of format 3 that introduced it.
@@ -20,8 +23,8 @@ class ComposeKey(NamedTuple):
 
 
 class PlainOption(NamedTuple):
-    """One row of the table of plain service options: the option's flag, its places in the API and in the engine's
-    ``HostConfig``, its valid values, and the permission that it needs.
+    """Describes one service option with a single value, such as ``--shm-size``: its flag, its places in the API
+    and in Docker Engine's ``HostConfig``, its valid values, and the permission that it needs.
 
     Zero, false and the empty string mean the engine's default, and are always valid.
     """
@@ -56,8 +59,8 @@ class PlainOption(NamedTuple):
         return value
 
     def check(self, value: Any, noun: str = "") -> None:
-        """Raises ValueError if the value is outside the option's range or choices, or is a negative size. ``noun``
-        is what the message calls the option.
+        """Raises ValueError if the value is outside the option's range or choices, or is a negative size. Zero,
+        false and "" always pass. ``noun`` is what the message calls the option.
         """
         if not value:
             return

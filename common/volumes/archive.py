@@ -22,7 +22,9 @@ _TRAILER_PREFIX = b"pyswarm sha256 "
 
 
 class ArchivedVolume(NamedTuple):
-    """The size and file system of the volume that an archive was made from. A plain volume has neither."""
+    """The fixed size and the file system type of the volume that an archive was made from. An ordinary Docker
+    volume has neither.
+    """
 
     size_bytes: int = 0
     filesystem: str = ""

@@ -19,22 +19,28 @@ _UNKNOWN_EPOCHS = 1000
 
 
 def successor_epoch(lost: Volume) -> int:
-    """Returns the epoch for the volume that replaces ``lost``, which is normally the next epoch.
+    """Returns the epoch for the volume that replaces ``lost``. The epoch counts a volume's failovers and
+    recoveries, so that the copy with the higher epoch is the valid one. The result is normally the epoch of
+    ``lost`` plus 1.
 
-    If a node is known to have a newer copy, the result is far higher. It must exceed that copy's epoch, which the
+    If a node is known to have a newer copy, the result is 1000 higher. It must exceed that copy's epoch, which the
     swarm does not store.
     """
     return lost.replication.epoch + 1 + (_UNKNOWN_EPOCHS if lost.replication.newer_node_id else 0)
 
 
 def epoch_label(uid: str, epoch: int, name: str) -> dict[str, str]:
-    """Returns the label that records a new volume's identity, epoch and name, as a dictionary with one entry."""
+    """Returns the label ``com.pyswarm.epoch`` for a volume that replaces a lost or removed one, as a dictionary
+    with one entry. Its value has the volume's ``uid``, which stays the same across nodes, its ``epoch`` (the count
+    of its failovers and recoveries), and its name.
+    """
     return {EPOCH_LABEL: f"{uid}/{epoch}/{name}"}
 
 
 def restored_replica(name: str, labels: Mapping[str, str]) -> Replica | None:
-    """Returns the replica that the epoch label of a node's volume describes. Returns None if the volume has no
-    such label, or the label is for another name.
+    """Parses the label ``com.pyswarm.epoch`` of a node's volume that has replaced a lost or removed one. Returns a
+    description of that copy, with the volume's ``uid`` and its epoch (the count of its failovers and recoveries).
+    Returns None if the label is missing, malformed, or for another name.
     """
     found = _VALUE.fullmatch(labels.get(EPOCH_LABEL, ""))
     if found is None or found["name"] != name:

@@ -44,7 +44,9 @@ class Expected(msgspec.Struct, frozen=True):
 
 
 class Differences(msgspec.Struct, frozen=True):
-    """A node's result of comparing the files of a volume with ``Expected``."""
+    """A node's result of comparing the files of a volume with the digests that a client expects: the actual digest
+    of each file that differs, and the names of the files that were modified after a given time.
+    """
 
     #: The actual digest of each file that has another than the expected digest.
     digests: dict[bytes, bytes] = {}
@@ -54,9 +56,10 @@ class Differences(msgspec.Struct, frozen=True):
 
 def digest_of(path: str | bytes, mode: int) -> bytes:
     """Returns a short digest of the file, link or directory at ``path``, whose ``st_mode`` is ``mode``. Raises
-    OSError.
+    OSError if it cannot be read.
 
-    It covers the type, and a file's content or a link's target. Owners, permissions and times are no part of it.
+    The digest covers the type, and a file's content or a link's target. Owners, permissions and times are no part
+    of it. Any other type of file, such as a socket, gives the constant ``UNREAD``.
     """
     if stat.S_ISDIR(mode):
         return DIRECTORY

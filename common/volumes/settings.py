@@ -102,7 +102,9 @@ def _keep(text: str) -> str:
 
 
 def is_sync(standby: str) -> bool:
-    """Returns whether this value of the setting ``standby`` asks for a synchronous standby."""
+    """Returns whether this value of the volume setting ``standby`` is ``sync``, which asks for a copy on another
+    node that gets every write through DRBD.
+    """
     return standby.strip().lower() == SYNC
 
 
