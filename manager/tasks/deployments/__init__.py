@@ -1,1 +1,3 @@
-"""The history of Compose projects: what is recorded, when it counts as healthy, and how to return to it."""
+"""Keeps the history of each Compose project's deployments (runs of ``compose up``, and rollbacks): records them,
+decides when one is healthy, and plans the return to an earlier one.
+"""

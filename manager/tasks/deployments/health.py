@@ -1,11 +1,13 @@
-"""Decides whether the present deployment of a project has become healthy. Pure.
+"""Decides whether the newest deployment (a run of ``compose up``, or a rollback) of a Compose project has become
+healthy. Pure.
 
 - Only a deployment that is starting or has failed can change its state here. A healthy deployment stays healthy.
 - The services that the deployment records as stopped do not count.
 - A deployment has failed if the update of one of its services is paused, or has been rolled back since the
   deployment began.
-- A deployment is healthy once each of its services exists with the recorded tasks and image, and is up by the rule
-  in ``common/services/readiness.py``. A job must have completed, unless it has a schedule.
+- A deployment is healthy once each of its services exists with the recorded task template and image, is not being
+  updated, and has enough tasks that have run for a while (``common/services/readiness.py``). A job service must
+  have completed instead, unless it has a schedule.
 """
 
 import math
@@ -28,17 +30,19 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, UPDATING
 
 
 def is_open(deployment: Deployment) -> bool:
-    """Returns whether the deployment may still become healthy. A failed deployment may, once the cause of its
-    failure is gone.
+    """Returns whether a deployment of a Compose project is starting or has failed, and so may still become
+    healthy. A failed deployment may do so once the cause of its failure is gone.
     """
     return deployment.state in (DeploymentState.STARTING, DeploymentState.FAILED)
 
 
 def state_of(view: View, deployment: Deployment, now: datetime, stable_s: float) -> DeploymentState:
-    """Returns the state that the deployment has now: FAILED, HEALTHY, or else its stored state.
+    """Returns the state that a deployment of a Compose project has now: FAILED, HEALTHY, or else its stored state.
 
-    The deployment is healthy once all its services are up with the recorded specs, and their tasks have run for
-    ``stable_s``.
+    Only a deployment whose stored state is STARTING or FAILED is judged, and the services that it records as
+    stopped do not count. It has failed if a service's update is paused, or was rolled back since the deployment
+    began. It is healthy once the services are up with the recorded task templates and images, and their tasks have
+    run for ``stable_s`` seconds.
     """
     if not is_open(deployment):
         return deployment.state
@@ -73,14 +77,18 @@ def _has_failed(service: Service, since: datetime) -> bool:
 
 
 def _has_spec(view: View, service: Service, spec: ServiceSpec) -> bool:
-    """Returns whether the service has the task template and the image build of the recorded ``spec``."""
+    """Returns whether the service has the same task template and the same image content as ``spec``, a service
+    spec from the history of its Compose project.
+    """
     present = as_recorded(view, service.spec)
     return (present.task_template, present.pyswarm.image_key) == (spec.task_template, spec.pyswarm.image_key)
 
 
 def _is_up(view: View, service: Service, now: datetime, stable_s: float) -> bool:
-    """Returns whether the service is not stopped, is not being updated, and has its stable tasks or, as a job, has
-    completed.
+    """Returns whether the service is up: it is neither stopped nor being updated, and each replica has an
+    up-to-date task that has been serving for ``stable_s`` seconds or has completed for good.
+
+    A job service is up once its run has completed, or at once if it runs on a schedule.
     """
     if service.stopped is not None:
         return False
@@ -90,7 +98,11 @@ def _is_up(view: View, service: Service, now: datetime, stable_s: float) -> bool
 
 
 def _slots_of(view: View, service: Service, now: datetime) -> ServiceSlots:
-    """Returns how many slots a service that is no job wants, and which up-to-date tasks fill them."""
+    """Returns how many slots (replicas) a replicated or global service should have, and which of them have an
+    up-to-date task that may get traffic, or that has completed and is not restarted.
+
+    The result also says whether the service is being updated.
+    """
     tasks = view.tasks.by_service(service.id)
     serving, completed = [], set()
     for task in tasks:
@@ -109,6 +121,8 @@ def _slots_of(view: View, service: Service, now: datetime) -> ServiceSlots:
 
 
 def _running_s(task: Task, now: datetime) -> float:
-    """Returns how long the task has run, and never less than 0. A task without a start time counts as stable."""
+    """Returns for how many seconds the task has run, and never less than 0. Returns infinity for a task without a
+    start time, so that it counts as having run long enough.
+    """
     since = task.status.running_since
     return math.inf if since is None else max(0.0, (now - since).total_seconds())

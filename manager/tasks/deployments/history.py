@@ -1,4 +1,5 @@
-"""Reads the history of a project, and decides which deployments the history keeps. Pure.
+"""Reads the history of a Compose project's deployments (runs of ``compose up``, and rollbacks), and decides which
+deployments the history keeps. Pure.
 
 The newest deployment of a project is the *present* one. The history keeps the last ``KEPT_DEPLOYMENTS``
 deployments, and the *protected* ones however old they are:
@@ -6,9 +7,9 @@ deployments, and the *protected* ones however old they are:
 - the present deployment,
 - the last healthy deployment before the present one,
 - the target of a rollback that is not healthy yet, and
-- the target of a rollback of only the code, as a rollback of the data may follow.
+- the target of a rollback that has left the volumes' data as it is, as a rollback of the data may follow.
 
-A deployment in the history holds on to the backups that were taken when the next deployment began. The images of
+A deployment in the history keeps the volume backups that were taken when the next deployment began. The images of
 protected deployments stay on the hosts even when disk space is low.
 """
 
@@ -23,46 +24,52 @@ KEPT_DEPLOYMENTS = 5
 
 
 def history_of(view: View, project: str) -> list[Deployment]:
-    """Returns the project's deployments, the oldest first."""
+    """Returns the recorded deployments (runs of ``compose up``, and rollbacks) of a Compose project, the oldest
+    first.
+    """
     found = (deployment for deployment in view.deployments.named(project) if deployment.spec.name == project)
     return sorted(found, key=lambda deployment: deployment.number)
 
 
 def histories(view: View) -> Iterator[list[Deployment]]:
-    """Yields the history of each project that has one."""
+    """Yields, for each Compose project that has recorded deployments, the list of these deployments, the oldest
+    first.
+    """
     for project in sorted({deployment.spec.name for deployment in view.deployments.values()}):
         yield history_of(view, project)
 
 
 def last_healthy(history: Sequence[Deployment]) -> Deployment | None:
-    """Returns the last healthy deployment before the present one, or None if there is none."""
+    """Returns the last healthy deployment before the newest one in a Compose project's history, or None if there
+    is none.
+    """
     return next((earlier for earlier in reversed(history[:-1]) if earlier.state is DeploymentState.HEALTHY), None)
 
 
 def is_half_done(deployment: Deployment) -> bool:
-    """Returns whether the deployment's client has not made all its changes: the client is still at work, was
-    interrupted, or has met an error.
+    """Returns whether the ``compose`` command that began the deployment has not made all its changes: the command
+    is still at work, was interrupted, or has met an error.
     """
     return deployment.state in (DeploymentState.APPLYING, DeploymentState.INCOMPLETE)
 
 
 def awaits_client(deployment: Deployment) -> bool:
-    """Returns whether the deployment's client still has work to do, so that the leader must not judge the
-    deployment.
+    """Returns whether the ``compose`` command that began the deployment still has work to do, so that the leader
+    must not mark the deployment as healthy or failed.
 
-    That is so while the client applies changes, and for a rollback until the client reports the end. The client of
-    a rollback still has to remove the services that were added since the target, and a user who has interrupted
-    the rollback will repeat the command.
+    That is so while the command applies changes, and for a rollback until the command reports the end. A rollback
+    still has to remove the services that were added since the deployment to which it returns, and a user who has
+    interrupted the rollback will repeat the command.
     """
     is_rolling_back = deployment.state is DeploymentState.STARTING and bool(deployment.note.rollback_to)
     return deployment.state is DeploymentState.APPLYING or (is_rolling_back and bool(deployment.token))
 
 
 def attempts(history: Sequence[Deployment]) -> list[Deployment]:
-    """Returns the unsuccessful rollbacks at the end of the history that have the same target as the present
-    deployment, the oldest first.
+    """Returns the failed or unfinished rollbacks at the end of a Compose project's history that lead to the same
+    deployment as its newest entry does, the oldest first.
 
-    The list is empty if the present deployment is no rollback, or has succeeded.
+    The list is empty if the newest entry is no rollback, is healthy, or is starting and its command has finished.
     """
 
     def is_attempt(deployment: Deployment) -> bool:
@@ -75,10 +82,11 @@ def attempts(history: Sequence[Deployment]) -> list[Deployment]:
 
 
 def rollback_target(history: Sequence[Deployment]) -> Deployment | None:
-    """Returns the deployment to which a rollback without a number leads, or None if there is none.
+    """Returns the deployment of a Compose project to which ``compose rollback`` leads if the user gives no
+    deployment number, or None if there is none.
 
-    That is the last healthy deployment before the present one. But an unsuccessful rollback to a healthy
-    deployment is repeated, because the last healthy deployment may be the very one that the rollback was to undo.
+    That is the last healthy deployment before the newest one. But an unsuccessful rollback to a healthy deployment
+    is repeated, because the last healthy deployment may be the very one that the rollback was to undo.
     """
     if attempts(history):
         for deployment in history:
@@ -88,9 +96,14 @@ def rollback_target(history: Sequence[Deployment]) -> Deployment | None:
 
 
 def awaiting_data(history: Sequence[Deployment]) -> int:
-    """Returns the number of the deployment whose code the project has returned to without its data; 0 if the
-    present deployment is no such rollback. That is where a rollback with data and without a number leads: the last
-    healthy deployment may be the very one that the user has just undone."""
+    """Returns the number of the deployment to which a Compose project was just rolled back, if the volumes' data
+    may still have to follow; otherwise 0.
+
+    That is so if the newest entry of ``history`` is a rollback without data, or a rollback with data that has
+    failed or is unfinished. If the target was itself a rollback without data and has no backups, its own target
+    counts. ``compose rollback --data`` without a number leads to the result, because the last healthy deployment
+    may be the very one that the user has just undone.
+    """
     if not history or (history[-1].note.with_data and not attempts(history)):
         return 0
     number = history[-1].note.rollback_to
@@ -106,8 +119,11 @@ def awaiting_data(history: Sequence[Deployment]) -> int:
 
 
 def protected(history: Sequence[Deployment]) -> list[Deployment]:
-    """Returns the deployments that are kept with their images, however old they are and however low disk space
-    is.
+    """Returns the deployments of a Compose project that are kept with their images, however old they are and
+    however low disk space is.
+
+    These are the newest deployment, the last healthy one before it, and the target of the newest deployment if
+    that is a rollback which is not healthy yet or has not restored the volumes' data.
     """
     if not history:
         return []
@@ -121,16 +137,17 @@ def protected(history: Sequence[Deployment]) -> list[Deployment]:
 
 
 def expired(history: Sequence[Deployment]) -> list[Deployment]:
-    """Returns the deployments that are to be deleted: those that are neither among the last ``KEPT_DEPLOYMENTS``
-    nor protected.
+    """Returns the deployments to delete from a Compose project's history: those before the last
+    ``KEPT_DEPLOYMENTS``, except the ones that a rollback may still need (``protected``), such as the last healthy
+    deployment.
     """
     kept = {deployment.number for deployment in protected(history)}
     return [deployment for deployment in history[:-KEPT_DEPLOYMENTS] if deployment.number not in kept]
 
 
 def held_backups(view: View) -> frozenset[str]:
-    """Returns the ids of the backups that the deployments of all projects hold on to. A deployment's backups were
-    taken when the next deployment began.
+    """Returns the ids of the volume backups that the recorded deployments of all Compose projects keep for a
+    rollback of the data. A deployment's backups were taken when the next deployment began.
     """
     return frozenset(backup_id for deployment in view.deployments.values() for backup_id in deployment.backups)
 
@@ -141,8 +158,8 @@ def recorded_specs(view: View) -> Iterator[ServiceSpec]:
 
 
 def protected_specs(view: View) -> Iterator[ServiceSpec]:
-    """Yields the service specs of the protected deployments of all projects, whose images must stay on the
-    hosts.
+    """Yields the service specs of those deployments of all Compose projects whose images must stay on the hosts:
+    each project's newest deployment, and the ones to which a rollback is likely to lead (``protected``).
     """
     for history in histories(view):
         for deployment in protected(history):

@@ -1,7 +1,8 @@
-"""Merges into a recorded service spec what a rollback must keep of the service's present spec. Pure.
+"""Merges into a service's spec from an earlier deployment what a rollback of its Compose project must keep of the
+service's present spec. Pure.
 
-- A rollback never lets in more clients, so passwords and allowed networks stay.
-- Secrets that were rotated stay, and so does the data that the service has now, unless the data is rolled back
+- A rollback never lets in more clients, so the passwords of domains and the allowed client networks stay.
+- Secrets that were rotated stay, and so do the volumes that the service has now, unless the data is rolled back
   too.
 - The host on which clients expect the service's ports stays.
 """
@@ -28,10 +29,12 @@ from pyswarm.manager.tasks.deployments.snapshot import is_credential
 
 
 def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """Returns the recorded ``spec`` with the access protection of ``present``: its passwords, its allowed networks
-    and the IP versions of its ports.
+    """Returns ``spec``, the earlier service spec to which a rollback returns, with the access restrictions of the
+    ``present`` spec.
 
-    Protection that only ``spec`` has stays too, because a rollback never lets in more clients.
+    These are the labels that set the password of the service's domains, the client networks allowed for its
+    domains and ports, and the limits of its ports to IPv4 or IPv6. A restriction that only ``spec`` has stays too,
+    because a rollback never lets in more clients.
     """
     kept = {}
     for label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL):
@@ -49,9 +52,11 @@ def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
 
 
 def with_credentials(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """Returns the recorded ``spec`` with the secrets that ``present`` mounts at the paths of its credentials.
+    """Returns ``spec``, the earlier service spec to which a rollback returns, with each credential replaced by the
+    credential that the ``present`` spec mounts at the same path, if there is one.
 
-    A user who rotates a password may have mounted a secret of another name at the same path.
+    A credential is a secret that the user has declared, such as a password. A user who rotates a password may have
+    mounted a secret of another name at the same path.
     """
     old, new = spec.task_template.container_spec, present.task_template.container_spec
     paths = {use.path for use in file_uses(old) if is_credential(use)}
@@ -64,8 +69,11 @@ def with_credentials(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
 
 
 def with_port_host(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """Returns the recorded ``spec`` with the port host of ``present``, which a failover may have changed since.
-    The port host is the node on which clients expect the ports of a service that has moved in from Docker Compose.
+    """Returns ``spec``, the earlier service spec to which a rollback returns, with the port host label of the
+    ``present`` spec if that has one.
+
+    The label names the node on which clients expect the ports of a service that the swarm has taken over from
+    Docker Compose. A failover may have changed that node since.
     """
     if PORT_HOST_LABEL not in present.labels:
         return spec
@@ -73,12 +81,13 @@ def with_port_host(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
 
 
 def with_data(spec: ServiceSpec, present: ServiceSpec, *, goes_back: bool) -> ServiceSpec:
-    """Returns the recorded ``spec`` with the data mounts that the service is to have after the rollback.
+    """Returns ``spec``, the earlier service spec to which a rollback returns, with the data mounts (named volumes
+    and writable bind mounts) that the service is to have afterwards.
 
-    Data that both specs mount goes to the recorded path, where the earlier image looks for it, and keeps its
-    present volume options. Beyond that, the service keeps the data mounts of ``present``, or with ``goes_back``
-    gets those of ``spec`` back. If the service ends up with the same data as now, it also keeps its present
-    placement.
+    Data that both specs mount goes to the container path in ``spec``, where the earlier image looks for it, and
+    keeps its present volume options. Beyond that, the service keeps the data mounts of ``present``, or gets those
+    of ``spec`` back if the data is rolled back too (``goes_back``). If the service ends up with the same data as
+    now, it also keeps the present settings that place it with its data.
     """
     old, new = data_mounts(spec), data_mounts(present)
     mounts: list[Mount] = []
@@ -99,8 +108,10 @@ def with_data(spec: ServiceSpec, present: ServiceSpec, *, goes_back: bool) -> Se
 
 
 def data_mounts(spec: ServiceSpec) -> list[Mount]:
-    """Returns the mounts that hold the service's data: named volumes, and writable bind mounts of paths that are
-    not the system's.
+    """Returns the mounts that hold the service's data: named volumes, and writable bind mounts of ordinary host
+    paths.
+
+    Bind mounts of sockets and of directories of the system, of Docker or of pyswarm, for example, do not count.
     """
     return [mount for mount in spec.task_template.container_spec.mounts if _holds_data(mount)]
 
@@ -112,8 +123,10 @@ def _holds_data(mount: Mount) -> bool:
 
 
 def kept_mounts(recorded: ServiceSpec, wanted: ServiceSpec) -> Iterator[str]:
-    """Yields a line for the user for each container path at which ``wanted`` mounts other data than the
-    ``recorded`` spec did.
+    """Yields a line for the user for each container path at which a service has other data after a rollback
+    (``wanted``) than in the deployment to which it returns (``recorded``).
+
+    An example is ``db keeps data2 at /data, where it had data: --data or 'up' changes that``.
     """
     old, new = ({mount.target: mount.source for mount in data_mounts(spec)} for spec in (recorded, wanted))
     for path in sorted(old.keys() | new.keys()):
@@ -123,8 +136,11 @@ def kept_mounts(recorded: ServiceSpec, wanted: ServiceSpec) -> Iterator[str]:
 
 
 def _with_placement(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """Returns ``spec`` with the host constraint, the labels and the volume placement of ``present``, which say
-    where the data is now and that it is to be kept.
+    """Returns ``spec`` with those settings of the ``present`` spec that tie the service to its data.
+
+    They are the placement constraint that ``compose up`` has added for the data with its label, the label that
+    lists the service's host paths, the label that says whether the data in the image's volumes is kept, and
+    ``--volume-placement``.
     """
     placement, pin = spec.task_template.placement, present.labels.get(HOST_LABEL)
     if (former := spec.labels.get(HOST_LABEL)) != pin:

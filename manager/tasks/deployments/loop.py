@@ -13,10 +13,11 @@ INTERVAL_S = 3.0
 
 
 class DeploymentLoop(StoreLoop):
-    """Checks the unfinished deployments every ``INTERVAL_S``, and stores whether they have become healthy or have
-    failed.
+    """The leader's loop that checks every ``INTERVAL_S`` the newest deployment of each Compose project, if it is
+    starting or has failed, and stores whether it has become healthy or has failed.
 
-    The loop sleeps while no project's present deployment needs a verdict.
+    A deployment whose ``compose`` command still has changes to make is skipped. The loop sleeps while no
+    deployment needs a check.
     """
 
     name = "deployments"
@@ -45,8 +46,8 @@ class DeploymentLoop(StoreLoop):
 
 
 def _judge(tx: Transaction, deployment_id: str) -> bool:
-    """Stores the state that the deployment has now, if the deployment still exists. Returns True, which tells
-    ``update_each`` that the item is done.
+    """Stores whether a deployment of a Compose project is healthy or has failed by now, if the deployment still
+    exists. Returns True, which tells ``update_each`` that the item is done.
     """
     if (deployment := tx.view.deployments.get(deployment_id)) is not None:
         has_failed = deployment.state is DeploymentState.FAILED

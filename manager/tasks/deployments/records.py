@@ -1,9 +1,9 @@
-"""The transactions that write a project's history. Pure.
+"""The transactions that write the history of a Compose project's deployments. Pure.
 
-1. ``begin`` stores a deployment before its client changes anything, so that the backups of the previous deployment
-   are known even if the client is killed.
+1. ``begin`` stores a deployment before its client, the ``compose`` command, changes anything, so that the volume
+   backups of the previous deployment are known even if the client is killed.
 2. ``record`` gives the deployment its specs, once the client has made the changes.
-3. ``judge`` stores the verdict of a client that has waited for the services.
+3. ``judge`` stores whether the services have come up, for a client that has waited for them.
 """
 
 from collections.abc import Iterable, Sequence
@@ -19,10 +19,12 @@ from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, crede
 
 
 def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Sequence[str]) -> None:
-    """Adds the deployment ``new`` to the history with the next number, and deletes expired deployments.
+    """Adds the deployment ``new`` to its Compose project's history with the next number, and deletes the old
+    deployments that the history no longer keeps.
 
-    The previous deployment gets its final state and the ids of the ``backups``. A project that has services but no
-    history first gets an entry for its present state, whose files must have been stored. A repeated request
+    ``now`` is the project's state before the deployment. The previous deployment gets its final state, and the ids
+    of the volume ``backups`` that were started just now. A project that has services but no history first gets an
+    entry for ``now``; the copies of its secrets and configs must have been stored before. A repeated request
     changes nothing.
     """
     project = now.spec.name
@@ -47,10 +49,12 @@ def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Se
 
 
 def record(tx: Transaction, now: DeploymentSnapshot, state: DeploymentState) -> None:
-    """Stores the project's specs and ``state`` in the present deployment, and deletes expired deployments.
+    """Stores a Compose project's current specs (``now``) and ``state`` in its newest deployment, and deletes the
+    old deployments that the history no longer keeps.
 
-    If the deployment has changed neither specs nor data, or has left no services, it is deleted instead, and the
-    previous deployment becomes the present one again.
+    A deployment that has not touched the volumes' data is deleted instead if it has left no services, or has
+    changed no spec. The previous deployment then becomes the newest one again. The exception is a deployment that
+    changes no spec after an unsuccessful rollback, and does not repeat that rollback: it is recorded.
     """
     *earlier, present = history_of(tx.view, now.spec.name)
     previous = earlier[-1] if earlier else None
@@ -73,10 +77,11 @@ def record(tx: Transaction, now: DeploymentSnapshot, state: DeploymentState) -> 
 
 
 def judge(tx: Transaction, project: str, *, is_up: bool) -> None:
-    """Stores in the present deployment the verdict of a client that has waited for the services.
+    """Updates the state of a Compose project's newest deployment after its ``compose`` command has waited for the
+    services. ``is_up`` says whether they came up.
 
-    The client may have selected only some services, so all services are checked before the deployment counts as
-    healthy.
+    If they did not, a deployment that is starting becomes FAILED. If they did, all services are checked before the
+    deployment counts as healthy, because the command may have waited for only some.
     """
     history = history_of(tx.view, project)
     if not history:
@@ -97,10 +102,11 @@ def unused_files(view: View, project: str) -> list[str]:
 
 
 def _with_rotated(view: View, previous: Deployment, now: DeploymentSnapshot) -> tuple[str, ...]:
-    """Returns the file ids of the deployment that is being replaced, with the present version of each of its
-    credentials.
+    """Returns the ids of the stored copies of secrets and configs to record for ``previous``, the deployment that
+    is being replaced. For each credential (a secret that the user has declared, such as a password), the copy in
+    ``now`` replaces the recorded copy.
 
-    The data in the deployment's backup needs the passwords that are in use by now.
+    The data in the deployment's backups needs the passwords that are in use by now.
     """
     credentials = credentials_of(previous.spec.services)
     rotated = {name_of(file): file.id for file in now.files if name_of(file) in credentials}

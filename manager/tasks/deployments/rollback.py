@@ -1,9 +1,11 @@
-"""Plans the return of a project to an earlier deployment. Pure.
+"""Plans the return of a Compose project to an earlier deployment (a recorded run of ``compose up``). Pure.
 
-- The plan compares the store with the recorded deployment, so an interrupted rollback continues with what is left.
-- Each service gets its recorded spec, except for what ``kept.py`` keeps of the present spec.
-- Secrets and configs get their recorded content. The secrets of domains keep their present content, and so do
-  credentials unless the data goes back too.
+- The plan compares the swarm's state with the recorded deployment, so an interrupted rollback continues with what
+  is left.
+- Each service gets its recorded spec, except for the access restrictions, data mounts and other parts of the
+  present spec that ``kept.py`` keeps.
+- Secrets and configs get their recorded content. The certificates and passwords of domains keep their present
+  content, and so do the secrets that the user has declared, unless the volumes' data goes back too.
 - Services that were added since are removed last, or first if another service needs their ports, domains or
   volumes.
 - A rollback is refused if it needs a name that is taken outside the project, or if a service would start without
@@ -42,10 +44,14 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import is_halted
 
 
 def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> RollbackPlan:
-    """Returns the steps back to the deployment ``number``. Raises NotFound and FailedPrecondition.
+    """Returns the steps that take a Compose project back to its deployment ``number``. ``with_data`` says that the
+    volumes' data goes back too.
 
     Number 0 stands for the last healthy deployment, or for the target of a rollback that has not succeeded. With
-    ``with_data`` after a rollback of only the code, 0 stands for the target of that rollback.
+    ``with_data`` after a rollback without data, 0 stands for the target of that rollback.
+
+    Raises NotFound if the project has no such deployment, and FailedPrecondition if the rollback is impossible,
+    for example because it needs a name that is taken outside the project.
     """
     history = history_of(view, project)
     if with_data and not number:
@@ -83,11 +89,12 @@ def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> 
 
 
 def to_store(view: View, step: ServiceStep) -> ServiceSpec:
-    """Returns the spec that is stored for a step of a rollback: the wanted spec with the ids of its secrets and
-    configs.
+    """Returns the service spec to store for one step of a Compose project's rollback: ``step.wanted`` with the ids
+    of its secrets and configs filled in.
 
     A secret or config that does not exist yet gets a placeholder id. An existing service keeps its count of forced
-    updates, and is marked as rebuilt if it returns to another build of the same image.
+    updates. It gets the flag ``image_rebuilt`` if it returns to other content under the same image name, so that
+    its tasks are replaced.
     """
 
     def file_id(kind: FileKind, name: str) -> str:
@@ -114,8 +121,11 @@ def to_store(view: View, step: ServiceStep) -> ServiceSpec:
 
 
 def find_target(history: Sequence[Deployment], project: str, number: int) -> Deployment:
-    """Returns the deployment ``number``, or for 0 the one to which a rollback leads by default. Raises NotFound
-    and FailedPrecondition.
+    """Returns the deployment ``number`` of a Compose project's history or, for 0, the one to which a rollback
+    leads by default, usually the last healthy one before the newest.
+
+    Raises NotFound if the history is empty or lacks the number. Raises FailedPrecondition if there is no default,
+    or if the deployment was interrupted before its services were recorded.
     """
     if not history:
         raise NotFound(f"project {project} has no history: it begins with the next 'compose up' that changes it")
@@ -141,8 +151,12 @@ def _steps(
     *,
     with_data: bool,
 ) -> tuple[list[FileStep], list[ServiceStep], set[str]]:
-    """Returns the steps for the files and for the services that lead from ``present`` to the ``wanted`` specs, and
-    the names of the secrets that keep another content than they had in ``target``."""
+    """Returns the steps that take a Compose project from its ``present`` services to the ``wanted`` specs, in a
+    rollback to the deployment ``target``.
+
+    The result has three parts: the steps for secrets and configs, the steps for services, and the names of the
+    secrets that keep their present content although ``target`` recorded another.
+    """
     copies = {name_of(file): file for file in filter(None, map(view.deployment_files.get, target.spec.files))}
     staying = domain_secrets([*wanted, *(service.spec for service in present.values())])
     if not with_data:
@@ -155,8 +169,12 @@ def _steps(
 
 
 def _notes(target: Deployment, wanted: Sequence[ServiceSpec], rotated: set[str]) -> Iterator[str]:
-    """Yields a note for each secret and mount that does not return to what ``target`` has recorded. ``rotated``
-    are the names of the secrets that keep a newer content."""
+    """Yields a note for the user for each secret and data mount that a rollback does not return to what the
+    deployment ``target`` has recorded.
+
+    ``wanted`` are the service specs after the rollback, and ``rotated`` are the names of the secrets that keep a
+    newer content.
+    """
     replaced = {name for _, name in credentials_of(target.spec.services) - credentials_of(wanted)}
     for name in sorted(rotated | replaced):
         yield f"secret {name} was rotated, and keeps its present content"
@@ -167,11 +185,12 @@ def _notes(target: Deployment, wanted: Sequence[ServiceSpec], rotated: set[str])
 def _wanted_spec(
     spec: ServiceSpec, present: ServiceSpec | None, added: Sequence[ServiceSpec], *, with_data: bool
 ) -> ServiceSpec:
-    """Returns the spec that a service gets in the rollback: the recorded ``spec``, with what must stay of
-    ``present``.
+    """Returns the spec that a service gets in a rollback of its Compose project: the recorded ``spec``, with the
+    access restrictions of the ``present`` spec and the node that it names for the service's ports.
 
+    Unless the data goes back too (``with_data``), the present data mounts and credentials stay as well.
     ``present`` is None if the service does not exist. ``added`` are the services that were added since the
-    recorded deployment.
+    recorded deployment; one that has a domain or port of ``spec`` passes on its access restrictions too.
     """
     # A renamed service has its predecessor's domains and ports.
     for other in added:
@@ -185,8 +204,9 @@ def _wanted_spec(
 
 
 def _require_free(view: View, created: Sequence[str], later: Sequence[Deployment]) -> None:
-    """Raises FailedPrecondition if a service that is to be ``created`` exists outside the project, or if one of
-    the ``later`` deployments has given its data to a renamed service.
+    """Raises FailedPrecondition if a rollback cannot create one of the services named in ``created``: a service of
+    that name exists outside the project, or one of the ``later`` deployments has given the service's data to a
+    service of another name.
     """
     for name in created:
         if view.services.by_name(name) is not None:
@@ -202,8 +222,8 @@ def _require_free(view: View, created: Sequence[str], later: Sequence[Deployment
 def _file_steps(
     view: View, copies: Mapping[FileName, DeploymentFile], staying: set[FileName]
 ) -> tuple[list[FileStep], set[str]]:
-    """Returns the steps that give secrets and configs the content of their recorded ``copies``, and the names of
-    the secrets that keep another content because they are in ``staying``.
+    """Returns the steps that give secrets and configs the content of their ``copies`` in the project's history,
+    and the names of the secrets that keep a different present content because they are in ``staying``.
 
     Raises FailedPrecondition if a secret or config that would change belongs to another stack or to none.
     """
@@ -248,8 +268,8 @@ def _service_step(
 
 
 def _data_changes(later: Sequence[Deployment]) -> Iterator[str]:
-    """Yields a note for each change that the ``later`` deployments have made to the data, unless a rollback of the
-    data has undone it.
+    """Yields a note for the user for each change of data that is recorded in ``later``, the deployments after the
+    target of a rollback. Changes that a rollback with data has undone already are left out.
     """
     in_effect: list[Deployment] = []
     for deployment in later:
@@ -262,8 +282,8 @@ def _data_changes(later: Sequence[Deployment]) -> Iterator[str]:
 
 
 def _sort_key(step: ServiceStep) -> tuple[bool, bool]:
-    """Returns the sort key of a step: jobs come first, and then the services that give up a port, a domain, a
-    volume or a dependency.
+    """Returns the key by which the steps of a rollback are sorted: job services come first, and then the services
+    that give up a port, a domain, a volume or a dependency.
 
     An update would wait for an unfinished job. A port is free, and a dependency makes no cycle, only once the
     other service has given it up.
@@ -282,8 +302,10 @@ def _domains_and_ports(spec: ServiceSpec) -> set[str]:
 
 
 def _claims(spec: ServiceSpec | None) -> set[str]:
-    """Returns what the service holds that no second service should have at once: its published ports, its domains,
-    and the data that it writes. A service with a domain also takes the ports of the proxy.
+    """Returns what the service uses that no second service should have at once: its published ports (as
+    ``80/tcp``), its domains, and the volumes and host paths that it writes to.
+
+    A service with a domain also takes the ports of the swarm's HTTPS proxy. The set is empty for None.
     """
     if spec is None:
         return set()

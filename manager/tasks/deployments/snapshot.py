@@ -28,7 +28,11 @@ _MOUNTED = re.compile(r"-[0-9a-f]{8}(?P<part>\.\d+\.\d+)?\Z")
 
 
 class DeploymentSnapshot(NamedTuple):
-    """A project as it is now: its specs, and copies of the secrets and configs that ``spec`` lists by id."""
+    """The current state of a Compose project, in the form that its deployment history records.
+
+    ``spec`` has the specs of the services and networks, and lists by id the copies of secrets and configs that are
+    in ``files``.
+    """
 
     spec: DeploymentSpec
     files: list[DeploymentFile]
@@ -47,8 +51,8 @@ def services_of(view: View, project: str) -> dict[str, Service]:
 
 
 def take_snapshot(view: View, project: str, only: Container[str] | None = None) -> DeploymentSnapshot:
-    """Returns the project's present state for the history, with all its services or ``only`` those with these
-    names.
+    """Returns a Compose project's current services, networks, secrets and configs in the form that its deployment
+    history records. With ``only``, just the services of these names and what they use are included.
 
     External networks, secrets and configs are left out, as they do not belong to the project.
     """
@@ -72,8 +76,9 @@ def take_snapshot(view: View, project: str, only: Container[str] | None = None) 
 
 
 def as_recorded(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """Returns a stored spec in the form that the history records: with names instead of ids, and without the count
-    of forced updates and the mark of a rebuilt image.
+    """Returns a stored service spec in the form that a Compose project's history records: it refers to networks,
+    secrets and configs by name instead of id, and its count of forced updates and its flag ``image_rebuilt`` are
+    reset.
     """
     template, container = spec.task_template, spec.task_template.container_spec
     networks = []
@@ -90,14 +95,18 @@ def as_recorded(view: View, spec: ServiceSpec) -> ServiceSpec:
 
 
 def name_of(file: DeploymentFile) -> FileName:
-    """Returns the kind and the name of the secret or config of which ``file`` is a copy."""
+    """Returns the kind (``"secret"`` or ``"config"``) and the name of the secret or config of which ``file`` is a
+    copy in a Compose project's history.
+    """
     return "config" if file.secret is None else "secret", file.content.name
 
 
 def is_credential(use: FileUse) -> bool:
-    """Returns whether a service uses a secret that the user has declared as such, for example a password.
+    """Returns whether ``use``, a service's reference to a secret or config, is to a secret that the user has
+    declared, for example a password.
 
-    Other secrets only carry files that ``compose up`` has mounted, which are part of the code.
+    The other secrets are made by ``compose up`` to carry the project's bind-mounted files to the nodes, and are
+    recognized by their names and paths.
     """
     mounted = _MOUNTED.search(use.name)
     is_in_folder = use.path.startswith(f"{SECRETS_FOLDER}/")
@@ -105,8 +114,8 @@ def is_credential(use: FileUse) -> bool:
 
 
 def credentials_of(specs: Iterable[ServiceSpec]) -> set[FileName]:
-    """Returns the kinds and names of the secrets that these services use as credentials, and not as mounted
-    files.
+    """Returns a pair ``("secret", name)`` for each secret of these services that the user has declared, such as a
+    password. The secrets in which ``compose up`` carries bind-mounted files are left out.
     """
     uses = (use for spec in specs for use in file_uses(spec.task_template.container_spec))
     return {(use.kind, use.name) for use in uses if is_credential(use)}
@@ -135,8 +144,8 @@ def newest_named(view: View, name: FileName) -> Secret | Config | None:
 
 
 def _used_files(view: View, services: list[Service]) -> Iterator[Secret | Config]:
-    """Yields the versions of the secrets and configs that the services use, including the secrets of their
-    domains. A reference that names a fixed version is left out.
+    """Yields the version that the services use of each of their secrets and configs, and the newest version of the
+    secrets with their domains' certificates and passwords. A reference that names a fixed version is left out.
     """
     specs = [service.spec for service in services]
     uses = (use for spec in specs for use in file_uses(spec.task_template.container_spec))
@@ -145,7 +154,7 @@ def _used_files(view: View, services: list[Service]) -> Iterator[Secret | Config
 
 
 def _copy(project: str, file: Secret | Config) -> DeploymentFile:
-    """Returns the history's copy of one version of a secret or config.
+    """Returns the copy of one version of a secret or config that a Compose project's history keeps for rollbacks.
 
     The copy's id depends only on the project and the version. The content of a version never changes, so
     deployments share the copy.

@@ -1,4 +1,5 @@
-"""Remembers what was sent to one agent, and decides what has to be sent next.
+"""Remembers which assignments (a node's tasks, with their networks, secrets and configs) were sent to one agent,
+and decides what has to be sent next.
 
 The same comparison produces the first, complete set of assignments and every later change: a change is whatever
 differs between the store and what was sent. A task is sent again only when a field differs that its agent acts on.
@@ -22,14 +23,16 @@ from pyswarm.manager.tasks.dispatcher.proxy_assignments import ProxyAssignments
 
 
 def relevant(task: Task) -> tuple[object, ...]:
-    """Returns the parts of a task that an agent acts on."""
+    """Returns the fields of a task whose change makes it necessary to send the task to its node's agent again: its
+    desired state, its network addresses, its spec, and the ports and protocol by which the HTTPS proxy reaches it.
+    """
     return (task.desired_state, task.networks, task.spec, task.domain_port, task.domain_target)
 
 
 def needed_files(task: Task) -> frozenset[FileKey]:
-    """Returns the secrets and configs that a task's node must have.
+    """Returns the kind and ID of each secret and config that a task's node must have.
 
-    There are none before the task has a node, and none once it has ended.
+    There are none before the task is assigned to a node, and none once it has ended.
     """
     if task.status.state.rank < TaskState.ASSIGNED.rank or task.status.state.ended:
         return frozenset()
@@ -50,8 +53,8 @@ def _network_fields(network: Network) -> tuple[object, ...]:
 
 @dataclass
 class AssignmentSet:
-    """Tracks which tasks, networks, secrets and configs were sent to one agent, and computes the next changes to
-    send.
+    """Tracks which tasks, networks, secrets, configs and settings of the HTTPS proxy were sent to one node's
+    agent, and computes the next changes to send.
     """
 
     node_id: str
@@ -72,10 +75,11 @@ class AssignmentSet:
     def next_changes(
         self, view: View, shown: Callable[[Task], Task] = lambda task: task
     ) -> list[AssignmentChange]:
-        """Returns the assignment changes to send to the agent now, and records them as sent.
+        """Returns the tasks and other objects to add, update or remove on the node's agent now, and records these
+        changes as sent.
 
         Networks, secrets and configs are added before the tasks that need them, and removed after those tasks.
-        ``shown`` returns a task as the agent is to see it now.
+        ``shown`` maps a stored task to the task that the agent is to see now, for example to delay its stop.
         """
         if self.dirty_all:
             to_check: Iterable[str] = {task.id for task in view.tasks.by_node(self.node_id)} | set(self.tasks)
@@ -134,8 +138,8 @@ class AssignmentSet:
     def _network_changes(self, view: View) -> tuple[list[AssignmentChange], list[AssignmentChange]]:
         """Returns the networks to send to the agent and those to remove from it, and records both as sent.
 
-        A network stays as long as any task of the node names it, ended or not. So the data plane is not torn down
-        and built up again between a task's end and its replacement's start.
+        A network that exists stays as long as any task of the node names it, ended or not. So the host does not
+        tear the network down and build it up again between a task's end and its replacement's start.
         """
         needed = {attached.network_id for task in self.tasks.values() for attached in task.networks}
         node = view.nodes.get(self.node_id)

@@ -49,11 +49,12 @@ class Conflicts:
         self._reported_s: dict[str, dict[RefusedHost, float]] = {}
 
     async def require_vacant(self, node_id: str, newcomer: NodeDescription) -> None:
-        """Raises NodeConflict if the daemon with the node's current session still answers, so that ``newcomer`` is
-        a clone.
+        """Raises NodeConflict if the daemon that has the node's current session still answers a ping. The daemon
+        that asks for a new session, whose description is ``newcomer``, is then a clone of that host.
 
-        A newcomer of an earlier release cannot handle a refusal, so it is never refused. Such an agent does not
-        answer the check either, because it may itself have taken the node from the original.
+        A newcomer whose pyswarm release predates this check cannot handle a refusal, so it is never refused. An
+        agent of such a release does not answer the ping either, because it may itself have taken the node from the
+        original.
         """
         if self._queries is None or read_by(newcomer) < features.NODE_CONFLICTS:
             return
@@ -65,14 +66,18 @@ class Conflicts:
         raise NodeConflict(f"another host is node {node_id}")
 
     def report(self, node_id: str, addr: str, hostname: str) -> None:
-        """Records that a host which was refused as a clone of this node is still running."""
+        """Records that the host ``hostname`` at ``addr`` is still running. It was refused a session because it is
+        a clone that uses the identity of the node ``node_id``.
+        """
         host = RefusedHost(one_line(addr, _MAX_CHARS), one_line(hostname, _MAX_CHARS))
         reports = [(other, at_s) for other, at_s in self._reported_s.get(node_id, {}).items() if other != host]
         reports.append((host, self._clock.monotonic()))
         self._reported_s[node_id] = dict(reports[-_MAX_PER_NODE:])
 
     def refused(self) -> Mapping[str, list[RefusedHost]]:
-        """Returns the refused hosts that have reported recently, by the ID of the node whose clone they are."""
+        """Returns the hosts that were refused as clones of a node, and have reported within ``REPORT_LASTS_S``
+        that they still run, by the ID of the node whose identity they use.
+        """
         since_s = self._clock.monotonic() - REPORT_LASTS_S
         found = {
             node_id: sorted(host for host, at_s in hosts.items() if at_s > since_s)

@@ -1,7 +1,9 @@
-"""The dispatcher, which answers the calls of the nodes' agents and holds their sessions.
+"""The dispatcher: the part of the leader that answers the calls of the nodes' agents, and keeps their sessions
+(connections that heartbeats keep alive).
 
-It runs four loops. ``routing`` follows the store and wakes the agents' streams, ``silence`` watches for silent
-nodes, ``statuses`` writes task statuses, and ``withdrawals`` delays the stops of tasks.
+It runs four loops. ``routing`` follows the store and wakes the streams to the agents, ``silence`` watches for
+silent nodes, ``statuses`` writes task statuses, and ``withdrawals`` delays the stop of a task until it is out of
+load balancing.
 
 Sessions are not stored, only what the dispatcher learns about nodes and tasks. A new leader starts from the store,
 and gives every node a grace period in which to open a new session.
@@ -70,8 +72,8 @@ EtcdInfo = Callable[[str], tuple[Sequence[str], bytes, str]]
 
 
 class Dispatcher:
-    """Serves the nodes' agents on the leader: it holds their sessions, sends assignments, and takes status
-    reports.
+    """Serves the nodes' agents on the leader: it keeps their sessions, sends each agent its tasks with their
+    networks, secrets and configs, and stores the task statuses that agents report.
 
     It serves only while ``run`` is running, which is while this manager leads. At other times every call of an
     agent raises NotLeader.
@@ -123,7 +125,9 @@ class Dispatcher:
         )
 
     async def run(self) -> None:
-        """Serves agents until cancelled."""
+        """Serves the nodes' agents until it is cancelled, which happens when this manager stops leading. All
+        sessions then end with NotLeader.
+        """
         self._liveness = Liveness(self._jitter_s, self._restart_grace_s)
         self._statuses = StatusWriter(self._store, self._clock)
         liveness = self._liveness
@@ -162,10 +166,12 @@ class Dispatcher:
     async def session(
         self, caller: PeerIdentity, request: pb.SessionRequest, peer_host: str
     ) -> AsyncGenerator[pb.SessionMessage, None]:
-        """Registers the node, and yields a message with its session ID and the addresses of the managers and of
-        etcd.
+        """Opens a session for the calling node's agent, and yields a message with the session's ID, the node's
+        stored object, the addresses of the managers and of etcd, and further settings such as the heartbeat
+        period.
 
-        Yields another message whenever the content changes, until the session ends.
+        Yields another message whenever the content changes, until the session ends. ``peer_host`` is the address
+        from which the call comes.
         """
         session = await self._register(caller, request, peer_host)
         sent: pb.SessionMessage | None = None
@@ -247,7 +253,9 @@ class Dispatcher:
         return leader is not None and leader.node_id == node_id and leader.addr.rpartition(":")[0] == addr
 
     def refused(self, node_id: str, addr: str, hostname: str) -> None:
-        """Records that a host which was refused as a clone of this node is still running."""
+        """Records that the host ``hostname`` at ``addr`` is still running. It was refused a session because it is
+        a clone that uses the identity of the node ``node_id``.
+        """
         self._require_active()
         self.conflicts.report(node_id, addr, hostname)
 
@@ -268,9 +276,11 @@ class Dispatcher:
         return self._period_s()
 
     def _storable(self, given: NodeDescription) -> NodeDescription:
-        """Returns the node's description without the fields that the store's current format does not have.
+        """Returns a node's description without those fields, such as its WireGuard key or its free space for
+        volumes, that are too new for the format version in which the swarm's state is currently stored.
 
-        Storing these fields would raise the format, and so lock out managers of earlier releases.
+        Storing these fields would raise the format version, and managers with an earlier pyswarm release could no
+        longer read the state.
         """
         if given.shares and self._store.format < features.HOST_PATHS:
             given = replace(given, shares={})
@@ -291,8 +301,8 @@ class Dispatcher:
         session.withheld = whole if whole != given else None
 
     async def assignments(self, node_id: str, session_id: str) -> AsyncGenerator[pb.AssignmentsMessage, None]:
-        """Yields the node's assignments in numbered messages: first the complete set, then changes, until the
-        session ends.
+        """Yields numbered messages with the node's tasks and the objects that the node needs, such as networks,
+        secrets and configs: first the complete set, then changes, until the session ends.
         """
         session = self._require_session(node_id, session_id)
         feed = session.open_feed(self._clock)
@@ -309,8 +319,11 @@ class Dispatcher:
             raise session.error
 
     def _next_messages(self, feed: Feed) -> Iterator[pb.AssignmentsMessage]:
-        """Yields the next set of assignment changes for an agent, in several messages if it is too large for
-        one.
+        """Yields the messages with the changes of tasks and other objects that are due on ``feed``, the stream to
+        one agent. There are several messages if the changes are too large for one.
+
+        The first call yields the complete set, even if that is empty. A later call yields nothing if nothing has
+        changed.
         """
         first = feed.sequence == 0
         changes = feed.sent.next_changes(self._store.view, self._withdrawals.shown)
@@ -329,9 +342,11 @@ class Dispatcher:
             )
 
     def applied(self, node_id: str, session_id: str, fence: tuple[int, int], draining: Iterable[str] = ()) -> None:
-        """Records up to which etcd write (``fence``) the node has applied the overlay map.
+        """Records how far the node has applied the data in etcd that says where each task's overlay address is,
+        and whether the task gets traffic. A task's stop waits for these reports.
 
-        ``draining`` are the tasks to which the node's proxy still has requests in flight.
+        ``fence`` identifies the last applied write to etcd by the leader's Raft term and log index. ``draining``
+        are the IDs of the tasks to which the node's HTTPS proxy still has requests in flight.
         """
         self._require_session(node_id, session_id)
         self._withdrawals.applied(node_id, fence, draining)
@@ -339,7 +354,12 @@ class Dispatcher:
     async def update_task_status(
         self, node_id: str, session_id: str, updates: Sequence[pb.TaskStatusUpdate]
     ) -> None:
-        """Stores what the agent observed of its own tasks. Reports of tasks that no longer exist are dropped."""
+        """Stores the statuses that a node's agent reports of its own tasks. Reports of tasks that no longer exist
+        are dropped.
+
+        If a report is malformed or is about another node's task, the valid reports are stored, and then the first
+        such error is raised.
+        """
         self._require_session(node_id, session_id)
         heard, refusal = self._decode_own_reports(node_id, updates)
         self._status_updates.inc(len(heard))
@@ -467,7 +487,8 @@ class Dispatcher:
             self._check()
 
     async def _update_for(self, node_id: str, build: Callable[[Transaction], None], reason: str) -> None:
-        """Commits a change for a node's call, without counting the commit's duration as the node's silence.
+        """Commits the transaction that ``build`` makes on behalf of a call from the node, without counting the
+        commit's duration as time in which the node has missed heartbeats.
 
         The node sends no heartbeats while it waits for the reply.
         """

@@ -57,20 +57,24 @@ HUNG_UP_MESSAGE = "the node's daemon closed its connection; waiting for it to re
 
 
 def heartbeat_period_s(configured_s: float, nodes: int) -> float:
-    """Returns the seconds between two heartbeats of an agent."""
+    """Returns the seconds between two heartbeats of an agent: ``configured_s``, or more if that many ``nodes``
+    would together send more than ``MAX_HEARTBEATS_PER_S``.
+    """
     return max(configured_s, nodes / MAX_HEARTBEATS_PER_S)
 
 
 def is_down_on_purpose(node: Node, *, has_data: bool) -> bool:
-    """Returns whether the node is down after it was drained or has left the swarm, and no slot waits for its
-    data.
+    """Returns whether the node is down after it was drained or has left the swarm. Returns False with
+    ``has_data``, which says that a task still needs a volume on that node.
     """
     is_planned = node.spec.availability is NodeAvailability.DRAIN or node.status.message == LEFT_MESSAGE
     return node.status.state is NodeState.DOWN and is_planned and not has_data
 
 
 class LivenessVerdict(Enum):
-    """The leader's conclusion about whether a node is alive, from its heartbeats and the probes of its host."""
+    """The leader's conclusion about whether a node is alive, from its heartbeats and from probes (test TCP
+    connections) to its host.
+    """
 
     #: The node's heartbeats are not overdue.
     ALIVE = auto()
@@ -85,7 +89,7 @@ class LivenessVerdict(Enum):
 
 
 class _Peer(msgspec.Struct):
-    """The leader's record of one node's heartbeats, and of the probes of its host."""
+    """The leader's record of one node's heartbeats, and of the probes (test TCP connections) to its host."""
 
     #: When the node was last heard, or when the wait for it began.
     heard_s: float
@@ -116,11 +120,11 @@ class _Peer(msgspec.Struct):
 
 
 class _Backlog:
-    """Tells whether the leader itself is behind with heartbeats, so that a node's silence may be the leader's
-    fault.
+    """Tells whether the leader itself is behind with reading heartbeats, so that a node's silence may be the
+    leader's fault.
 
-    The leader is behind after it was paused, while most heartbeats come late, and while the heartbeats of all
-    nodes have stopped, including those of its own host.
+    The leader is behind for a while after its process was paused, while most heartbeats come late, and while the
+    heartbeats of several nodes have all stopped, including those of its own host.
     """
 
     def __init__(self) -> None:
@@ -145,8 +149,8 @@ class _Backlog:
 
 
 class Liveness:
-    """Records each node's heartbeats and the probes of its host, and decides whether the node is alive, suspect or
-    lost.
+    """Records each node's heartbeats and the probes (test TCP connections) to its host, and decides for example
+    whether the node is alive, is suspect (late, but still in its grace period) or is lost.
     """
 
     def __init__(self, jitter_s: float = JITTER_S, restart_grace_s: float = RESTART_GRACE_S) -> None:
@@ -156,16 +160,18 @@ class Liveness:
         self._backlog = _Backlog()
 
     def limit_s(self, period_s: float) -> float:
-        """Returns how many seconds a node may be silent before it is overdue."""
+        """Returns for how many seconds a node with the heartbeat period ``period_s`` may be silent before its
+        heartbeats count as overdue: ``GRACE`` periods, plus a margin for delays.
+        """
         return GRACE * period_s + self._jitter_s
 
     # --- what happens ---
 
     def expect(self, node_id: str, now_s: float, period_s: float, grace_s: float = 0.0, host: str = "") -> None:
-        """Starts waiting for a node that has not sent anything to this leader yet.
+        """Starts waiting for the heartbeats of a node that has not sent anything to this leader yet.
 
-        Such a node was known to an earlier leader, or has just been admitted. ``grace_s`` can lengthen the wait,
-        and ``host`` is the address at which to probe the node.
+        Such a node was known to an earlier leader, or has just joined. ``grace_s`` can lengthen the wait, and
+        ``host`` is the address at which to test by a TCP connection whether the node's host is up.
         """
         self._peers[node_id] = _Peer(now_s, period_s, max(grace_s, self._restart_grace_s), host, is_expected=True)
 
@@ -179,7 +185,8 @@ class Liveness:
         peer.until_s = None
 
     def opened(self, node_id: str, host: str) -> None:
-        """Notes that the node has opened a session, and makes a probe of ``host`` due at once.
+        """Notes that the node has opened a session. ``host`` becomes the address at which a TCP connection tests
+        whether a worker's host is up, and such a test is due at once.
 
         It also cancels the deadline that the closing of the node's former session may have set.
         """
@@ -188,8 +195,8 @@ class Liveness:
             peer.host, peer.probed_s, peer.reprobe_periods = host, -math.inf, 1
 
     def called(self, node_id: str) -> None:
-        """Notes that the node waits for a reply that may take long. Its silence is not held against it until
-        ``replied``.
+        """Notes that the node has made a call whose reply may take long. Until ``replied`` is called, missing
+        heartbeats do not make the node overdue.
         """
         if (peer := self._peers.get(node_id)) is not None:
             peer.calls += 1
@@ -200,11 +207,11 @@ class Liveness:
             peer.calls, peer.heard_s = peer.calls - 1, now_s
 
     def hung_up(self, node_id: str, now_s: float) -> None:
-        """Notes that the node's connection was closed, which suggests that its daemon has exited, and starts its
-        grace period.
+        """Notes that the node's connection was closed, which suggests that its daemon has exited, and starts the
+        grace period after which the node counts as lost.
 
-        This counts only while the node's last heartbeat is fresh, because the connection of a lost or slow host
-        also ends once the sending side gives up.
+        This counts only while the node's next heartbeat is not late yet, because the connection of a lost or slow
+        host also ends once the sending side gives up.
         """
         if (peer := self._peers.get(node_id)) is not None and self._is_fresh(peer, now_s):
             peer.until_s = now_s + peer.grace_s
@@ -218,8 +225,9 @@ class Liveness:
         self._peers.pop(node_id, None)
 
     def postpone(self, by_s: float, now_s: float, period_s: float) -> None:
-        """Gives all nodes ``by_s`` seconds more, because this process did not run and could not receive
-        heartbeats."""
+        """Moves the heartbeat deadlines of all nodes up to ``by_s`` seconds later, because this process did not
+        run for that long and could not receive heartbeats.
+        """
         self._backlog.paused(now_s + self.limit_s(period_s))
         for peer in self._peers.values():
             peer.heard_s = min(peer.heard_s + by_s, now_s)
@@ -230,14 +238,14 @@ class Liveness:
     # --- probes ---
 
     def host(self, node_id: str) -> str:
-        """Returns the address at which the node is probed if it is a worker, or an empty string if there is
-        none.
+        """Returns the address at which a TCP connection tests whether a worker's host is up, or an empty string if
+        there is none. Managers are tested at their own manager address instead.
         """
         return self._peers[node_id].host
 
     def begin_probe(self, node_id: str, now_s: float, *, is_manager: bool) -> float | None:
-        """Marks a probe of the node's host as begun and returns its timeout in seconds, or returns None if no
-        probe is due.
+        """Marks a probe (a test TCP connection) to the node's host as begun and returns its timeout in seconds, or
+        returns None if no probe is due.
 
         Call ``end_probe`` with the result of the probe.
         """
@@ -248,8 +256,8 @@ class Liveness:
         return self._probe_limit_s(peer)
 
     def end_probe(self, node_id: str, now_s: float, *, is_manager: bool, answered: bool, refused: bool) -> None:
-        """Records the result of a probe: whether the host answered, and whether it did so by refusing the
-        connection.
+        """Records the result of a probe (a test TCP connection) to the node's host: whether the host answered, and
+        whether it did so by refusing the connection.
         """
         peer = self._peers.get(node_id)
         if peer is None:
@@ -266,13 +274,13 @@ class Liveness:
         return min(PROBE_LIMIT_S, (GRACE - 1) * peer.period_s)
 
     def _first_probe_at_s(self, peer: _Peer) -> float:
-        """Returns when a probe of a silent node must begin, so that its result arrives before the node is
-        overdue.
+        """Returns when a probe (a test TCP connection) to a silent node's host must begin, so that its result
+        arrives before the node's heartbeats count as overdue.
         """
         return self._overdue_s(peer) - self._probe_limit_s(peer) - self._jitter_s / 2
 
     def _probe_at_s(self, peer: _Peer, *, is_manager: bool) -> float:
-        """Returns the time at which the next probe of the node's host is due."""
+        """Returns the time at which the next probe (a test TCP connection) to the node's host is due."""
         first_probe_at_s = self._first_probe_at_s(peer)
         if peer.probed_s >= first_probe_at_s:
             return peer.probed_s + PROBE_INTERVAL_S
@@ -284,11 +292,20 @@ class Liveness:
     # --- what follows ---
 
     def knows(self, node_id: str) -> bool:
-        """Returns whether the node was heard from, or is expected to report."""
+        """Returns whether the node's heartbeats are being tracked: the node was heard from or is expected to
+        report, and was not forgotten since.
+        """
         return node_id in self._peers
 
     def verdict(self, node_id: str, now_s: float) -> LivenessVerdict:
-        """Returns whether the node counts as alive, suspect, exited, lost or undecided at the time ``now_s``."""
+        """Returns the conclusion about the node at the time ``now_s``.
+
+        - ALIVE: its heartbeats are not overdue, or it waits for a reply of the leader.
+        - SUSPECT: its heartbeats are overdue, but its grace period has not ended.
+        - EXITED: its daemon seems to have exited, but its grace period has not ended.
+        - LOST: it counts as down.
+        - UNDECIDED: it is not tracked, or it is overdue while the leader itself is behind with reading heartbeats.
+        """
         peer = self._peers.get(node_id)
         if peer is None:
             return LivenessVerdict.UNDECIDED
@@ -303,11 +320,13 @@ class Liveness:
         return LivenessVerdict.UNDECIDED if self._backlog.is_behind(now_s) else LivenessVerdict.SUSPECT
 
     def verdicts(self, now_s: float) -> dict[str, LivenessVerdict]:
-        """Returns the liveness verdict of each node that was heard from or is expected, by node ID."""
+        """Returns the conclusion, such as ALIVE or LOST, about each node whose heartbeats are tracked, by node
+        ID.
+        """
         return {node_id: self.verdict(node_id, now_s) for node_id in self._peers}
 
     def live_node_ids(self, now_s: float) -> Iterator[str]:
-        """Yields the IDs of the nodes that are neither suspect nor lost.
+        """Yields the IDs of the tracked nodes that are neither suspect (overdue with their heartbeats) nor lost.
 
         These nodes must take a task out of load balancing before the task stops. Nodes without a session are
         included, because their hosts keep sending clients to tasks.
@@ -319,8 +338,9 @@ class Liveness:
         )
 
     def next_in(self, now_s: float) -> float:
-        """Returns the seconds until the next verdict may change or a silent node's probe is due, if no node is
-        heard first.
+        """Returns the seconds until the nodes must be checked again if none is heard first: until a node becomes
+        overdue or lost, or a test connection to a silent node's host is due. Returns infinity if no such time lies
+        ahead.
         """
         times = (
             at_s
@@ -341,8 +361,10 @@ class Liveness:
         return peer.heard_s + self.limit_s(peer.period_s)
 
     def _deadline_s(self, peer: _Peer, now_s: float) -> float:
-        """Returns the time at which the node counts as lost if it stays silent, given what the probes have
-        shown.
+        """Returns the time at which the node counts as lost if it stays silent.
+
+        The time is later if the node's host still answers test TCP connections, and earlier if the host used to
+        answer and has stopped.
         """
         limit_s = self.limit_s(peer.period_s)
         grace_s = max(limit_s, peer.grace_s)
@@ -358,9 +380,10 @@ class Liveness:
 
 def described(node: Node, given: NodeDescription, at: datetime, *, is_locked: bool = False) -> Node:
     """Returns the node with the description that its agent has just sent, and with the status that follows from
-    it.
+    it: ready, or down if its Docker Engine is lost.
 
-    ``is_locked`` says that the manager on that node is locked.
+    ``is_locked`` says that the manager on that node waits for the swarm's unlock key. If the agent has not reached
+    its engine since it started, the node keeps its known platform, resources and engine details.
     """
     known, given = node.description, as_reported(given, node.description, is_locked=is_locked)
     if given.engine_error and not given.engine.engine_version and known.engine.engine_version:
@@ -375,7 +398,8 @@ def described(node: Node, given: NodeDescription, at: datetime, *, is_locked: bo
 
 
 def status_heard(known: NodeStatus, about: NodeDescription, at: datetime) -> NodeStatus:
-    """Returns the status of a node whose agent reports: ready, or down while its Docker Engine is lost.
+    """Returns the status of a node whose agent reports: ready, or down if the node's description ``about`` says
+    that its Docker Engine has been unreachable for too long. ``known`` is the stored status.
 
     The agent measures how long the engine is unreachable, so that the result does not depend on who leads. A node
     that was down has no tasks to lose, and becomes ready only once its engine answers.
@@ -386,10 +410,10 @@ def status_heard(known: NodeStatus, about: NodeDescription, at: datetime) -> Nod
 
 
 def status_due(node: Node, at: datetime, verdict: LivenessVerdict, *, present: bool) -> NodeStatus | None:
-    """Returns the status that a liveness verdict requires for a node, or None if the stored status is already
-    right.
+    """Returns the status (ready, disconnected or down) to store for a node after the ``verdict`` on its
+    heartbeats, or None if the stored status stays.
 
-    ``present`` says that the node has a session.
+    ``present`` says that the node has a session, without which it does not become ready.
     """
     known = due = node.status
     if verdict is LivenessVerdict.LOST:

@@ -19,8 +19,8 @@ def networks_with(view: View, task: Task, macs: Mapping[str, str]) -> tuple[Task
     """Returns the task's network attachments with the MAC addresses in ``macs``, which its agent reported by
     network ID.
 
-    A MAC address that belongs to another task on the network is ignored, because this task's host would receive
-    the other task's traffic.
+    A MAC address that another task on the network has or may get later is ignored, because this task's host would
+    receive the other task's traffic.
     """
     networks = []
     for attached in task.networks:

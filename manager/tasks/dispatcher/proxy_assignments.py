@@ -1,4 +1,4 @@
-"""Decides which settings and certificates of the HTTPS proxy are sent to one agent. Pure.
+"""Decides which settings and certificates of the swarm's HTTPS proxy are sent to one node's agent. Pure.
 
 Private keys and the hashes of passwords go only to hosts that run the proxy.
 """
@@ -18,7 +18,8 @@ from pyswarm.manager.tasks.dispatcher.changes import AssignmentChange
 
 
 def is_proxy_host(node: Node | None) -> bool:
-    """Returns whether the node may run the HTTPS proxy, and its release supports domains.
+    """Returns whether the node may run the swarm's HTTPS proxy: no label of the node forbids that, and its pyswarm
+    release can serve services under domain names.
 
     Only such nodes are sent the proxy's settings and certificates.
     """
@@ -40,8 +41,10 @@ class ProxyAssignments:
     dirty_names: set[str] = field(default_factory=set)
 
     def next_changes(self, view: View, *, compare_all: bool) -> list[AssignmentChange]:
-        """Returns the changes of the proxy's settings and certificates to send to the agent now, and records them
-        as sent.
+        """Returns the changes of the HTTPS proxy's settings and certificates to send to the node's agent now, and
+        records them as sent.
+
+        With ``compare_all`` everything is compared with the store, and not only what was marked as changed.
         """
         changes = []
         if compare_all or self.dirty_settings:

@@ -1,4 +1,6 @@
-"""Wakes the streams of the agents that a change of the store affects. Each stream then works out what to send."""
+"""Watches the swarm's store, and wakes the gRPC streams to those nodes' agents that a change affects. Each stream
+then works out what to send.
+"""
 
 from collections.abc import Callable, Iterator, Mapping
 
@@ -13,7 +15,8 @@ from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 
 
 class Router:
-    """Follows the store, and wakes the streams of the agents' sessions that each change affects.
+    """Watches the swarm's store, and wakes the gRPC streams to those nodes' agents that a change affects, so that
+    they send it.
 
     ``sessions`` maps node IDs to sessions. ``on_removed`` is called with the ID of a node that was removed from
     the store.
@@ -32,7 +35,9 @@ class Router:
         self._on_removed = on_removed
 
     async def run(self) -> None:
-        """Follows the store until cancelled."""
+        """Watches the swarm's store until it is cancelled, and wakes the streams to the nodes' agents that each
+        change affects.
+        """
         await self._store.follow(self._follow)
 
     async def _follow(self, watch: Watch) -> None:
@@ -45,7 +50,9 @@ class Router:
                 self._route(event)
 
     def task_changed(self, node_id: str, task_id: str) -> None:
-        """Wakes the node's assignment stream, so that it checks whether the task has to be sent again."""
+        """Wakes the stream that sends a node its tasks, so that the stream checks whether this task has to be sent
+        again or removed. Does nothing if the node has no such stream.
+        """
         session = self._sessions.get(node_id)
         if session is not None and session.feed is not None:
             session.feed.task_changed(task_id)
@@ -116,8 +123,8 @@ class Router:
 
 
 def _proxy_fields(obj: object) -> tuple[bool, str]:
-    """Returns the fields of a service that the HTTPS proxy's settings depend on; empty values for any other
-    object.
+    """Returns what the HTTPS proxy's settings depend on in a service: whether it has a domain, and the ID of the
+    secret with its domains' passwords. Returns ``(False, "")`` for any other object.
     """
     endpoint = obj.endpoint if isinstance(obj, Service) else Endpoint()
     return bool(endpoint.domains), endpoint.domain_options.auth

@@ -1,4 +1,6 @@
-"""The Dispatcher service: reads the caller's node from its certificate and passes the call to the dispatcher."""
+"""The gRPC service that the nodes' agents call on the leader. It reads the caller's node ID from its certificate,
+and passes the call to the ``Dispatcher``.
+"""
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing
@@ -25,8 +27,8 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
     def __init__(
         self, dispatcher: Dispatcher, on_etcd: Callable[[str, str], None] = lambda _node_id, _version: None
     ) -> None:
-        """Takes the dispatcher to call, and ``on_etcd``, which gets a manager's node ID and its version of
-        etcd.
+        """Takes the dispatcher to which calls are passed, and the callback ``on_etcd``. The callback gets the
+        node's ID and its version of etcd when a node that reports such a version opens a session.
         """
         self._dispatcher = dispatcher
         self._on_etcd = on_etcd
@@ -45,7 +47,9 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
                     yield message
 
     async def Heartbeat(self, request: pb.HeartbeatRequest, context: Any) -> Any:
-        """Notes that the node is alive."""
+        """Notes that the calling node is alive, stores its description if it sent one, and replies with the time
+        until its next heartbeat.
+        """
         async with errors_to_caller(context):
             node_id = peer_identity(context).node_id
             period_s = await self._dispatcher.heartbeat(node_id, request.session_id, request.description)
@@ -71,8 +75,8 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
             return pb.UpdateTaskStatusReply()
 
     async def Applied(self, request: pb.AppliedRequest, context: Any) -> Any:
-        """Records up to which write to etcd the calling node has applied the overlay map, and which tasks it still
-        drains.
+        """Records up to which write the calling node has applied the overlay addresses in etcd, and to which tasks
+        its HTTPS proxy still has requests in flight. A task's stop waits for these reports.
         """
         async with errors_to_caller(context):
             node_id = peer_identity(context).node_id
@@ -80,7 +84,9 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
             return pb.AppliedReply()
 
     async def Attach(self, request: pb.AttachRequest, context: Any) -> Any:
-        """Attaches a user's own container on the node to a network."""
+        """Attaches a standalone container on the calling node to an overlay network, and replies with the ID of
+        the task that represents the container.
+        """
         async with errors_to_caller(context):
             node_id = peer_identity(context).node_id
             attachment = attachment_request(request)
@@ -94,8 +100,8 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
             return pb.LeaveClusterReply()
 
     async def Refused(self, request: pb.RefusedRequest, context: Any) -> Any:
-        """Records that a host which was refused as a clone of the calling node is still running, and waits to be
-        reset.
+        """Records that the caller is still running. The caller is a host that was refused a session because it is
+        a clone with another host's node certificate.
         """
         async with errors_to_caller(context):
             self._dispatcher.refused(peer_identity(context).node_id, request.addr, request.hostname)
@@ -103,7 +109,8 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
 
 
 def _checked_count(updates: Sequence[pb.TaskStatusUpdate]) -> Sequence[pb.TaskStatusUpdate]:
-    """Returns the updates unchanged, or raises InvalidArgument if there are too many.
+    """Returns a node's task status updates unchanged, or raises InvalidArgument if there are more than
+    ``MAX_UPDATES_PER_CALL``.
 
     The check comes before decoding, because one message has room for a million empty updates.
     """
@@ -113,6 +120,6 @@ def _checked_count(updates: Sequence[pb.TaskStatusUpdate]) -> Sequence[pb.TaskSt
 
 
 def _host(peer: str) -> str:
-    """Turns ``ipv4:10.0.0.5:4711`` into ``10.0.0.5``."""
+    """Returns the IP address in a gRPC peer string: ``10.0.0.5`` for ``ipv4:10.0.0.5:4711``."""
     _, _, address = unquote(peer).partition(":")
     return address.rpartition(":")[0].strip("[]")

@@ -1,4 +1,6 @@
-"""The leader's state of one agent's session, and of that session's stream of assignments."""
+"""The leader's state of its connection with one node's agent, and of the stream on which it sends that agent its
+tasks.
+"""
 
 import asyncio
 
@@ -11,7 +13,9 @@ from pyswarm.manager.tasks.dispatcher.batching import BatchTrigger
 
 
 class Feed:
-    """The state of one agent's open stream of assignments: what was sent on it, and the trigger that wakes it."""
+    """The state of the open stream on which the leader sends one node's agent its tasks and what they need: what
+    was sent so far, and the trigger that wakes the sender.
+    """
 
     def __init__(self, node_id: str, clock: Clock) -> None:
         self.sent = AssignmentSet(node_id)
@@ -39,16 +43,18 @@ class Feed:
         self.trigger.notify()
 
     def anything_changed(self) -> None:
-        """Wakes the stream to compare all assignments, because events were missed or affect more than one task."""
+        """Wakes the stream to compare everything that was sent to the agent with the store, because events were
+        missed or affect more than one task.
+        """
         self.sent.dirty_all = True
         self.trigger.notify()
 
 
 class AgentSession:
-    """The leader's state of one agent's connection.
+    """The leader's state of its connection with one node's agent.
 
-    A session lasts from the agent's registration until the agent registers again, disconnects or falls silent, or
-    the manager stops leading.
+    A session begins when the agent registers. It ends when the agent registers again, disconnects or falls silent,
+    when the node leaves or is removed, or when the manager stops leading.
     """
 
     def __init__(self, node_id: str, *, is_locked: bool = False, public_addr: str = "") -> None:
@@ -67,14 +73,16 @@ class AgentSession:
         self.error: PyswarmError | None = None
 
     def open_feed(self, clock: Clock) -> Feed:
-        """Starts and returns a new stream of assignments, and closes this session's older stream."""
+        """Starts and returns a new stream that sends the agent its tasks, and closes this session's older
+        stream.
+        """
         self.close_feed(self.feed)
         self.feed = Feed(self.node_id, clock)
         return self.feed
 
     def close_feed(self, feed: Feed | None) -> None:
-        """Closes a stream of assignments and wakes its sender. The session then forgets what was sent on that
-        stream.
+        """Closes a stream that sends the agent its tasks, and wakes its sender. The session then forgets what was
+        sent on that stream.
         """
         if feed is not None:
             feed.closed = True
@@ -83,9 +91,10 @@ class AgentSession:
                 self.feed = None
 
     def end(self, error: PyswarmError | None) -> None:
-        """Ends the session and both its streams, which raise ``error``.
+        """Ends the session, and with it the stream of session messages and the stream of tasks to the agent. Both
+        streams raise ``error``.
 
-        ``error`` is None when the agent itself has opened a newer session.
+        ``error`` is None when the agent itself has opened a newer session, and the streams then end normally.
         """
         self.ended = True
         self.error = error

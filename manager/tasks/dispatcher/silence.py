@@ -1,4 +1,6 @@
-"""Probes the hosts of silent nodes, and stores the states that ``liveness`` derives."""
+"""Tests by TCP connections whether the hosts of nodes are up when their heartbeats stop, and stores whether each
+node is ready, disconnected or down. ``liveness.py`` has the rules.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -36,20 +38,23 @@ HostProbe = Callable[[str, float], Awaitable[TcpProbeResult]]
 
 
 def probed_host(source: str, underlay_addr: str, local_addrs: Collection[str]) -> str:
-    """Returns the address at which to probe a worker whose connection comes from ``source``.
+    """Returns the address at which to test by a TCP connection whether a worker's host is up. The worker's own
+    connection comes from ``source``.
 
-    That is ``source`` if it is one of the worker's own addresses. Otherwise it may be a NAT router's, and the
-    result is empty.
+    The result is ``source`` if that is the worker's advertised address (``underlay_addr``) or one of its
+    ``local_addrs``. Otherwise ``source`` may be a NAT router's address, and the result is empty.
     """
     return source if source == underlay_addr or source in local_addrs else ""
 
 
 class SilenceWatch:
-    """The loop that probes the hosts of silent nodes, and stores whether each node is ready, disconnected or down.
+    """The loop that notices nodes whose heartbeats stop, tests by TCP connections whether their hosts are up, and
+    stores whether each node is ready, disconnected or down.
 
     ``sessions`` maps node IDs to sessions. ``end`` is called with the ID of a node that is lost. ``period_s``
     returns the seconds between two heartbeats. ``settled`` is called in each check. ``lost_primaries`` returns the
-    nodes to which a synchronous standby has lost its connection.
+    IDs of the nodes with a DRBD-replicated volume whose standby copy has lost its connection to them; such a node
+    counts as lost as soon as its heartbeats are overdue.
     """
 
     def __init__(
@@ -79,7 +84,8 @@ class SilenceWatch:
     def take_over(self, grace_s: float) -> None:
         """Starts waiting for the heartbeats of all nodes that still reported to the previous leader.
 
-        Each node gets at least ``grace_s`` seconds, unless probes show that its host is lost.
+        Each node gets at least ``grace_s`` seconds, unless there is evidence that its host is lost, such as a
+        failed test connection.
         """
         now_s = self._clock.monotonic()
         for node in self._store.view.nodes.values():
@@ -97,7 +103,9 @@ class SilenceWatch:
         self._changed.set()
 
     async def run(self) -> None:
-        """Checks the nodes' heartbeats, probes their hosts and stores their states, until it is cancelled."""
+        """Checks the nodes' heartbeats, tests their hosts by TCP connections, and stores whether each node is
+        ready, disconnected or down, until it is cancelled.
+        """
         last_s = self._clock.monotonic()
         async with asyncio.TaskGroup() as probes:
             while True:
@@ -120,7 +128,12 @@ class SilenceWatch:
                     log.warning("cannot store node states; retrying", reason=str(exc))
 
     def _give_up_lost(self, now_s: float) -> None:
-        """Ends the sessions of the nodes that are lost, and starts waiting for newly admitted nodes."""
+        """Ends the sessions of the nodes that count as lost because their heartbeats have stopped, and starts
+        waiting for the heartbeats of nodes that have just joined.
+
+        A node with overdue heartbeats also counts as lost if the DRBD standby of one of its volumes has lost its
+        connection to it.
+        """
         for node in self._store.view.nodes.values():
             if not (node.status.is_away or self._liveness.knows(node.id)):
                 # Its host may have been lost between its certificate and its first session.
@@ -156,7 +169,8 @@ class SilenceWatch:
             self.check()
 
     async def _settle_states(self, now_s: float) -> None:
-        """Stores the status of each node whose stored status differs from its liveness verdict.
+        """Stores a new status (ready, disconnected or down) for each node whose stored status no longer agrees
+        with its heartbeats.
 
         Comparing states, instead of reacting to events, lets the next check repair a commit that failed or raced
         with a registration. Silence is measured up to ``now_s``, because this process may be paused later.

@@ -46,8 +46,8 @@ def next_status(task: Task, reported: TaskStatus, at: datetime) -> TaskStatus | 
     new.
 
     An observed state never goes back, and a task that has ended keeps its status. The times when the task began to
-    run, and when it ended or became unhealthy, are recorded by the leader's clock. An update judges a failure by
-    these times, whichever manager leads by then.
+    run, and when it ended or became unhealthy, are recorded by the leader's clock. A rolling update uses these
+    times to tell whether the task failed early, whichever manager leads by then.
     """
     known = task.status
     if known.state.ended or reported.state.rank < known.state.rank:
@@ -65,7 +65,9 @@ def next_status(task: Task, reported: TaskStatus, at: datetime) -> TaskStatus | 
 
 
 class StatusWriter:
-    """Writes status reports into the store. ``run`` is one of the dispatcher's loops."""
+    """Writes the task statuses that agents report to the swarm's store, in batches. Callers queue statuses with
+    ``report``, and the loop ``run`` commits them.
+    """
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
@@ -129,8 +131,10 @@ class StatusWriter:
         return refused
 
     async def _write(self, items: list[tuple[str, StatusReport]], refused: Refused) -> None:
-        """Writes reports in one transaction, or in halves if that is refused. Adds each report that fails alone to
-        ``refused``.
+        """Writes task status reports, given as pairs of task ID and report, in one transaction. If the transaction
+        is refused, for example because it is too large, each half is written in the same way.
+
+        The error of a report that is refused even alone is added to ``refused``, by task ID.
         """
 
         def build(tx: Transaction) -> None:

@@ -31,8 +31,9 @@ def check_underlay_addr(addr: str, kind: str = "underlay") -> None:
 def in_same_address_space(view: View, public: str) -> list[Node]:
     """Returns the nodes whose addresses a registering host's own address must differ from.
 
-    ``public`` is the address of the host's router if the host is behind NAT, and otherwise empty. An encrypted
-    swarm tells hosts apart by their keys, so its hosts behind NAT may have any address.
+    ``public`` is the address of the host's router if the host is behind NAT, and otherwise empty. The result is
+    all nodes, unless the swarm encrypts its traffic. An encrypted swarm tells hosts apart by their WireGuard keys,
+    so its hosts behind NAT may have any address.
     """
     if view.cluster is None or not view.cluster.spec.encrypted:
         return list(view.nodes.values())
@@ -40,12 +41,12 @@ def in_same_address_space(view: View, public: str) -> list[Node]:
 
 
 def check_free(nodes: Iterable[Node], node: Node, addr: str, peer_host: str) -> None:
-    """Raises FailedPrecondition if ``node`` claims an underlay address that another node has, whose traffic would
-    go astray.
+    """Raises FailedPrecondition if another of the ``nodes`` already has ``addr``, the address at which ``node``
+    asks to be reached by other hosts. The other node's traffic would go astray.
 
     A host that joined again without having left has the address of its earlier node, which is down. So the address
     of a node that no longer reports may be taken, but only if the connection comes from that address
-    (``peer_host``) or ``node`` has the address already.
+    (``peer_host``) or ``node`` has the address already. Nodes that never had a session are ignored.
     """
     for other in nodes:
         # A node that never had a session may be what a failed attempt to join left.
@@ -60,8 +61,9 @@ def check_free(nodes: Iterable[Node], node: Node, addr: str, peer_host: str) -> 
 
 
 def check_data_path_free(nodes: Iterable[Node], node_id: str, addr: str) -> None:
-    """Raises FailedPrecondition if a node's data-path address ``addr`` is an address of another node that is
-    up.
+    """Raises FailedPrecondition if ``addr``, the address that a node wants for its overlay traffic
+    (``--data-path-addr``), is an address of another node that has had a session and is not down for missing
+    heartbeats or for having left.
     """
     for other in nodes:
         is_up = other.status.state is not NodeState.UNKNOWN and not other.status.is_away
@@ -73,15 +75,18 @@ def check_data_path_free(nodes: Iterable[Node], node_id: str, addr: str) -> None
 
 
 def require_data_path_support(nodes: Iterable[Node]) -> None:
-    """Raises FailedPrecondition if any of ``nodes`` runs a release without data-path addresses."""
+    """Raises FailedPrecondition if any of ``nodes`` is known to run a pyswarm release that does not support
+    ``--data-path-addr``.
+    """
     require_format(nodes, features.DATA_PATH_ADDRS, "--data-path-addr")
 
 
 def refuse_older_release(nodes: Iterable[Node], reads: int) -> None:
-    """Raises FailedPrecondition if a joining host's release is too old for a swarm in which a node uses
-    ``--data-path-addr``.
+    """Raises FailedPrecondition if a joining host's pyswarm release does not support ``--data-path-addr``, and one
+    of the swarm's ``nodes`` uses that option.
 
-    ``reads`` is the newest format that the joining host can read.
+    ``reads`` stands for the host's release: it is the newest version of pyswarm's data format that the host can
+    read.
     """
     if reads < features.DATA_PATH_ADDRS and (user := next((node for node in nodes if node.data_path_addr), None)):
         raise FailedPrecondition(

@@ -1,5 +1,5 @@
-"""Encodes and decodes the objects in the dispatcher's messages. Everything from an agent is checked and limited in
-size.
+"""Encodes the tasks and other objects that the leader sends to the nodes' agents, and decodes what agents send,
+such as node descriptions and task statuses. Input from an agent is validated and limited in size.
 """
 
 import re
@@ -159,9 +159,10 @@ def _volume_space(space: VolumeSpace) -> VolumeSpace:
 
 
 def _listening(ports: tuple[str, ...]) -> tuple[str, ...]:
-    """Returns the ports on which a node says it listens, without duplicates.
+    """Returns the ports on which a node says it listens, such as ``tcp/22``, without duplicates.
 
-    Raises InvalidArgument for too many ports or an invalid port. They are checked because they prevent publishing.
+    Raises InvalidArgument for too many ports or an invalid port. The list is checked because it keeps services
+    from publishing these ports.
     """
     if len(ports) > MAX_LISTENING:
         raise InvalidArgument(f"the node listens on {len(ports)} ports, at most {MAX_LISTENING} are reported")
@@ -287,7 +288,9 @@ def _check_port_status(ports: tuple[PortConfig, ...]) -> None:
 
 
 def _plausible(given: datetime, now: datetime) -> datetime:
-    """Returns ``given`` in UTC, or ``now`` if it can only come from a wrong clock."""
+    """Returns the reported time ``given`` in UTC. Returns ``now`` instead if ``given`` has no time zone, or is so
+    far from ``now`` that it can only come from a wrong clock.
+    """
     if given.tzinfo is None or not -MAX_BEHIND <= given - now <= MAX_AHEAD:
         return now
     return given.astimezone(UTC)
@@ -312,7 +315,9 @@ def in_parts(changes: Sequence[AssignmentChange]) -> Iterator[tuple[list[pb.Assi
 
 
 def encode_change(change: AssignmentChange) -> pb.AssignmentChange:
-    """Encodes one change of an assignments message."""
+    """Returns the protobuf message that tells an agent to add or update one object, such as a task or a network,
+    or to remove it if ``change.new`` is None.
+    """
     if change.new is None:
         return pb.AssignmentChange(action=pb.AssignmentChange.REMOVE, kind=change.kind, id=change.id)
     return pb.AssignmentChange(

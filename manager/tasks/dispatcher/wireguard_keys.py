@@ -18,8 +18,8 @@ def checked_key(key: str) -> str:
 
 
 def without_copied_key(nodes: Iterable[Node], node: Node, given: NodeDescription) -> NodeDescription:
-    """Returns the description that ``node`` sent, with an error in place of its WireGuard key if another node has
-    that key.
+    """Returns the description ``given`` that ``node`` sent, with an error in place of its WireGuard public key if
+    the key is new for this node and another node has it.
 
     WireGuard tells peers apart by their keys, so both hosts would lose packets. The key stays refused after the
     other node is removed, because that host still has the private key.

@@ -3,20 +3,20 @@
 Clients find a running task on every host by name, by its service's virtual IP and through published ports. So the
 task is *held*: its agent is shown a task that keeps running, until these rules release it.
 
-- The leader must have written to etcd that the task is not ready (``synced``), and every host that is neither
-  suspect nor lost must have reported that it has applied this write (``applied``).
+- The leader must have written to etcd that the task is not ready (``synced``), and every host whose heartbeats are
+  not overdue must have reported that it has applied this write (``applied``).
 - Hosts without a session count too, because agents reopen their sessions after an election and on a busy machine.
 - The task then gets ``LINGER_S`` more, for requests that were sent to it a moment before. Some programs exit at
   once when they are told to, without answering these requests.
 - The wait for the hosts ends after ``TIMEOUT_S``. It ends after ``RECONNECT_TIMEOUT_S`` for a task on a host that
   has just come back. Such a host sends clients to tasks that were replaced meanwhile, until its daemon has read
   the current state.
-- A task is also held while some host reports it as draining, because its proxy has requests in flight to the task.
-  That wait ends after the task's ``drain_timeout_s``, or sooner if some proxy holds requests for the task's
+- A task is also held while some host reports that its HTTPS proxy has requests in flight to the task. That wait
+  ends after the task's ``drain_timeout_s``, or sooner if some proxy has queued new requests for the task's
   replacement.
-- An unhealthy task is withdrawn in the same way, although the store wants it to run. Its agent reports that it is
-  unhealthy, and then gets the order to stop it. So it ends as a failed task, and the restart policy decides about
-  its replacement.
+- An unhealthy task is taken out of load balancing in the same way, although its stored desired state is to run.
+  Its agent reports that it is unhealthy, and then is told to stop it. So it ends as a failed task, and the restart
+  policy decides about its replacement.
 """
 
 import asyncio
@@ -60,11 +60,11 @@ _NOTHING: Fence = (0, 0)
 class _HeldTask(msgspec.Struct):
     """A task that is to stop, but whose agent is not told so until clients are no longer sent to the task.
 
-    ``index`` is the store's index when the task was told to stop. ``fence`` identifies the write to etcd that
-    hosts must have applied, and is None until that write is made. ``until_s`` ends the wait for the hosts.
-    ``free_at_s`` is when the agent gets the order, and is set once every host has answered. ``released`` says that
-    the agent has got the order. The task waits for requests in flight until ``drain_until_s``, but only until
-    ``awaited_until_s`` while proxies hold requests for its replacement.
+    ``index`` is the Raft log index of the task's last change when the wait began. ``fence`` identifies the write
+    to etcd that hosts must have applied, and is None until that write is made. ``until_s`` ends the wait for the
+    hosts. ``free_at_s`` is when the agent may be told, and is set once every host has answered. ``released`` says
+    that the wait is over. The task waits for the HTTPS proxies' requests in flight until ``drain_until_s``, but
+    only until ``awaited_until_s`` while proxies queue new requests for its replacement.
     """
 
     node_id: str
@@ -84,7 +84,8 @@ def may_get_traffic(task: Task) -> bool:
 
 
 def _stopped_if_unhealthy(task: Task) -> Task:
-    """Returns the task with the desired state SHUTDOWN if it is wanted but unhealthy, and otherwise unchanged.
+    """Returns the task with the desired state SHUTDOWN if it is unhealthy and has not been told to stop, and
+    otherwise unchanged.
 
     The task's agent sees this once no more clients are sent to the task.
     """
@@ -99,7 +100,9 @@ def _max_awaited_s(task: Task) -> float:
 
 
 class Withdrawals:
-    """Delays the order to stop a task until all hosts have taken the task out of load balancing and DNS."""
+    """Delays telling a task's agent to stop the task until all live hosts have taken the task out of load
+    balancing and DNS, or a timeout has passed.
+    """
 
     def __init__(
         self,
@@ -137,7 +140,9 @@ class Withdrawals:
         self._synced.clear()
 
     async def run(self) -> None:
-        """Checks the held tasks periodically and releases those whose wait is over, until it is cancelled."""
+        """Checks periodically the tasks whose stop is delayed until they are out of load balancing, and lets those
+        stop whose wait is over. Runs until it is cancelled.
+        """
         while True:
             await self._holding.wait()
             await self._clock.sleep(TICK_S)
@@ -146,10 +151,11 @@ class Withdrawals:
                 self._holding.clear()
 
     def shown(self, task: Task) -> Task:
-        """Returns the task as its agent is to see it now.
+        """Returns the task as its node's agent is to see it now.
 
-        A task that is to stop is shown as still wanted while clients may be sent to it. The first call for such a
-        task starts that wait.
+        A task that is to stop keeps the desired state RUNNING (COMPLETE for a job's task) while hosts may still
+        send clients to it. The first call for such a task starts that wait. After the wait, an unhealthy task gets
+        the desired state SHUTDOWN.
         """
         told = _stopped_if_unhealthy(task)
         if told.is_wanted or not may_get_traffic(task):
@@ -176,9 +182,10 @@ class Withdrawals:
         return msgspec.structs.replace(task, desired_state=wanted)
 
     def synced(self, index: int, fence: Fence) -> None:
-        """Records that the write identified by ``fence`` has put the store's state at ``index`` into etcd.
+        """Records that the leader has written the swarm's state as of the Raft log index ``index`` to etcd, from
+        which hosts learn which tasks get traffic. ``fence`` is the ID by which hosts will confirm that write.
 
-        Then releases the held tasks whose wait is over.
+        Then lets the tasks stop whose wait for the hosts is over.
         """
         self._synced.append((index, fence))
         for held in self._held.values():
@@ -186,7 +193,9 @@ class Withdrawals:
         self.check()
 
     def _note_fence(self, held: _HeldTask) -> None:
-        """Records on a held task the first write to etcd that withdraws it, if that write has been made."""
+        """Stores in ``held.fence`` the ID of the first write to etcd that takes this stopping task out of load
+        balancing, if that write has been made and no ID is stored yet.
+        """
         if held.fence is None:
             held.fence = next((fence for index, fence in self._synced if held.index <= index), None)
 
@@ -196,10 +205,12 @@ class Withdrawals:
         self._applied_everywhere = _NOTHING
 
     def applied(self, node_id: str, fence: Fence, draining: Iterable[str] = ()) -> None:
-        """Records that a host has applied the writes to etcd up to ``fence``, and releases the tasks that waited
-        for that.
+        """Records that a host has applied the leader's writes to etcd up to the write with the ID ``fence``, and
+        lets the tasks stop that waited only for that.
 
-        ``draining`` are the tasks to which the host's proxy still has requests in flight.
+        ``draining`` are the IDs of the tasks to which the host's HTTPS proxy still has requests in flight. An ID
+        with the suffix ``AWAITED_MARK`` or ``URGENT_MARK`` says that the proxy queues new requests for that task's
+        replacement.
         """
         self._draining[node_id] = frozenset(itertools.islice(draining, MAX_DRAINING))
         self._draining_anywhere |= self._draining[node_id]
@@ -210,7 +221,9 @@ class Withdrawals:
             self.check()
 
     def check(self) -> None:
-        """Releases each held task whose wait is over, so that its agent is told to stop it."""
+        """Checks the tasks whose stop is delayed until they are out of load balancing, and has the agent of each
+        task whose wait is over told to stop it.
+        """
         self._applied_everywhere = self._oldest_applied()
         self._draining_anywhere = {task_id for host in self._hosts() for task_id in self._draining.get(host, ())}
         for task_id, held in list(self._held.items()):
@@ -219,14 +232,19 @@ class Withdrawals:
                 self._release(held.node_id, task_id)
 
     def forget(self, task_id: str) -> None:
-        """Stops tracking the withdrawal of a task that was deleted or has ended."""
+        """Stops delaying the stop of a task, because the task was deleted or has ended."""
         self._held.pop(task_id, None)
 
     def _oldest_applied(self) -> Fence:
         return min((self._applied.get(host, _NOTHING) for host in self._hosts()), default=_NOTHING)
 
     def _is_draining(self, task_id: str, held: _HeldTask, now_s: float) -> bool:
-        """Returns whether the task must still wait for requests that some host's proxy has in flight to it."""
+        """Returns whether the task's stop must still wait for requests that some host's HTTPS proxy has in flight
+        to it.
+
+        The wait ends at ``held.drain_until_s``. It ends sooner while a proxy queues new requests for the task's
+        replacement, and at once if such a queue is getting full.
+        """
         reported = self._draining_anywhere
         if task_id + URGENT_MARK in reported:
             return False
@@ -235,7 +253,11 @@ class Withdrawals:
         return task_id in reported and now_s < min(held.drain_until_s, held.awaited_until_s)
 
     def _is_wait_over(self, task_id: str, held: _HeldTask) -> bool:
-        """Returns whether the task's wait is over, so that its agent may be told to stop it."""
+        """Returns whether a task's agent may be told to stop it now.
+
+        That is so shortly after all hosts have taken the task out of load balancing, or once the wait for them has
+        timed out, provided that the task need not wait for requests in flight from an HTTPS proxy.
+        """
         now_s = self._clock.monotonic()
         if self._is_draining(task_id, held, now_s):
             return False

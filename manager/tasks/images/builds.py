@@ -1,4 +1,6 @@
-"""Tells which images of services are Compose builds, and on which CPU architecture they run. Pure."""
+"""Tells which images of services were built by ``pyswarm compose``, and on which CPU architecture they run.
+Pure.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -14,9 +16,11 @@ def architecture_of(node: Node) -> str:
 
 
 def build_architecture(view: View, spec: ServiceSpec, copies: Sequence[ImageCopy]) -> str:
-    """Returns the CPU architecture that a service must run on if it uses the first of ``copies`` as its image.
+    """Returns the CPU architecture that a service must run on if it uses the first of ``copies``, the images that
+    nodes have under its image's name.
 
-    Returns an empty string unless that image was built by Compose.
+    Returns an empty string unless the service belongs to a Compose project and ``pyswarm compose`` has built that
+    image.
     """
     first, nodes = copies[0], view.nodes.values()
     managers = {node.id for node in view.nodes.managers()}
@@ -31,8 +35,8 @@ def build_architecture(view: View, spec: ServiceSpec, copies: Sequence[ImageCopy
 
 
 def unmarked_builds(view: View) -> Iterator[tuple[Service, str]]:
-    """Yields each service that runs a Compose build but has no ``build_architecture`` yet, with the architecture
-    to store.
+    """Yields each service whose image ``pyswarm compose`` has built but whose spec has no ``build_architecture``
+    yet, with the CPU architecture to store there.
 
     Such a service was deployed before all managers could store that field. A service whose image or tasks are on
     hosts of two architectures is skipped, so that no task loses its host.

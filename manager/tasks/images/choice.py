@@ -12,11 +12,12 @@ from pyswarm.common.types import ImageCopy, Task
 
 
 def in_order(copies: Iterable[ImageCopy], managers: Collection[str], first: str = "") -> list[ImageCopy]:
-    """Returns the nodes' copies of an image, sorted so that the copy which a service should use comes first.
+    """Returns the images that nodes have under one name, sorted so that the image which a service should use comes
+    first.
 
     Managers come before workers, so that a worker cannot replace a manager's image. Then images that were built or
-    loaded on their host come before copies from the swarm, then the image of the node ``first``, then the newest
-    image.
+    loaded on their host come before those that the swarm has copied there, then the image of the node ``first``,
+    then the newest image.
     """
 
     def rank(copy: ImageCopy) -> tuple[bool, bool, bool, float, str, str]:
@@ -27,21 +28,22 @@ def in_order(copies: Iterable[ImageCopy], managers: Collection[str], first: str 
 
 
 def is_decided(copies: Iterable[ImageCopy], managers: Collection[str], first: str) -> bool:
-    """Returns whether the answers so far settle which image to use, so that no further node has to be waited for.
+    """Returns whether ``copies``, the images of one name that nodes have reported so far, settle which image a
+    service uses, so that no further node has to be waited for.
 
-    That is so if the node ``first`` is among the ``managers`` that were asked, and one of these has an image that
-    it did not get from the swarm. No worker's image could win then.
+    That is so if ``first``, the manager that the user talks to, is among the ``managers`` that were asked, and one
+    of these has an image that the swarm did not copy there. No worker's image could win then.
     """
     return first in managers and any(copy.node_id in managers and not copy.from_swarm for copy in copies)
 
 
 def is_outdated(copies: Sequence[ImageCopy], key: str, managers: Collection[str], typed_at: str) -> bool:
-    """Returns whether the first of the sorted ``copies`` is a leftover that is older than the image ``key`` of a
-    service.
+    """Returns whether the first of ``copies``, the nodes' images of one name in order of preference, is a leftover
+    that is older than the image that a service runs. ``key`` is the content hash of the service's image.
 
-    An image that nodes have only from the swarm always counts as a leftover. ``typed_at`` is the manager that the
-    user talks to. An older release may have been loaded there on purpose, so its copy is outdated only if the
-    service's image was made on another manager later.
+    An image that nodes have only because the swarm copied it there always counts as a leftover. ``typed_at`` is
+    the manager that the user talks to. An older image may have been loaded there on purpose, so that manager's
+    image is outdated only if the service's image was made on a manager later.
     """
     first = copies[0]
     if all(copy.from_swarm for copy in copies if copy.key == first.key):
@@ -53,7 +55,8 @@ def is_outdated(copies: Sequence[ImageCopy], key: str, managers: Collection[str]
 
 
 def is_newer_than_tasks(copies: Sequence[ImageCopy], tasks: Iterable[Task]) -> bool:
-    """Returns whether the first of the sorted ``copies`` was built after one of the serving tasks had started.
+    """Returns whether the first of ``copies``, the nodes' images of one name in order of preference, was built
+    after one of the running and healthy ``tasks`` had started.
 
     This tells a new build from the running build, for a service whose image was on no node when it was created.
     """
@@ -63,9 +66,10 @@ def is_newer_than_tasks(copies: Sequence[ImageCopy], tasks: Iterable[Task]) -> b
 
 
 def difference(name: str, copies: Sequence[ImageCopy]) -> str:
-    """Returns a text that names the hosts whose image differs from the first of ``copies``, or an empty string.
+    """Returns a text that names the hosts whose image ``name`` differs from the first of ``copies``, or an empty
+    string if there are none.
 
-    Copies that came from the swarm are ignored, because they are replaced anyway.
+    Images that the swarm has copied to a host are ignored, because they are replaced anyway.
     """
     others = [copy.hostname for copy in copies if copy.key != copies[0].key and not copy.from_swarm]
     have = "has" if len(others) == 1 else "have"

@@ -1,11 +1,12 @@
-"""Searches the nodes for an image, and pins a service's image to one content, which its *key* identifies.
+"""Searches the nodes for an image, and pins a service's image to one content by storing its *key*, a hash of the
+image's layers and configuration.
 
 - An image with a registry's digest needs no key.
 - A service gets a key when it is created, when its image's name changes, and when its update is forced.
-  ``choice.py`` decides whose image counts.
+  ``choice.py`` decides which node's image counts.
 - An update that names the same image again takes a new build of it, but not a leftover older build.
 - Any other update keeps the key. It may warn that the user's host has a new build.
-- No key is stored while a manager is too old to read it.
+- No key is stored while a manager's pyswarm release is too old to read it.
 """
 
 import asyncio
@@ -45,14 +46,17 @@ SETTLE_S = 1.0
 
 
 class ResolvedSpec(NamedTuple):
-    """A service's spec with its image pinned to one content by a key, and warnings for the user."""
+    """A service's spec after its image was looked up on the nodes, and warnings for the user. If the image could
+    be pinned to a node's copy, the spec has the hash of that content.
+    """
 
     spec: ServiceSpec
     warnings: Sequence[str] = ()
 
 
 class SearchResult(NamedTuple):
-    """The result of searching the nodes for an image name: the copies found, with the copy to use first.
+    """The result of searching the nodes for an image name. ``copies`` describes the image of each node that has
+    one, with the image to use first.
 
     ``problem`` says why a node's image may be missing from the list, and is otherwise empty.
     """
@@ -62,10 +66,10 @@ class SearchResult(NamedTuple):
 
 
 class ImageCopies:
-    """Searches the nodes for images, pins the images of services to one content, and has nodes send images to
-    managers.
+    """Searches the nodes for images, pins a service's image name to the content that a node has under it, and has
+    nodes send images to managers.
 
-    It runs only on the leader, so every method may raise NotLeader.
+    It works only on the leader, so every method may raise NotLeader.
     """
 
     def __init__(self, store: Store, queries: QueryBroker) -> None:
@@ -81,12 +85,14 @@ class ImageCopies:
         resolve: bool = False,
         may_resolve: bool = False,
     ) -> ResolvedSpec:
-        """Returns the spec of a new or updated service with its image pinned to the content that a node has, and
-        warnings.
+        """Returns the spec of a new or updated service with its image pinned, by a content hash, to the image that
+        a node has under that name, and warnings for the user.
 
-        ``present`` is the service before the update, or None if it is new. ``typed_at`` is the ID of the manager
-        that the user talks to. ``resolve`` says that the user has named the image again, so that a new build is
-        taken. ``may_resolve`` says that the request does not show whether the user did so.
+        An image that has a registry's digest, or that no node has, is not pinned. An update keeps the service's
+        pin unless it changes the image's name, is forced, or has ``resolve``, which says that the user has named
+        the image again so that a new build is taken. ``may_resolve`` says that the request does not show whether
+        the user did so. ``present`` is the service before the update, or None if it is new. ``typed_at`` is the ID
+        of the manager that the user talks to.
         """
         image = spec.image
         if "@" in image or not is_image_reference(image):
@@ -110,11 +116,11 @@ class ImageCopies:
         return ResolvedSpec(_with_key(spec, key, architecture), warnings)
 
     async def with_builds(self, specs: Sequence[ServiceSpec], typed_at: str) -> list[ServiceSpec]:
-        """Returns the specs with their images pinned as for new services, so that each Compose build has its
-        architecture.
+        """Returns the service specs with their images pinned to the nodes' images as for new services, so that
+        each image built by ``pyswarm compose`` has its CPU architecture in the spec.
 
         If all nodes have the same architecture, images do not affect placement, and the specs are returned
-        unchanged.
+        unchanged. ``typed_at`` is the ID of the manager that the user talks to.
         """
         if len(set(map(architecture_of, self._store.view.nodes.values()))) < 2:
             return list(specs)
@@ -125,9 +131,12 @@ class ImageCopies:
         return build_architecture(self._store.view, spec, copies) if can_store else ""
 
     async def _with_newest_build(self, spec: ServiceSpec, service_id: str, typed_at: str) -> ResolvedSpec:
-        """Returns the spec pinned to a new build of its image if a node has one, and warnings for the user.
+        """Returns the service's spec pinned to a new build of its image if a node has one, and warnings for the
+        user.
 
-        Without a new build, the result replaces no task because of the image.
+        Without a new build, the result replaces no task because of the image. The service also keeps its build,
+        with a warning, while not all managers support such a change. ``typed_at`` is the ID of the manager that
+        the user talks to.
         """
         name, key = spec.image, spec.pyswarm.image_key
         copies, problem = await self.everywhere(name, typed_at)
@@ -149,8 +158,9 @@ class ImageCopies:
         return ResolvedSpec(rebuilt, _differences(name, copies, architecture))
 
     async def _warn_of_unused_build(self, spec: ServiceSpec, typed_at: str) -> list[str]:
-        """Returns a warning if the manager ``typed_at`` has another build of the image, which this update does not
-        use.
+        """Returns a list with one warning if ``typed_at``, the manager that the user talks to, has built or loaded
+        another image under the service's image name than the one to which ``spec`` is pinned. Otherwise the list
+        is empty.
 
         The warning is needed because version 29 of Docker's client does not show whether an update names the
         image.
@@ -165,10 +175,12 @@ class ImageCopies:
         return {node.id for node in self._store.view.nodes.values() if node.manager_status is not None}
 
     async def everywhere(self, name: str, typed_at: str) -> SearchResult:
-        """Asks the nodes for their images of this name, and returns the copies with the copy to use first.
+        """Asks the nodes for their images of this name. Returns the images found, with the one that a service
+        should use first, and a text if a node's image may be missing from the list.
 
         ``typed_at`` is the ID of the manager that the user talks to. Nodes that are reconnecting are waited for
-        until the answers so far settle the choice (``is_decided``).
+        until the answers so far settle the choice (``is_decided``). In a large swarm, workers are asked only if no
+        manager has the image.
         """
         search = _Search(self._store, self._queries, name, SETTLE_S)
         while True:
@@ -191,7 +203,9 @@ class ImageCopies:
         return SearchResult(in_order(copies, managers, typed_at), problem)
 
     async def _can_be_stored(self) -> bool:
-        """Returns whether all managers are known to support image keys in services."""
+        """Returns whether all managers are known to run a pyswarm release that can store the content hash of an
+        image in a service's spec.
+        """
         try:
             async with asyncio.timeout(READERS_S):
                 await self._store.require_readers(features.REMEMBERED_IMAGES)
@@ -200,13 +214,15 @@ class ImageCopies:
         return True
 
     async def find(self, name: str, key: str) -> list[ImageCopy]:
-        """Returns the nodes' copies of an image, with the best source for a transfer first.
+        """Returns the images that nodes have under ``name``, with the best source for a transfer first. ``key`` is
+        the hash of the wanted content, or empty if any will do.
 
         Managers are asked first. Workers are asked only if a ``key`` is given and no manager has that content. If
         the content has lost its name everywhere, because another image was built, all nodes are asked by key. If
         no node has it, the search waits for relevant nodes that are reconnecting.
 
-        Raises Unavailable while such a node may still answer, and NotFound if all copies are incomplete.
+        Raises Unavailable while such a node may still answer, and NotFound if the engines that list the image all
+        lack parts of it.
         """
         search = _Search(self._store, self._queries, name)
         while True:
@@ -229,7 +245,11 @@ class ImageCopies:
         return in_order(copies, managers)
 
     async def give(self, node_id: str, manager_id: str, order_id: str, name: str, key: str) -> None:
-        """Tells a node to send an image to a manager. Raises the node's error, or Unavailable."""
+        """Tells a node to send a manager the image ``name`` with the content hash ``key``. ``order_id`` identifies
+        the transfer to that manager.
+
+        Raises the node's error, or for example Unavailable if the manager's address is not known yet.
+        """
         manager = self._store.view.nodes.find(manager_id)
         if manager.manager_status is None:
             raise Unavailable(f"the address of the manager {manager_id} is not known yet; try again")
@@ -262,7 +282,8 @@ class _Search:
         return managers, [node.id for node in found if node.manager_status is None]
 
     async def wait_for_new_listener(self, *, managers_only: bool = False) -> bool:
-        """Waits until another node can be queried than at the last call of ``listening``, and returns True.
+        """Waits until a node can be queried that could not at the last call of ``listening``, and returns True.
+        With ``managers_only``, workers do not count.
 
         Returns False once no such node is expected to connect.
         """
@@ -271,17 +292,19 @@ class _Search:
         return await self._queries.wait_for_new_listener(self._listeners | left_out)
 
     def awaited(self, key: str) -> list[str]:
-        """Returns the names of the nodes that have not answered yet, but still may. Without a ``key``, only
-        managers count.
+        """Returns the names of the nodes that have not answered the query for the image yet, but still may.
+        ``key`` is the content hash that was asked for; if it is empty, only managers count.
         """
         nodes = self._queries.awaited(self._answers[key].keys())
         wanted = (node for node in nodes if node.manager_status is not None or key)
         return sorted(node.display_name for node in wanted)
 
     async def ask(self, node_ids: Sequence[str], key: str = "") -> list[ImageCopy]:
-        """Asks these nodes for the image, by ``key`` if one is given, and returns the copies that they have.
+        """Asks these nodes for the image, by its content hash ``key`` if one is given and otherwise by name, and
+        returns a description of the image of each node that has it.
 
-        A node that does not answer, or has an older release, counts as having no copy.
+        A node that does not answer, or whose pyswarm release does not know the query, counts as not having the
+        image.
         """
         known = self._answers[key]
         unasked = [node_id for node_id in node_ids if node_id not in known]
@@ -315,7 +338,11 @@ class _Search:
 
 
 def _copies(replies: Mapping[str, ImageCopy], nodes: Table[Node]) -> Iterable[ImageCopy]:
-    """Yields the valid replies as copies with their node's ID and name, leaving out unknown nodes."""
+    """Yields the nodes' ``replies`` to a query for an image, each with its node's ID and name filled in.
+
+    Replies from unknown nodes are left out. So are replies without a valid content hash, unless they report an
+    incomplete image.
+    """
     for node_id, copy in replies.items():
         node = nodes.get(node_id)
         if node is not None and (is_key(copy.key) or (copy.is_incomplete and not copy.key)):
@@ -338,10 +365,11 @@ def _may_be_new(spec: ServiceSpec, present: ServiceSpec) -> bool:
 
 
 def _differences(name: str, copies: Sequence[ImageCopy], architecture: str) -> list[str]:
-    """Returns a warning if the nodes have different images of this name, and otherwise an empty list.
+    """Returns a list with one warning if the nodes have different images of this name, and otherwise an empty
+    list.
 
-    A Compose build, which has an ``architecture``, gets no warning, because other images of the name do not affect
-    it.
+    ``architecture`` is set for an image that ``pyswarm compose`` has built. Such an image gets no warning, because
+    other images of the name do not affect it.
     """
     text = "" if architecture else difference(name, copies)
     return [f"{text}; the service runs that of {copies[0].hostname}, unless a registry has it"] if text else []

@@ -7,7 +7,9 @@ from pyswarm.common.types import Node, ServiceSpec
 
 
 def is_local(spec: ServiceSpec) -> bool:
-    """Returns whether the service's image came from a node, and not from a registry."""
+    """Returns whether the service's image is pinned to the content that a node had under its name, and not to a
+    registry's digest.
+    """
     return bool(spec.pyswarm.image_key) and "@" not in spec.image
 
 
@@ -26,7 +28,9 @@ def needs_reserve(spec: ServiceSpec) -> bool:
 
 
 def holders(nodes: Iterable[Node]) -> dict[str, frozenset[str]]:
-    """Returns, by image key, the IDs of the nodes that have reported the image, including nodes that are down."""
+    """Returns, by the content hash of each image, the IDs of the nodes that have reported the image, including
+    nodes that are down.
+    """
     found: dict[str, set[str]] = {}
     for node in nodes:
         for image in node.images:
@@ -35,5 +39,8 @@ def holders(nodes: Iterable[Node]) -> dict[str, frozenset[str]]:
 
 
 def source_tags(nodes: Iterable[Node]) -> dict[str, tuple[str, ...]]:
-    """Returns, by image key, the tags that say from which sources Compose has built each image."""
+    """Returns, by the content hash of each image that ``pyswarm compose`` has built, its tags of the form
+    ``NAME:TAG-source-DIGEST``, which identify the source files of the build. The tags are read from the nodes'
+    stored image lists.
+    """
     return {image.key: image.source_tags for node in nodes for image in node.images if image.source_tags}

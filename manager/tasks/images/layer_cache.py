@@ -67,7 +67,9 @@ class NewLayer:
 
 
 class LayerCache:
-    """A disk cache in ``folder`` of image layers by digest, with an index of the complete images by key."""
+    """A manager's disk cache, in ``folder``, of the image layers that it passes on to nodes. It finds layers by
+    their digest, and complete images by the hash of their content.
+    """
 
     def __init__(self, folder: Path, clock: Clock, limits: LayerCacheLimits | None = None) -> None:
         self._folder = folder
@@ -83,8 +85,8 @@ class LayerCache:
         self._layers, self._images = {}, {}
 
     def image(self, key: str) -> CachedImage | None:
-        """Returns the image with this key if all its layers are cached, and otherwise None. Marks the layers as
-        just used.
+        """Returns the image with the content hash ``key`` if all its layers are cached, and otherwise None. Marks
+        the layers of a returned image as just used.
         """
         image = self._images.get(key)
         if image is None or self.lacking(image.layers):
@@ -165,10 +167,11 @@ class LayerCache:
     # --- reading ---
 
     async def read(self, key: str, digest: str, offset: int) -> AsyncGenerator[bytes, None]:
-        """Yields the bytes of one layer of the image ``key`` in pieces, from ``offset`` on.
+        """Yields the bytes of the layer ``digest`` in pieces, from ``offset`` on. ``key`` is the content hash of
+        the image that has the layer.
 
         Reading continues even if the layer is evicted meanwhile. Raises NotFound if the image or the layer is not
-        cached.
+        cached, and Unavailable for a disk error.
         """
         image = self.image(key)
         if image is None or digest not in image.layers:

@@ -43,7 +43,8 @@ def needs_in(view: View, now: datetime) -> Iterator[NeededImage]:
 
 
 def reserves_in(view: View) -> Iterator[NeededImage]:
-    """Yields the registry images of which managers keep a spare copy for a failover.
+    """Yields the registry images of Compose projects of which a manager keeps a spare copy for a failover, once
+    for each name under which an engine may list the image.
 
     Pruning such a copy would be pointless, because it would be pulled again.
     """
@@ -78,8 +79,8 @@ class ImageNeeds:
         return spared(images, [*needs_in(view, timestamp(self._clock.now())), *reserves_in(view)])
 
     async def last_copy_of(self, node_id: str, image: ImageInfo) -> str:
-        """Returns the name of a service that needs the image if this node has its last copy, and otherwise an
-        empty string.
+        """Returns the name of a service that needs the image if no other node is known to have a copy that the
+        swarm could pass on, and otherwise an empty string.
 
         An empty result allows the node to remove the image. Its copy then no longer counts for other nodes'
         requests for ``REMOVING_S``.

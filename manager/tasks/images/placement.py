@@ -1,12 +1,13 @@
 """Decides which nodes get a copy of an image, and which images a node may remove. Pure.
 
-- The node of a volume's standby gets the images of the services that would fail over to it.
-- An image that no registry has is kept on ``COPIES`` nodes. A standby's copy counts.
+- A node with a standby (a copy of a volume that is ready to take over) gets the images of the services that would
+  fail over to it.
+- An image that no registry has is kept on ``COPIES`` nodes. The image on a standby's node counts.
 - A manager keeps a spare copy of a Compose project's registry image, so that the image survives the loss of any
   host with a task.
 - Such a second or spare copy goes to a node of a suitable architecture. The preferred nodes have a task of the
   service, meet its constraints, are active, and have an earlier build, in that order.
-- A node may remove an image only if a newer image has superseded it, and nothing needs it.
+- A node may remove an image only if a newer image has taken its name, and nothing needs it.
 """
 
 import zlib
@@ -28,8 +29,8 @@ COPIES = 2
 
 
 class Demand(NamedTuple):
-    """A service's need for an image: the image, and the IDs of the nodes with the service's tasks and volume
-    standbys.
+    """A service's need for copies of its image: the image, the service's spec, the IDs of the nodes with its
+    tasks, and the IDs of the nodes that keep a standby copy of its volumes for a failover.
     """
 
     image: WantedImage
@@ -59,19 +60,26 @@ def reference(name: str) -> str:
 
 
 def identifiers(image: ImageInfo) -> set[str]:
-    """Returns everything by which a service may refer to the image: its content key, its names and its digests."""
+    """Returns everything by which a service may refer to the image: the hash of its content, its names and its
+    registry digests.
+    """
     return {image.key, *image.names, *image.digests} - {""}
 
 
 def needed_as(name: str, key: str) -> set[str]:
-    """Returns the identifiers to look for among nodes' images: the ``key`` if there is one, else the forms of the
-    name.
+    """Returns the identifiers by which to look for an image among the nodes' images: its content hash ``key`` if
+    there is one, and otherwise the names under which an engine may list ``name``.
+
+    A name with a digest has two such forms, because a host that got the image from the swarm lists it under a
+    ``from-swarm`` tag.
     """
     return {key} if key else {reference(name), name_in_store(name)}
 
 
 def removable(inventory: ImageInventory, needed: set[str]) -> list[str]:
-    """Returns the IDs of a node's superseded images that have none of the ``needed`` identifiers."""
+    """Returns the IDs of the images that a node may remove: pyswarm has put them there, a newer image has taken
+    their name, and none of their content hash, names and digests is in ``needed``.
+    """
     old = set(inventory.superseded)
     return [image.id for image in inventory.images if image.id in old and needed.isdisjoint(identifiers(image))]
 
@@ -82,10 +90,12 @@ def records(
     keys: Collection[str],
     known_tags: Mapping[str, tuple[str, ...]],
 ) -> dict[str, tuple[NodeImage, ...]]:
-    """Returns the value to store as ``Node.images`` for each node that has sent its inventory, by node ID.
+    """Returns the value to store as ``Node.images`` for each node that has sent its list of images
+    (``inventories``), by node ID.
 
-    Only images with one of the ``keys`` are recorded. Their source tags come from ``known_tags`` and from the
-    managers' inventories, because only managers build.
+    Only images whose content hash is in ``keys`` are recorded. Each gets the tags that identify the source files
+    from which ``pyswarm compose`` built it. These tags come from ``known_tags`` and from the managers' lists,
+    because only managers build.
     """
     tags = dict(known_tags)
     for node_id in sorted(inventories):
@@ -103,9 +113,9 @@ def records(
 def missing_keys(
     keys: Collection[str], before: Collection[str], nodes: Mapping[str, Node], answered: Collection[str]
 ) -> frozenset[str]:
-    """Returns the image ``keys`` that no node is recorded to have.
+    """Returns those of the images' content hashes ``keys`` that no node is recorded to have.
 
-    While a ready node is not among those that have ``answered``, a key counts only if it was already missing
+    While a ready node is not among those that have ``answered``, a hash counts only if it was already missing
     ``before``.
     """
     is_certain = all(node.id in answered for node in nodes.values() if node.status.state is NodeState.READY)
@@ -116,10 +126,11 @@ def missing_keys(
 def plan_copies(
     demands: Iterable[Demand], nodes: Mapping[str, Node], inventories: Mapping[str, ImageInventory]
 ) -> CopyPlan:
-    """Returns the plan of which images the nodes with an inventory should fetch, so that each demand has enough
-    copies.
+    """Returns the plan of which nodes should fetch which images, so that the image of each service in ``demands``
+    is on enough nodes for a failover.
 
-    Copies that are on their way count, so a second call orders nothing more.
+    Only nodes that have sent their list of images (``inventories``) are told to fetch one. Copies that are on
+    their way count, so a second call orders nothing more.
     """
     planner = _Planner(nodes, inventories)
     demands = list(demands)
@@ -138,7 +149,11 @@ def plan_copies(
 
 
 class _Planner:
-    """Collects the orders of ``plan_copies``, from an index of which nodes have or are fetching each image."""
+    """Decides for ``plan_copies`` which nodes are told to fetch which images, from an index of the nodes that have
+    or are fetching each image.
+
+    ``orders`` collects the images to fetch by node ID, and ``shown`` the transfers to report.
+    """
 
     def __init__(self, nodes: Mapping[str, Node], inventories: Mapping[str, ImageInventory]) -> None:
         self._nodes = nodes
@@ -164,7 +179,11 @@ class _Planner:
                     self._holders.setdefault(recorded.key, set()).add(node.id)
 
     def supply_standbys(self, demand: Demand) -> None:
-        """Orders the image for each node with a standby of the service's volumes that lacks it and can get it."""
+        """Plans a fetch of the service's image on each node that keeps a standby copy of the service's volumes,
+        lacks the image, and has sent its list of images.
+
+        An image that is in no registry is skipped while no node has it.
+        """
         image = demand.image
         having = self._holder_ids(image)
         for node_id in sorted(set(demand.standby_nodes) - having):
@@ -172,17 +191,19 @@ class _Planner:
                 self._order(node_id, image)
 
     def add_copies(self, demand: Demand) -> None:
-        """Orders one more copy of the image if some node has it, but fewer than ``COPIES`` nodes do."""
+        """Plans a fetch of the service's image on one more suitable node, if some node has the image but fewer
+        than ``COPIES`` nodes do.
+        """
         having = self._holder_ids(demand.image)
         if 0 < len(having) < COPIES:
             self._order_for_one(demand.image, self._candidates(demand, having))
 
     def add_reserve(self, demand: Demand) -> None:
-        """Orders a spare copy of a registry image for a manager without a task of the service, unless enough
-        copies exist.
+        """Plans a spare copy of a service's registry image on a manager without a task of the service, unless
+        enough copies exist.
 
         Only managers pass on an image with a digest, so a manager must still have it whichever host of a task is
-        lost. Nothing is ordered until some node has the image, because its size is unknown until then, and tasks
+        lost. Nothing is planned until some node has the image, because its size is unknown until then, and tasks
         need the bandwidth.
         """
         having = self._holder_ids(demand.image)
@@ -195,10 +216,10 @@ class _Planner:
         self._order_for_one(demand.image, [node_id for node_id in candidates if node_id not in demand.task_nodes])
 
     def _order_for_one(self, image: WantedImage, candidates: Sequence[str]) -> None:
-        """Orders the image for the first candidate on which it has not failed, unless it is already on its way to
-        a candidate.
+        """Plans a fetch of the image on the first of the ``candidates`` (node IDs) on which no fetch has failed,
+        unless the image is already on its way to a candidate.
 
-        If it has failed on all candidates, these failures are reported in the plan instead.
+        If the fetch has failed on all candidates, these failures are reported in the plan instead.
         """
         arrivals = self._arrivals.get(image.key or image.name, {})
         states = {node_id: arrival.state for node_id, arrival in arrivals.items()}
@@ -213,7 +234,13 @@ class _Planner:
         )
 
     def _candidates(self, demand: Demand, having: set[str]) -> Sequence[str]:
-        """Returns the IDs of the nodes that lack the image and have an architecture to run it, the best first."""
+        """Returns the IDs of the nodes that could get a copy of the service's image, the best first. They have
+        sent their list of images, are not among the nodes ``having`` the image, and have a CPU architecture to run
+        it.
+
+        The best nodes have a task of the service, meet its constraints, are active, and have an earlier build, in
+        that order.
+        """
         built_for = demand.spec.pyswarm.build_architecture
         architectures = {built_for} if built_for else {architecture_of(self._nodes[node_id]) for node_id in having}
         rules = constraints.readable(demand.spec.task_template.placement.constraints)
@@ -234,8 +261,8 @@ class _Planner:
         return [node.id for node in sorted(able, key=rank)]
 
     def _order(self, node_id: str, image: WantedImage) -> None:
-        """Orders the image for the node unless a transfer is under way or has failed, and reports that transfer in
-        the plan.
+        """Plans a fetch of the image on the node, unless a transfer to it is under way or has failed. The new or
+        existing transfer is reported in the plan.
         """
         arrivals = self._arrivals.setdefault(image.key or image.name, {})
         if node_id not in arrivals:

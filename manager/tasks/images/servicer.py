@@ -1,4 +1,6 @@
-"""The Images service: authorizes the downloads of nodes, and limits how many run at once."""
+"""The gRPC service through which nodes download images from a manager, upload them, and ask which images they must
+keep. It limits how many downloads run at once.
+"""
 
 import asyncio
 from collections import Counter
@@ -59,7 +61,8 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
         self._coming: set[str] = set()
 
     async def Describe(self, request: pb.DescribeImageRequest, context: Any) -> Any:
-        """Fetches an image into this manager's cache, and returns its key, configuration and list of layers.
+        """Fetches an image into this manager's cache, and returns its content hash, its configuration and its list
+        of layers.
 
         Answers ``busy`` instead if too many nodes are downloading from this manager.
         """
@@ -95,14 +98,19 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
         return reading >= most and node_id != self._node_id
 
     async def Key(self, request: pb.DescribeImageRequest, context: Any) -> Any:
-        """Returns the key of the image content that a task of the calling node must run."""
+        """Returns the content hash of the image that a task of the calling node must run. The hash is empty if the
+        task's image is not pinned to a node's copy.
+        """
         async with errors_to_caller(context):
             node_id = peer_identity(context).node_id
             return pb.ImageKey(key=key_for(self._store.view, node_id, request.task_id, request.image))
 
     async def Needed(self, request: pb.NeededImagesRequest, context: Any) -> Any:
-        """Returns which of the calling node's images it must not remove, each with a service that needs the
-        image.
+        """Returns which of the images in the request the calling node must not remove, each with a service that
+        needs the image.
+
+        With ``last_copy`` the request names one image, which is refused only if the node has the last copy that
+        the swarm could pass on.
         """
         async with errors_to_caller(context):
             images = [ImageInfo(id=held.id, key=held.key, names=tuple(held.names)) for held in request.images]
@@ -130,8 +138,10 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
             self._readers -= Counter([node_id])  # which drops a count of 0
 
     async def Give(self, messages: AsyncIterator[pb.GivenData], context: Any) -> AsyncIterator[pb.ReturnedData]:
-        """Receives an image that the calling node was told to send, or relays a byte stream if the first message
-        asks for that.
+        """Receives an image that the calling node was told to send to this manager.
+
+        If the first message names a peer or a service, the call carries a general byte stream instead, which is
+        relayed to that other node or passed to that handler on this manager.
         """
         first = await anext(messages, pb.GivenData())
         receive = self._streams.open if first.peer or first.service else self._supply.receive
@@ -142,10 +152,11 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
 
 
 def key_for(view: View, node_id: str, task_id: str, name: str) -> str:
-    """Returns the key of the image content that a node's task needs.
+    """Returns the content hash of the image ``name`` that a node's task needs.
 
-    The key is empty if the service's image is not pinned to a node's copy. Raises PermissionDenied if the task is
-    on another node or has another image, and Unavailable while this manager does not know the task or its node.
+    The hash is empty if the service's image is not pinned to a node's copy. Raises InvalidArgument without a
+    ``task_id``, PermissionDenied if the task is on another node or has another image, and Unavailable while this
+    manager does not know the task or where it is placed.
     """
     if not task_id:
         raise InvalidArgument("neither a task nor an image was named")

@@ -28,7 +28,9 @@ _MAX_ERROR_CHARS = 300
 
 
 class Leader(Protocol):
-    """The calls that ``ImageSupply`` makes to the leader. ``proto.control.client`` implements them."""
+    """The calls to the leading manager that ``ImageSupply`` needs: finding the nodes that have an image, and
+    telling a node to send an image. ``proto.control.client`` implements them.
+    """
 
     async def find_image(self, name: str, key: str) -> list[ImageCopy]: ...
 
@@ -65,14 +67,16 @@ class ImageSupply:
         self.fallback: Callable[[str], Awaitable[CachedImage | None]] | None = None
 
     async def stop(self) -> None:
-        """Ends all transfers to this manager."""
+        """Cancels all fetches of images from nodes into this manager's cache."""
         await self._tasks.stop()
 
     async def image(self, name: str, key: str) -> CachedImage:
-        """Returns the image from the layer cache, first fetching it from a node if necessary.
+        """Returns the image from this manager's layer cache, first fetching it from a node or a backup if
+        necessary.
 
-        Without a ``key``, only a manager's copy counts. Concurrent calls for the same image share one transfer.
-        Raises NotFound if no node has the image, and FailedPrecondition or Unavailable if no node could send it.
+        ``key`` is the hash of the wanted content. Without it, only a manager's image of this ``name`` counts.
+        Concurrent calls for the same image share one transfer. Raises NotFound if the image is not found, and
+        FailedPrecondition or Unavailable if no node could send it.
         """
         found = self._layer_cache.image(key)
         if found is not None:
@@ -84,8 +88,8 @@ class ImageSupply:
         return await asyncio.shield(self._fetching[wanted])
 
     async def _fetch(self, name: str, key: str) -> CachedImage:
-        """Fetches the image into the cache from the first node that can send it, or from a backup if no node has
-        it.
+        """Fetches the image into this manager's cache from the first node that can send it, and returns it. If no
+        node has the image and its content hash ``key`` is given, it is looked for in the backups.
         """
         try:
             copies = sources(name, key, await self._leader.find_image(name, key), self._node_id)
@@ -105,7 +109,9 @@ class ImageSupply:
         raise failure
 
     async def _fetch_from(self, name: str, copy: ImageCopy) -> CachedImage:
-        """Tells the node with this copy to send it, waits for the transfer, and returns the cached image."""
+        """Tells the node that ``copy`` names to send its image to this manager, waits for the transfer, and
+        returns the cached image.
+        """
         order_id, order = new_id(), _Order(copy)
         self._orders[order_id] = order
         try:
@@ -131,7 +137,8 @@ class ImageSupply:
         """Receives an image from a node into the layer cache. Yields one reply, which lists the layers that the
         node must send.
 
-        Raises SessionInvalid if the image was not ordered from that node.
+        Raises SessionInvalid if this manager has not asked that node for the image, or no longer waits for it.
+        Invalid data and disk errors also raise.
         """
         order = self._orders.get(first.order_id)
         if order is None or order.copy.node_id != node_id:
@@ -191,8 +198,8 @@ def _check(message: pb.GivenData) -> None:
 
 
 def described(text: bytes, key: str) -> ImageContent:
-    """Parses a node's description of an image's content. Raises InvalidArgument if it is invalid or does not match
-    ``key``.
+    """Parses a node's JSON description of an image's platform, configuration and layers. Raises InvalidArgument if
+    it is invalid, or if its hash is not ``key``.
     """
     try:
         content = content_from_text(text)
@@ -204,7 +211,8 @@ def described(text: bytes, key: str) -> ImageContent:
 
 
 def configured(content: ImageContent, given: bytes) -> bytes:
-    """Returns the image's configuration file to pass on, made from the file ``given`` by a node.
+    """Returns the image's JSON configuration file to pass on to other nodes. Its settings and layers come from the
+    verified ``content``, and only fields such as the history from the file ``given`` by a node.
 
     Raises InvalidArgument if that file is corrupt.
     """
@@ -215,9 +223,10 @@ def configured(content: ImageContent, given: bytes) -> bytes:
 
 
 def sources(name: str, key: str, copies: Sequence[ImageCopy], own: str) -> list[ImageCopy]:
-    """Returns the copies from which the wanted image can be fetched, with the copy of the node ``own`` first.
+    """Returns those of the nodes' ``copies`` of an image that have the content hash ``key``, with the copy of the
+    node ``own`` first.
 
-    Without a ``key``, all ``copies`` must be managers' copies, and the first decides which content is wanted.
+    Without a ``key``, the caller must pass only managers' copies, and the first decides which content is wanted.
     Raises NotFound if no copy has that content.
     """
     if not copies:

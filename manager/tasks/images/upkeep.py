@@ -1,7 +1,7 @@
-"""The leader's loop that looks after the nodes' images. ``placement.py`` has the rules.
+"""The leader's loop that copies images to nodes and has old images removed. ``placement.py`` has the rules.
 
-It keeps a second copy of images, gives the nodes of standbys their services' images, has nodes remove superseded
-images, and notices images that no node has.
+It keeps a second copy of images, sends a service's image to the nodes with standby copies of its volumes, has
+nodes remove images that newer images have replaced, and notices images that no node has.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -51,7 +51,8 @@ _MARKED_AT_ONCE = 50
 
 
 class ImageUpkeep:
-    """Asks the nodes for their images, orders missing copies, and has superseded images removed.
+    """Asks the nodes for their images, tells nodes to fetch the copies that a failover would need, and has images
+    removed that newer images have replaced.
 
     It has no state of its own, because the nodes report which transfers are under way. Every method may raise
     NotLeader.
@@ -62,8 +63,8 @@ class ImageUpkeep:
         self._queries = queries
 
     async def copy_for(self, service_names: Collection[str]) -> list[ImageArrival]:
-        """Orders the missing copies of these services' images, and returns the transfers that a user should wait
-        for.
+        """Tells nodes to fetch the copies of these services' images that are missing for a failover, and returns
+        the transfers that a user should wait for.
 
         The result has the transfers that are under way, and those that have failed.
         """
@@ -72,9 +73,10 @@ class ImageUpkeep:
         return (await self.copy(await self.inventories(), service_names)).arrivals
 
     async def inventories(self) -> Mapping[str, ImageInventory]:
-        """Asks the nodes for their images, and returns the inventories by node ID.
+        """Asks the ready nodes for their lists of images, and returns the answers by node ID.
 
-        It also stores with each node which of the services' images the node has.
+        It also stores with each node which of the services' images that are in no registry the node has. The
+        result is empty while not all managers support that.
         """
         if not self._store.can_store(features.IMAGE_COPIES):
             return {}
@@ -96,9 +98,11 @@ class ImageUpkeep:
         await self._store.update(change, reason="images of a node")
 
     async def mark_builds(self) -> None:
-        """Stores the ``build_architecture`` of services with a Compose build that an earlier release has deployed.
+        """Stores the CPU architecture (``build_architecture``) in the specs of services whose image ``pyswarm
+        compose`` has built, and that were deployed before all managers could store that field.
 
-        The change is not an update, so no task is replaced and no job runs.
+        One call changes at most ``_MARKED_AT_ONCE`` services. The change is not a service update, so no task is
+        replaced and no job runs.
         """
 
         def change(tx: Transaction) -> None:
@@ -112,9 +116,10 @@ class ImageUpkeep:
     async def copy(
         self, inventories: Mapping[str, ImageInventory], service_names: Collection[str] | None = None
     ) -> CopyPlan:
-        """Tells nodes to fetch the missing copies of the named services' images, and returns the plan.
+        """Tells nodes to fetch the copies of the named services' images that are missing for a failover, and
+        returns the plan. ``inventories`` are the nodes' lists of images, by node ID.
 
-        Without ``service_names`` it covers all services, and the images that rollbacks of projects need.
+        Without ``service_names`` it covers all services, and the images that rollbacks of Compose projects need.
         """
         view = self._store.view
         nodes = {node.id: node for node in view.nodes.values()}
@@ -127,10 +132,10 @@ class ImageUpkeep:
         return plan
 
     async def remove_superseded(self, inventories: Mapping[str, ImageInventory]) -> None:
-        """Tells nodes to remove the superseded images that no service, rollback or task needs anywhere in the
-        swarm.
+        """Tells nodes to remove the images that pyswarm has put there and that newer images have replaced, unless
+        a service, rollback or task anywhere in the swarm needs them.
 
-        The images of a project's older deployments are removed only from nodes that are low on disk space.
+        The images of a Compose project's older deployments are removed only from nodes that are low on disk space.
         """
         if not any(inventory.superseded for inventory in inventories.values()):
             return
@@ -206,14 +211,19 @@ def _can_be_asked(node: Node) -> bool:
 
 
 def _local_keys(view: View) -> set[str]:
-    """Returns the keys of the images that are not from a registry, for all services and recorded deployments."""
+    """Returns the content hashes of the images that are not from a registry, for all services and for the recorded
+    deployments of Compose projects.
+    """
     specs = (*(service.spec for service in view.services.values()), *recorded_specs(view))
     return {spec.pyswarm.image_key for spec in specs if is_local(spec)}
 
 
 def _demands(view: View) -> Iterator[Demand]:
-    """Yields a demand for each service whose image needs copies: a node's own image, or one needed for a
-    failover.
+    """Yields a ``Demand`` (an image, with the nodes of its service's tasks and standby volumes) for each service
+    whose image the swarm copies to further nodes.
+
+    These are the services whose image is in no registry, those with a standby copy of a volume, and the services
+    of Compose projects for which a manager keeps a spare copy of the registry image.
     """
     groups, standbys = Groups(view.services.values(), view.volumes.values()), dict[str, set[str]]()
     for volume in view.volumes.values():
@@ -234,10 +244,10 @@ def _demands(view: View) -> Iterator[Demand]:
 
 
 def _for_rollbacks(view: View, demands: Collection[Demand]) -> list[Demand]:
-    """Returns the demands for the images that rollbacks of Compose projects need, and that ``demands`` does not
-    cover.
+    """Returns a ``Demand`` (a request for copies on further nodes) for the images that rollbacks of Compose
+    projects need, and that ``demands`` does not cover.
 
-    Only the protected deployments count, which are always kept in a project's history.
+    Only the deployments count that a project's history keeps however old they are, such as the last healthy one.
     """
     known = {demand.image.key or demand.image.name for demand in demands}
     found = []
@@ -254,7 +264,8 @@ def _for_rollbacks(view: View, demands: Collection[Demand]) -> list[Demand]:
 
 
 def _in_use(view: View) -> Iterator[tuple[str, str]]:
-    """Yields the name and key of each image that a service, a rollback or a wanted task may still need.
+    """Yields the name and content hash of each image that a service, a rollback, or a task that was not told to
+    stop may still need. The hash is empty if the image is not pinned to a node's copy.
 
     Stopped services and jobs count too.
     """

@@ -1,7 +1,7 @@
-"""The parts of the orchestrator's plans.
+"""The parts of the plans by which the orchestrator creates, stops and updates the tasks of services.
 
-An action is one change of a task or service. A step is a group of actions that is stored as a whole or not at all.
-A plan is a list of steps.
+An action is one change of a task or service. A step is a group of actions that is stored as a whole or not at all,
+unless it is too large for one transaction. A plan is a list of steps.
 """
 
 from typing import Final
@@ -79,14 +79,20 @@ class ChangeTask(msgspec.Struct, frozen=True):
 
 
 class WaitFor(msgspec.Struct, frozen=True):
-    """An action that records which services a held task currently waits for."""
+    """An action that stores ``text``, such as ``waiting for db to be healthy``, on a task that must not start
+    until other services are ready.
+    """
 
     task: Task
     text: str
 
 
 class SetDomainPort(msgspec.Struct, frozen=True):
-    """An action that changes how the HTTPS proxy reaches a task: its ``domain_port`` and ``domain_target``."""
+    """An action that changes how the swarm's HTTPS proxy reaches a task, without replacing the task.
+
+    ``port`` is the task's HTTP port: 0 stands for the image's port, and None for a task without domains.
+    ``target`` has the ports of single domains, and the protocol.
+    """
 
     task: Task
     port: int | None
@@ -94,7 +100,7 @@ class SetDomainPort(msgspec.Struct, frozen=True):
 
 
 class DeleteTask(msgspec.Struct, frozen=True):
-    """An action that deletes the record of a task that has ended, or was never placed."""
+    """An action that deletes a task from the store, because the task has ended or was never assigned to a node."""
 
     task: Task
 
@@ -107,7 +113,9 @@ class OrphanTask(msgspec.Struct, frozen=True):
 
 
 class SetUpdateStatus(msgspec.Struct, frozen=True):
-    """An action that stores the status of the service's update. A status of None removes the stored status."""
+    """An action that stores the status of the service's rolling update. A status of None removes the stored
+    status.
+    """
 
     status: UpdateStatus | None
 
@@ -124,8 +132,9 @@ class SetJobStatus(msgspec.Struct, frozen=True):
 class RollBack(msgspec.Struct, frozen=True):
     """An action that automatically rolls the service back to its previous spec.
 
-    ``message`` says why. ``is_noted`` says that ``NoteVersion`` actions have already recorded the rollback on the
-    secret and config versions that the service gives up.
+    ``message`` says why. Each version of a secret or config that the service gives up gets a note, so that the
+    service is not updated to it again. ``is_noted`` says that separate ``NoteVersion`` actions have already
+    written these notes.
     """
 
     message: str
@@ -133,8 +142,12 @@ class RollBack(msgspec.Struct, frozen=True):
 
 
 class NoteVersion(msgspec.Struct, frozen=True):
-    """An action that records on a version of one secret or config that the service is being rolled back from
-    it.
+    """An action that records, on the version that the service uses of one secret or config, that the service is
+    being rolled back from it to an older version. The service then is not updated to that version again
+    automatically.
+
+    ``file`` has the kind and ID of the secret or config, and ``message`` says why the service is rolled back.
+    Nothing is recorded unless the previous spec has an older version.
     """
 
     file: FileKey
@@ -142,7 +155,9 @@ class NoteVersion(msgspec.Struct, frozen=True):
 
 
 class MeetDependencies(msgspec.Struct, frozen=True):
-    """An action that records that all the service's dependencies are met, so that its tasks are no longer held."""
+    """An action that records that the services on which a service depends have met their conditions, such as being
+    healthy, so that its tasks may start.
+    """
 
 
 TaskAction = ChangeTask | WaitFor | SetDomainPort | DeleteTask | OrphanTask
@@ -151,8 +166,8 @@ Action = CreateTask | TaskAction | ServiceAction
 
 
 class Step(msgspec.Struct, frozen=True):
-    """A group of actions that are stored together, or skipped if their service or tasks have changed since
-    planning.
+    """A group of planned changes to a service and its tasks, which are stored together, or skipped if the service
+    or the tasks have changed since planning.
     """
 
     service: Service | None
@@ -160,10 +175,11 @@ class Step(msgspec.Struct, frozen=True):
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """The steps to carry out now, and the time at which to plan again even if nothing changes.
+    """The changes to make now to a service and its tasks (``steps``), and the time at which to plan again even if
+    nothing changes (``wake_at_s``).
 
-    ``calm`` says that the service matches its spec, so that from now on only the slots that change have to be
-    planned.
+    ``calm`` says that the service matches its spec, so that from now on only the slots (replicas) that change have
+    to be planned.
     """
 
     steps: tuple[Step, ...]

@@ -10,7 +10,8 @@ from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 class ServiceCapacity:
     """Counts how many more tasks of a service fit on the nodes under its ``--replicas-max-per-node``.
 
-    ``left`` is None if the service has no such limit. ``left`` is negative if some wanted tasks cannot be placed.
+    ``left`` is that number, or None if the service has no such limit. It is negative if some tasks that are to run
+    cannot get a node.
     """
 
     def __init__(self, left: int | None = None) -> None:
@@ -24,7 +25,9 @@ class ServiceCapacity:
         return self.left is not None and self.left < 0
 
     def take(self) -> bool:
-        """Reserves room for a new task that runs beside the task it replaces. Returns False if no room is left."""
+        """Counts one more task, which is to run beside the task that it replaces, against the service's maximum of
+        replicas per node, and returns True. Returns False, and counts nothing, if no further task fits.
+        """
         if self.left is None:
             return True
         if self.left <= 0:
@@ -33,7 +36,7 @@ class ServiceCapacity:
         return True
 
     def give(self) -> None:
-        """Frees the room of a task that ends."""
+        """Counts one more free place under the service's maximum of replicas per node, because a task ends."""
         if self.left is not None:
             self.left += 1
 

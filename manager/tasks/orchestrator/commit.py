@@ -1,6 +1,7 @@
-"""Writes the steps of plans to the store, many in one transaction.
+"""Writes the orchestrator's planned changes of tasks and services to the store, many in one transaction.
 
-A step is skipped if its service or one of its tasks has changed since the step was planned.
+The changes come in steps, which are groups that belong together. A step is skipped if its service or one of its
+tasks has changed since the step was planned.
 """
 
 from collections.abc import Iterable, Sequence
@@ -48,7 +49,9 @@ from pyswarm.manager.tasks.orchestrator.rollback import note_version, roll_back
 
 
 async def commit_steps(store: Store, steps: Sequence[Step], reason: str) -> Sequence[Step]:
-    """Writes the steps to the store in batches, and returns the steps that were skipped as outdated."""
+    """Writes steps (groups of planned changes to tasks and services) to the store in batches, and returns the
+    steps that were skipped because their service or tasks have changed since planning.
+    """
     void: list[Step] = []
     for batch in _batches(steps):
         void += await store.update_each(batch, carry_out, reason=reason, instead=_split_step)
@@ -56,12 +59,16 @@ async def commit_steps(store: Store, steps: Sequence[Step], reason: str) -> Sequ
 
 
 def tasks_of(step: Step) -> list[Task]:
-    """Returns the tasks that a step changes, as the planner saw them."""
+    """Returns the existing tasks that a step (a group of planned changes) changes or deletes, as the planner saw
+    them.
+    """
     return [a.task for a in step.actions if isinstance(a, TaskAction)]
 
 
 def _batches(steps: Iterable[Step]) -> Iterable[list[Step]]:
-    """Yields the steps in groups of at most ``MAX_CHANGES`` actions. A larger step is a group by itself."""
+    """Yields the steps (groups of planned changes) in lists with at most ``MAX_CHANGES`` changes in total, each
+    for one transaction. A larger step gets a list to itself.
+    """
     batch: list[Step] = []
     changes = 0
     for step in steps:
@@ -75,11 +82,13 @@ def _batches(steps: Iterable[Step]) -> Iterable[list[Step]]:
 
 
 def _split_step(step: Step) -> Sequence[Step]:
-    """Splits a step that is too large for one transaction into smaller steps. Returns none if it cannot be split.
+    """Splits a step (a group of planned changes) that is too large for one transaction into smaller steps. Returns
+    an empty list if it cannot be split.
 
-    A step can be that large because each change of a task carries the task's whole spec. A plan stops a slot's
+    A step can be that large because each change of a task carries the task's whole spec. A plan stops a replica's
     tasks before it creates the next task, so the state after the first half is valid. If the second half is not
-    carried out, the slot is planned again.
+    carried out, the replica is planned again. A rollback is split into one step for each secret or config that it
+    may write to, and the rollback itself.
     """
     first, service = step.actions[0], step.service
     if isinstance(first, RollBack) and not first.is_noted and service is not None:
@@ -93,9 +102,10 @@ def _split_step(step: Step) -> Sequence[Step]:
 
 
 def carry_out(tx: Transaction, step: Step) -> bool:
-    """Applies a step's actions to the transaction, and returns True.
+    """Applies a step (a group of planned changes to a service and its tasks) to the transaction, and returns True.
 
-    Returns False, and changes nothing, if the step's service or one of its tasks has changed since planning.
+    Returns False, and changes nothing, if one of the step's tasks has changed since planning, or if its service
+    was removed, updated, stopped or started, or has another job status.
     """
     service = None
     if step.service is not None:
@@ -132,7 +142,11 @@ def _is_unchanged(view: View, task: Task) -> bool:
 
 
 def _changed_service(tx: Transaction, service: Service, action: ServiceAction) -> Service:
-    """Returns the service with the action applied. A rollback or a note also changes other objects in ``tx``."""
+    """Returns the service with the planned change ``action`` applied.
+
+    A ``RollBack`` or a ``NoteVersion`` also changes other objects in ``tx``, such as the secret and config
+    versions that the service gives up.
+    """
     if isinstance(action, RollBack):
         return roll_back(tx, service, action)
     if isinstance(action, NoteVersion):
@@ -164,9 +178,10 @@ def _change_task(tx: Transaction, action: TaskAction) -> None:
 
 
 def _with_desired_state(tx: Transaction, task: Task, action: ChangeTask) -> Task:
-    """Returns the task with the action's desired state, and with the change noted in its history.
+    """Returns the task with the action's desired state and stop reason. A permission to start, or a new stop
+    reason, is noted in the task's history.
 
-    The task's ``waiting_for`` text is cleared.
+    The text that says for which services the task waits (``waiting_for``) is cleared.
     """
     stop_reason = action.stop_reason or task.stop_reason
     if action.desired.rank <= TaskState.COMPLETE.rank:
@@ -225,7 +240,9 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
 
 
 def _made_because(service: Service, action: CreateTask) -> str:
-    """Returns the reason for a new task as its history shows it."""
+    """Returns the reason for a new task as its history shows it. That is the action's reason, except that
+    ``scale`` becomes ``job runs`` for a job, and ``service created`` for a service that was never updated.
+    """
     if action.reason != SCALE:
         return action.reason
     if service.spec.mode.is_job:

@@ -8,9 +8,10 @@ from pyswarm.manager.tasks.scheduler import constraints
 
 
 def has_other_build(service: Service, task: Task) -> bool:
-    """Returns whether the task was created for another build of the image than the service's current build.
+    """Returns whether the task was created for other image content than the content hash (``image_key``) in its
+    service's spec stands for. Returns False if the service has no such hash.
 
-    A task without an image key counts only once the service's image was rebuilt.
+    A task without a hash counts as different only once the service's image was rebuilt.
     """
     extras = service.spec.pyswarm
     return extras.image_key not in ("", task.image_key) and (bool(task.image_key) or extras.image_rebuilt)
@@ -20,8 +21,8 @@ def has_other_ports(service: Service, task: Task) -> bool:
     """Returns whether the task's published ports differ from its service's, or it must join or leave the ingress
     network.
 
-    The ingress network does not matter if the task's spec or the service's spec names a network, because the proxy
-    reaches the task there.
+    The ingress network does not matter if the task's spec or the service's spec names a network, because the
+    swarm's HTTPS proxy reaches the task there.
     """
     endpoint = service.endpoint
     on_ingress = not task.spec.networks and not service.spec.task_template.networks
@@ -31,9 +32,10 @@ def has_other_ports(service: Service, task: Task) -> bool:
 def is_clean(service: Service, task: Task, node: Node | None) -> bool:
     """Returns whether the task is up to date, so that an update need not replace it.
 
-    The task's spec must be equivalent to the service's, with the same build of the image and the same published
-    ports. If only the placement differs, the task is up to date when its ``node`` meets the current constraints,
-    or when a newer release stored constraints that this release cannot read.
+    The task's spec must be equivalent to the service's, with the same image content and the same published ports.
+    If only the placement differs, the task is up to date when its ``node`` meets the current constraints, or when
+    a newer pyswarm release stored constraints that this release cannot read. An ended task whose node was removed
+    is up to date if constraints were dropped and none added.
     """
     template = service.spec.task_template
     if has_other_ports(service, task) or has_other_build(service, task):

@@ -36,19 +36,20 @@ def drains_start_first(node: Node) -> bool:
 
 
 def stops_last(service: Service, task: Task) -> bool:
-    """Returns whether a drain stops the task last: the task is running, has data on its node, and is not a
-    job's.
+    """Returns whether the task is among those that stop last when its node is drained: it is running, keeps data
+    in a volume or host path of the node, and belongs to no job service.
     """
     has_data = keeps_data(service) or bool(added_volumes(task.spec))
     return has_data and task.status.state is TaskState.RUNNING and not service.spec.mode.is_job
 
 
 def is_leaving(tasks: Iterable[Task], service_of: Callable[[str], Service | None], now_s: float) -> bool:
-    """Returns whether a drain still has to wait for one of the node's ``tasks`` before it stops the tasks with
-    data.
+    """Returns whether the drain of a node still has to wait for one of the node's ``tasks`` before it stops the
+    tasks that keep data there.
 
-    The drain waits for each running task without data, until that task has ended or is well past its stop grace
-    period. It does not wait for a sidecar, which ends with the task whose network it shares.
+    The drain waits for each running task without data, and for each running task of a job, until that task has
+    ended or is well past its stop grace period. It does not wait for a task of a removed service, or for a
+    sidecar, which ends with the task whose network namespace it shares.
     """
     for task in tasks:
         if task.status.state is not TaskState.RUNNING or task.network_container:
@@ -62,10 +63,11 @@ def is_leaving(tasks: Iterable[Task], service_of: Callable[[str], Service | None
 
 
 def replacement_timeout_s(service: Service, old: Task, new: Task) -> float:
-    """Returns how long the ``old`` task on a drained node may keep running after its replacement ``new`` was
-    created.
+    """Returns for how many seconds the ``old`` task on a drained node may keep running after its replacement
+    ``new`` was created.
 
-    The result is 0 once too many replacements have failed, and short if no node is suitable for the replacement.
+    That is usually the service's progress deadline. The result is 0 once too many replacements have failed, and
+    short if no node is suitable for the replacement.
     """
     if new.restarts - old.restarts >= MAX_FAILED_REPLACEMENTS:
         return 0.0

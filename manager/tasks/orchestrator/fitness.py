@@ -124,11 +124,12 @@ class Fitness:
         return ""
 
     def keeps_until_replaced(self, task: Task) -> bool:
-        """Returns whether a task on a node that is down should be kept until another node has taken its
-        replacement.
+        """Returns whether a running task on a node that is down should not be told to stop until its replacement
+        has got another node.
 
-        That is so if the task may still be running, and perhaps fits on no other node. If only the node's engine
-        is lost, the task can still be running only with live-restore.
+        That is so if the task may still be running, perhaps fits on no other node, and has no other reason to
+        leave, such as a drain, a constraint or a lack of resources. If only the node's Docker Engine is lost, the
+        task can still be running only with live-restore.
         """
         node = self._nodes.get(task.node_id)
         return (
@@ -145,16 +146,17 @@ class Fitness:
     def _is_unfit(self, node: Node) -> bool:
         """Returns whether the node fails the service's constraints or, for a global service, cannot run its image.
 
-        Constraints that this release cannot read make no node unfit. The platform counts only for a global
-        service, whose update skips such a node. In other services the update itself replaces the node's tasks.
+        Constraints that only a newer pyswarm release can read make no node unfit. The platform counts only for a
+        global service, whose update skips such a node. In other services the update itself replaces the node's
+        tasks.
         """
         if self._service.spec.mode.is_global and not self._runs_image(node):
             return True
         return self._constraints is not None and not self.meets_constraints(node)
 
     def _meets_old_constraints(self, task: Task, node: Node) -> bool:
-        """Returns whether the task has an older placement than its service, whose constraints the node still
-        meets.
+        """Returns whether the task was created with other placement settings than its service has now, and the
+        node still meets the task's own constraints.
 
         Such a task is replaced by the rolling update, and not at once because of its node.
         """
@@ -162,8 +164,11 @@ class Fitness:
         return placement != self._placement and constraints.fits(constraints.readable(placement.constraints), node)
 
     def leaves_late(self, task: Task) -> bool:
-        """Returns whether the task runs on a node that is drained start-first, and may run until its replacement
-        runs.
+        """Returns whether the task runs on a node that is being drained with ``--drain-order start-first``, and
+        may keep running until its replacement runs.
+
+        A task may not do so if its service is global or a job, has a fixed host port, or if the task keeps data on
+        the node.
         """
         node = self._nodes.get(task.node_id)
         return (
@@ -187,7 +192,12 @@ class Fitness:
 
 
 def _why_not_start_first(service: Service) -> str:
-    """Returns why a replacement cannot run beside the task that it replaces, or an empty string if it can."""
+    """Returns why a drain cannot start a replacement beside a running task of the service, or an empty string if
+    it can.
+
+    It cannot for a job, a global service, a service with a fixed host port, and a service whose tasks stay with
+    their data.
+    """
     spec = service.spec
     if spec.mode.is_job or spec.mode.is_global:
         return f"a task of a {spec.mode.kind} service has no second"
@@ -199,7 +209,8 @@ def _why_not_start_first(service: Service) -> str:
 
 
 def _may_fit_one_node_only(service: Service) -> bool:
-    """Returns whether something in the spec, such as a constraint or a volume, may keep a task off other nodes.
+    """Returns whether something in the service's spec, such as a constraint or a volume, may keep a task off other
+    nodes.
 
     Tasks that fit on any node are replaced at once when their node is lost.
     """

@@ -1,8 +1,10 @@
-"""The leader's loop that gives services new versions of the secrets and configs that they follow.
+"""The leader's loop that updates a service when one of its secrets or configs gets a new version, unless the
+service names a fixed version.
 
 Each new version becomes a rolling update with the service's own settings. A client that deploys a stack first
 sends the secrets and configs, and then updates one service after the other. So that no service is updated twice,
-the loop ignores the versions of a deployment until its client has been idle for ``DEPLOYMENT_TIMEOUT_S``.
+the loop ignores the versions that such a client has sent until the client has been idle for
+``DEPLOYMENT_TIMEOUT_S``.
 """
 
 from typing import NamedTuple
@@ -32,10 +34,11 @@ class PendingUpdate(NamedTuple):
 
 
 def due_for(view: View, service: Service) -> PendingUpdate | None:
-    """Returns the update that gives a service the newest versions of its secrets and configs, or None if none is
-    due.
+    """Returns the update that gives a service the newest versions of its secrets and configs, or None if no update
+    is due.
 
-    None is due for a job, which gets new versions with its next run, because an update would run it again.
+    A reference to a fixed version stays, and a version from which the service was rolled back is not taken. No
+    update is due for a job, which gets new versions with its next run, because an update would run it again.
     """
     if service.spec.mode.is_job:
         return None
@@ -51,7 +54,9 @@ def due_for(view: View, service: Service) -> PendingUpdate | None:
 
 
 class VersionFollower(StoreLoop):
-    """The leader's loop that updates services when a secret or config that they follow gets a new version."""
+    """The leader's loop that starts a rolling update of a service when one of its secrets or configs gets a new
+    version, unless the service names a fixed version.
+    """
 
     name = "versions"
 
@@ -102,7 +107,8 @@ class VersionFollower(StoreLoop):
         await self.store.update_each(due, _apply_new_versions, reason="versions")
 
     def _wait_s(self, stack: str, created_s: float) -> float:
-        """Returns how many more seconds to wait for the client that deploys a stack before applying a new version.
+        """Returns how many more seconds to wait for the client that deploys a stack, before services are updated
+        to a secret or config version that this client has sent.
 
         ``created_s`` is when the version was created. The result is not positive once the wait is over.
         """
@@ -114,7 +120,9 @@ class VersionFollower(StoreLoop):
 
 
 def _apply_new_versions(tx: Transaction, service_id: str) -> bool:
-    """Gives the service the newest versions of its secrets and configs. Returns False if no update is due."""
+    """Updates the service to the newest versions of its secrets and configs, and returns True. Returns False if
+    the service was removed or no update is due.
+    """
     service = tx.view.services.get(service_id)
     found = due_for(tx.view, service) if service is not None else None
     if service is None or found is None:

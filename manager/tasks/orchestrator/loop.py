@@ -71,13 +71,15 @@ class Dependents:
         config.
 
         These services have dependencies, and their last update brought a newer version of a secret or config that
-        ``service`` follows too.
+        ``service`` uses too, without naming a fixed version.
         """
         files = followed(service.spec.task_template)
         return [service_id for service_id, own in self._ordered.items() if not own.isdisjoint(files)]
 
     def of(self, name: str) -> Collection[str]:
-        """Returns the IDs of the services that wait for the service with this name."""
+        """Returns the IDs of the services that depend on the service with this name, and whose start or update may
+        still wait for their dependencies.
+        """
         return self._waiting.get(name, ())
 
 
@@ -105,7 +107,9 @@ class Orchestrator(StoreLoop):
         self._leading_since_s = self._last_s = 0.0
 
     async def run(self) -> None:
-        """Records when leadership began, then follows the store."""
+        """Records when this manager became the leader, then creates and stops tasks in response to the store's
+        changes, until it is cancelled.
+        """
         self._leading_since_s = self._last_s = self.clock.now()
         await super().run()
 
@@ -178,7 +182,11 @@ class Orchestrator(StoreLoop):
             self._overbooked.pop(node_id, None)
 
     def _mark(self, service_id: str, slot: int | str | None = None) -> None:
-        """Marks a service to be planned. If the service is calm and ``slot`` is given, marks only that slot."""
+        """Queues a service, so that the loop checks whether it needs tasks created or stopped.
+
+        If ``slot`` (a replica's number, or a node's ID for a global service) is given, and the service matched its
+        spec when it was last planned, only that slot is queued.
+        """
         if not service_id:
             return  # a container that a user attached to a network
         if slot is None or service_id not in self._calm:
@@ -198,7 +206,9 @@ class Orchestrator(StoreLoop):
             self.wake_in(next_s - self.clock.monotonic())
 
     async def _plan_some(self) -> list[Step]:
-        """Plans marked services until their steps fill a transaction, and returns those steps."""
+        """Plans the queued services until none is left or the planned changes fill a transaction, and returns
+        these changes as steps to commit. It also sets the timers that the plans ask for.
+        """
         steps: list[Step] = []
         while self._dirty and len(steps) < MAX_CHANGES:
             service_id = next(iter(self._dirty))
@@ -219,7 +229,9 @@ class Orchestrator(StoreLoop):
         return steps
 
     async def _plan(self, service_id: str) -> Plan:
-        """Returns the plan for a whole service, which may have been removed."""
+        """Returns the changes that bring all tasks of a service closer to its spec, or that stop them if the
+        service was removed.
+        """
         view = self.store.view
         service = view.services.get(service_id)
         tasks = view.tasks.by_service(service_id)
@@ -256,8 +268,10 @@ class Orchestrator(StoreLoop):
         return await asyncio.to_thread(plan)
 
     def _plan_sidecar(self, service: Service, tasks: Sequence[Task]) -> tuple[Step, ...]:
-        """Returns the steps that keep a sidecar with the service whose network it uses; none for other
-        services.
+        """Returns the steps that replace tasks of a sidecar (a service that runs in another service's network
+        namespace) so that they stay with that service's tasks. Returns no steps for other services.
+
+        It also records which services the sidecar uses, so that their changes have it planned again.
         """
         used = (task.spec.pyswarm.network_service for task in tasks if task.is_wanted)
         if not (names := {owner_name(service.spec), *used} - {""}):
@@ -272,7 +286,9 @@ class Orchestrator(StoreLoop):
         return plan_sidecar(service, tasks, owner_tasks)
 
     def _plan_slots(self, service_id: str, slots: Iterable[int | str]) -> Plan | None:
-        """Returns the plan for these slots of a calm service, or None if the whole service has to be planned."""
+        """Returns the plan for only these slots (replicas) of a service that matched its spec when it was last
+        planned, or None if the whole service has to be planned.
+        """
         view = self.store.view
         service = view.services.get(service_id)
         if service is None or service_id in self._owners:
@@ -320,7 +336,9 @@ class Orchestrator(StoreLoop):
         return (service, view.tasks.by_service(service.id)) if service is not None else None
 
     def _mark_dependents(self, name: str) -> None:
-        """Marks the services that wait for the named service, and its sidecars, to be planned."""
+        """Queues for planning the services that wait for the named service as a dependency, and those that run in
+        its network namespace.
+        """
         sidecars = (service_id for service_id, names in self._owners.items() if name in names)
         for service_id in (*self._dependents.of(name), *sidecars):
             self._mark(service_id)
@@ -340,11 +358,11 @@ class Orchestrator(StoreLoop):
                 self._mark(step.service.id)
 
     def _task_change_matters(self, old: Task | None, new: Task | None) -> bool:
-        """Returns whether a change of a task requires its slot to be planned again.
+        """Returns whether a change of a task requires its slot (replica) to be planned again.
 
         Most changes are only a task's progress towards running, and need no plan. During a rolling update every
-        plan covers the whole service and is costly. The changes that the update's own steps cause are ignored
-        then, because a plan leaves nothing more to do.
+        plan covers the whole service and is costly. The changes that the update itself makes are ignored then,
+        because a plan leaves nothing more to do.
         """
         view, task = self.store.view, new or old
         service = view.services.get(task.service_id) if task is not None else None
@@ -359,7 +377,9 @@ class Orchestrator(StoreLoop):
         return self._status_change_matters(service, old, new)
 
     def _status_change_matters(self, service: Service, old: Task, new: Task) -> bool:
-        """Returns whether a change of a task's observed status requires its slot to be planned again."""
+        """Returns whether a change of a task's observed status requires its slot (replica) to be planned again,
+        for example because the task has failed, or because an update waits for it to run.
+        """
         if old.status.state.ended is not new.status.state.ended:
             # If the update stopped the task, its end matters only to a held task of the same slot.
             is_awaited = any(t.desired_state is TaskState.READY for t in self._siblings(new))
@@ -378,7 +398,12 @@ class Orchestrator(StoreLoop):
         return old.status.is_paused != new.status.is_paused and is_active(service)
 
     def _placement_matters(self, service: Service, task: Task) -> bool:
-        """Returns whether the scheduler's placement of a task requires the task's slot to be planned again."""
+        """Returns whether a task's slot (replica) has to be planned again now that the scheduler has given the
+        task a node.
+
+        That is so if the task cannot stay on that node, or if another task of the slot is still meant to run but
+        has no node or a node that is down.
+        """
         view = self.store.view
         # The task's node may have changed while the placement was being committed.
         node = view.nodes.get(task.node_id)
@@ -390,7 +415,7 @@ class Orchestrator(StoreLoop):
         return any(_is_down(view.nodes.get(t.node_id)) for t in self._siblings(task))
 
     def _siblings(self, task: Task) -> list[Task]:
-        """Returns the other wanted tasks in the task's slot."""
+        """Returns the other tasks in the task's slot (replica) that have not been told to stop."""
         slot = self.store.view.tasks.by_slot(task.service_id, task.slot_key)
         return [t for t in slot if t.is_wanted and t.id != task.id]
 
@@ -398,8 +423,8 @@ class Orchestrator(StoreLoop):
 def _was_stopped_from_outside(task: Task) -> bool:
     """Returns whether the task was stopped for one of a few reasons that arise outside the orchestrator.
 
-    That is so if the scheduler has stopped the task, another copy of its volume was adopted, or the task was
-    marked as orphaned, as in a failover.
+    That is so if the scheduler has stopped the task to get it onto one node with related tasks, if its replica was
+    switched to another copy of its volume's data, or if the task was marked as orphaned, as in a failover.
     """
     is_orphaned = task.status.state is TaskState.ORPHANED
     return is_orphaned or task.stop_reason in (VOLUME_ADOPTED, SIDECAR_UNFIT, GROUP_ELSEWHERE)
@@ -417,7 +442,9 @@ def _nodes_of(view: View, tasks: Iterable[Task] | None) -> dict[str, Node]:
 
 
 def _emptying_node_ids(view: View, nodes: Mapping[str, Node], now_s: float) -> frozenset[str]:
-    """Returns the IDs of the nodes that are drained start-first and still run tasks without data."""
+    """Returns the IDs of those ``nodes`` that are being drained with ``--drain-order start-first``, and on which
+    the tasks with data must keep running until the other tasks have left.
+    """
     drained = (node.id for node in nodes.values() if drains_start_first(node))
     return frozenset(
         node_id for node_id in drained if is_leaving(view.tasks.by_node(node_id), view.services.get, now_s)
@@ -430,7 +457,9 @@ def _is_down(node: Node | None) -> bool:
 
 
 def _dependency_fields(task: Task) -> tuple[TaskState, bool, bool]:
-    """Returns the fields of a task that dependent services wait for, so that a change of them can be detected."""
+    """Returns what services that depend on the task's service may wait for: the task's state, whether it is meant
+    to run, and whether it may get traffic. Comparing two results detects a relevant change.
+    """
     return task.status.state, task.is_wanted, task.is_serving
 
 

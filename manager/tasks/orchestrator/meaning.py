@@ -38,8 +38,8 @@ def means_same(spec: TaskSpec, other: TaskSpec) -> bool:
 
 
 def _normalized(spec: TaskSpec) -> TaskSpec:
-    """Returns the spec in a normal form for comparing: with defaults filled in, and without the image's
-    volumes.
+    """Returns a task's spec in a normal form for comparing: with defaults filled in, and without the mounts that
+    pyswarm has added for the ``VOLUME`` paths of the image.
     """
     policy = spec.restart_policy
     return replace(
@@ -60,7 +60,9 @@ def _or(value: T | None, default: T) -> T:
 
 
 def _container(spec: ContainerSpec) -> ContainerSpec:
-    """Returns the container spec in a normal form for comparing."""
+    """Returns the container spec in a normal form for comparing, in which an unset stop grace period, health
+    check, mount option or security profile equals its default.
+    """
     return replace(
         spec,
         stop_grace_period_ns=_or(spec.stop_grace_period_ns, _STOP_GRACE_NS),

@@ -1,4 +1,4 @@
-"""The move of a slot to another node, which ``swarm rebalance`` has started. Pure.
+"""The move of a slot (a replica of a service) to another node, which ``swarm rebalance`` has started. Pure.
 
 The old task stops once the new task runs. A new task that fails is not restarted, so the old task stays.
 """
@@ -24,9 +24,11 @@ class SlotMove(NamedTuple):
     new: Task
 
     def timeout_s(self, service: Service) -> float | None:
-        """Returns how many seconds after its creation the new task must be running, or None if there is no limit.
+        """Returns how many seconds after its creation the new task of a rebalancing move must be running, or None
+        if there is no limit.
 
-        While the new task is not placed, the short ``PLACEMENT_TIMEOUT_S`` applies.
+        That is the service's progress deadline, or the short ``PLACEMENT_TIMEOUT_S`` while the scheduler has not
+        placed the new task.
         """
         if not self.new.is_placed:
             return PLACEMENT_TIMEOUT_S
@@ -34,8 +36,8 @@ class SlotMove(NamedTuple):
 
 
 def move_among(wanted: Sequence[Task]) -> SlotMove | None:
-    """Returns the rebalancing move that is under way in a slot with these wanted tasks, or None if there is
-    none.
+    """Returns the old and the new task of the ``swarm rebalance`` move that is under way in a slot (replica), or
+    None if there is none. ``wanted`` are the slot's tasks that have not been told to stop.
     """
     if len(wanted) != 2:
         return None

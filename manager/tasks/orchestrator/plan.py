@@ -1,4 +1,6 @@
-"""Plans what a service needs now, whatever its mode. Pure."""
+"""Decides which tasks of a service to create, start or stop now, by calling the planner for the service's mode:
+replicated, global, job or scheduled job. Pure.
+"""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
@@ -28,15 +30,15 @@ def plan_service(
     is_upgraded: bool = False,
     emptying: Collection[str] = frozenset(),
 ) -> Plan:
-    """Returns the plan that brings a service closer to its spec. The plan has no steps if nothing has to change
-    now.
+    """Returns the changes, such as tasks to create or stop, that bring a service closer to its spec. The plan has
+    no steps if nothing has to change now.
 
     ``nodes`` are the nodes of the service's tasks, or all nodes for a global service and for a service with a
     maximum per node. ``waits_for`` is the text that says for which other services the new tasks, or only the
-    update, are held. ``overbooked`` are the IDs of tasks whose node no longer has the resources that they reserve.
-    ``leading_since_s`` is when this leader took over, by its own clock. ``is_upgraded`` says that all managers can
-    store format 3, which lets a new task be prepared while the old task runs. ``emptying`` are the IDs of drained
-    nodes whose tasks with data stay until the other tasks have left.
+    update, must wait. ``overbooked`` are the IDs of tasks whose node no longer has the resources that they
+    reserve. ``leading_since_s`` is when this leader took over, by its own clock. ``is_upgraded`` says that all
+    managers support preparing a new task while the old task still runs. ``emptying`` are the IDs of drained nodes
+    whose tasks with data stay until the other tasks have left.
     """
     if service.stopped is not None:
         return plan_stopped(service, service.stopped, tasks)
@@ -64,11 +66,12 @@ def plan_touched(
     is_upgraded: bool = False,
     emptying: Collection[str] = frozenset(),
 ) -> Plan | None:
-    """Returns a plan for only the changed slots of a service, or None if the whole service has to be planned.
+    """Returns a plan for only the changed slots (replicas) of a service, or None if the whole service has to be
+    planned.
 
-    The service's last plan must have been calm, which means that the service matched its spec. ``touched`` are the
-    slots that have changed since, and ``tasks`` are all tasks of these slots. The other parameters are those of
-    ``plan_service``.
+    The service must have matched its spec when it was last planned. ``touched`` are the slots that have changed
+    since, by number or, for a global service, by node ID. ``tasks`` are all tasks of these slots. The other
+    parameters are those of ``plan_service``.
     """
     if service.spec.mode.is_job or is_gated(service) or service.stopped is not None:
         return None
@@ -83,7 +86,9 @@ def plan_touched(
 
 
 def plan_removed(tasks: Iterable[Task]) -> Plan:
-    """Returns the plan that stops all tasks of a removed service. The reaper deletes the tasks that have ended."""
+    """Returns the plan that gives the desired state REMOVE to the tasks of a removed service that have not ended
+    yet. Another loop deletes the tasks once they have ended.
+    """
     return Plan(
         tuple(
             Step(None, (act.ChangeTask(task, TaskState.REMOVE, act.SERVICE_REMOVED),))

@@ -1,7 +1,8 @@
-"""Decides how long a service's tasks are held for the services that it depends on. Pure.
+"""Decides how long a service's tasks wait for the services that it depends on. Pure.
 
-- New tasks are held until all dependencies meet their conditions. Until then the service is *gated*.
-- After that its tasks are not held again, whatever happens to the other services.
+- New tasks are prepared but not started until all dependencies meet their conditions. Until then the service is
+  *gated*.
+- After that its tasks do not wait again, whatever happens to the other services.
 - Only an update still waits while a job that the service depends on runs again, because that job often prepares
   the update. A rollback does not wait.
 """
@@ -17,20 +18,26 @@ Find = Callable[[str], tuple[Service, Sequence[Task]] | None]
 
 
 def is_gated(service: Service) -> bool:
-    """Returns whether the service has dependencies that have not been met yet, so that its new tasks are held."""
+    """Returns whether the service depends on other services and has no record yet that they have met their
+    conditions, so that its new tasks must not start.
+    """
     return bool(service.spec.pyswarm.depends_on) and service.dependencies_met is None
 
 
 def watches_dependencies(service: Service) -> bool:
-    """Returns whether the service has to be planned again when one of its dependencies changes."""
+    """Returns whether the service has to be planned again when a service that it depends on changes: its tasks
+    still wait for their dependencies, or it is being updated and depends on a job's completion.
+    """
     return is_gated(service) or (is_active(service) and any(_awaited_jobs(service)))
 
 
 def waits_for(service: Service, find: Find) -> str:
-    """Returns a text such as ``waiting for db to be healthy``, or an empty string if no dependency is awaited.
+    """Returns a text such as ``waiting for db to be healthy (0 of 1 tasks)``, or an empty string if the service
+    waits for none of its dependencies.
 
-    All dependencies count while the service's tasks are still held for them. Later only jobs that must complete
-    count, because an update waits for them to run again.
+    Until the dependencies have been met once, each of them counts. Later only jobs that must complete count,
+    because an update waits for them to run again. The service whose network namespace this service uses never
+    counts. ``find`` returns a service and its tasks by name.
     """
     dependencies = service.spec.pyswarm.depends_on
     if not is_gated(service):
@@ -60,8 +67,11 @@ def _awaited_jobs(service: Service) -> Iterator[Dependency]:
 
 
 def _describe_unmet(dependency: Dependency, find: Find) -> str:
-    """Describes an unmet dependency, as in ``db to be healthy (0 of 1 tasks)``; returns an empty string if it is
-    met.
+    """Describes an unmet dependency on another service, as in ``db to be healthy (0 of 1 tasks)``; returns an
+    empty string if it is met.
+
+    A dependency on a scheduled job counts as met, unless it asks for the job's completion. ``find`` returns a
+    service and its tasks by name.
     """
     name = dependency.service
     found = find(name)
@@ -79,7 +89,9 @@ def _describe_unmet(dependency: Dependency, find: Find) -> str:
 
 
 def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> tuple[int, int]:
-    """Returns how many slots of ``service`` meet the dependency's condition, and how many must meet it."""
+    """Returns how many replicas of ``service`` meet the condition of a dependency on it (started, healthy or
+    completed), and how many must meet it.
+    """
     iteration = service.job_status.job_iteration.index if service.job_status is not None else None
     if service.spec.mode.is_job:
         tasks = [t for t in tasks if t.job_iteration == iteration]

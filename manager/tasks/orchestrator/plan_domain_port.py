@@ -1,4 +1,6 @@
-"""Keeps the port on which each task serves HTTP in step with its service's, without replacing the task. Pure."""
+"""Updates the port and protocol by which the swarm's HTTPS proxy reaches each task when its service's settings
+change, without replacing the task. Pure.
+"""
 
 from collections.abc import Iterable, Mapping
 
@@ -8,7 +10,8 @@ from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 
 
 def domain_port_of(service: Service) -> int | None:
-    """Returns the port on which the service's new tasks serve its domains, or None if it has no domains.
+    """Returns the port to which the swarm's HTTPS proxy sends requests for the service's new tasks, or None if the
+    service is served under no domain name.
 
     The port 0 stands for the port that the image exposes.
     """
@@ -16,10 +19,11 @@ def domain_port_of(service: Service) -> int | None:
 
 
 def plan_domain_port(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -> tuple[Step, ...]:
-    """Returns the steps that give the tasks their service's current HTTP ports and protocol for its domains.
+    """Returns the steps that give the tasks their service's current ports and protocol for requests from the
+    swarm's HTTPS proxy. Tasks that have ended or were told to stop are skipped.
 
     A task that an update has yet to replace keeps its old values, because it still listens with them. That
-    exception does not apply when the service gets its first domain or loses its last.
+    exception does not apply when the service gets its first domain name or loses its last.
     """
     port, target = domain_port_of(service), service.endpoint.domain_target
     return tuple(

@@ -47,7 +47,8 @@ def plan_nodes_only(planning: PlanContext, tasks: Sequence[Task], node_ids: Iter
 
 
 def plan_global_job(planning: PlanContext, tasks: Sequence[Task], former: Sequence[Task]) -> Sequence[PlannedSlot]:
-    """Plans the current run of a global job, and returns the planned slot of each node.
+    """Plans the current run of a global job, and returns a ``PlannedSlot`` for each node, which holds the node's
+    tasks and the changes planned for them.
 
     ``tasks`` belong to the current run, and ``former`` to earlier runs.
     """
@@ -60,9 +61,11 @@ def plan_global_job(planning: PlanContext, tasks: Sequence[Task], former: Sequen
 def _slots(
     planning: PlanContext, tasks: Sequence[Task], node_ids: Iterable[str], former: Sequence[Task] = ()
 ) -> list[PlannedSlot]:
-    """Returns a planned slot for each of these nodes and for each node that has tasks.
+    """Returns a ``PlannedSlot`` (a node's tasks of a global service, with the changes planned for them) for each
+    of these nodes and for each node that has one of the ``tasks``.
 
-    A new task is planned on each node that lacks a task and can take it.
+    A new task is planned on each node that lacks a task and can take it, unless the node's last task is not to be
+    restarted or has completed the job. ``former`` are the tasks of a job's earlier runs.
     """
     members: dict[str, list[Task]] = {node_id: [] for node_id in node_ids}
     for task in tasks:

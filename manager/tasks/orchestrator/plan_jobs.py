@@ -1,8 +1,8 @@
-"""Plans a job, whose tasks run once and complete.
+"""Plans a job service, whose tasks run once and complete.
 
-Each change of a job's spec makes it run again. All tasks of earlier runs are removed, and a slot of the new run
-waits until its task of an earlier run has stopped. The slots of a replicated job are numbered from 1 to the number
-of completions that are wanted, and each completes once.
+A job without a schedule runs again when it is updated. All tasks of its earlier runs are then removed, and a slot
+(replica) of the new run waits until its task of an earlier run has stopped. The slots of a replicated job are
+numbered from 1 to the number of completions that are wanted, and each completes once.
 """
 
 from collections.abc import Sequence
@@ -33,17 +33,19 @@ def by_run(service: Service, tasks: Sequence[Task]) -> tuple[list[Task], list[Ta
 
 
 def run_steps(planning: PlanContext, present: Sequence[Task], former: Sequence[Task]) -> tuple[Step, ...]:
-    """Returns the steps that advance a job's current run. ``present`` are its tasks, ``former`` those of earlier
-    runs.
+    """Returns the changes, such as tasks to create or restart, that advance a job service's current run.
+    ``present`` are the tasks of that run, and ``former`` those of earlier runs.
     """
     plan_slots = plan_global_job if planning.service.spec.mode.is_global else _replicated_job
     return steps_of(planning.service, plan_slots(planning, present, former))
 
 
 def _replicated_job(planning: PlanContext, tasks: Sequence[Task], former: Sequence[Task]) -> Sequence[PlannedSlot]:
-    """Plans the current run of a replicated job, and returns the planned slots.
+    """Plans the current run of a replicated job, and returns its slots (replicas) with the changes planned for
+    them. A slot whose only task has completed is left out.
 
     New tasks fill the lowest slots that have not completed, as many at once as ``max_concurrent`` allows.
+    ``former`` are the tasks of earlier runs.
     """
     spec = planning.service.spec
     earlier = grouped(former)

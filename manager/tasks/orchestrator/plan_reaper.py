@@ -1,13 +1,13 @@
-"""Decides which task records are no longer needed. Pure.
+"""Decides which tasks are deleted from the store, and which are marked as orphaned. Pure.
 
-- A record is deleted only when its task has ended, or was never placed.
-- A task of a removed service or slot is deleted as soon as the first rule allows.
+- A task is deleted only when it has ended, or was never assigned to a node.
+- A task of a removed service or slot (replica) is deleted as soon as the first rule allows.
 - Other ended tasks stay as their slot's history, up to the swarm's task history limit. ``_too_old`` lists the
   exceptions.
-- A task on a node that is down may still run, so its record stays and keeps its address reserved.
+- A task on a node that is down may still run, so it stays in the store and keeps its address reserved.
 - The task is marked as orphaned when its node is removed, or has been down for a day.
 - Three kinds of task are not orphaned after that day: a container that a user attached to a network, a task that
-  keeps running while only its engine is unreachable, and a task whose data the slot's next task waits for.
+  keeps running while only its Docker Engine is unreachable, and a task whose data the slot's next task waits for.
 """
 
 from collections.abc import Mapping, Sequence
@@ -43,10 +43,11 @@ def plan_reap(
     history_limit: int,
     now_s: float,
 ) -> tuple[Step, ...]:
-    """Returns the steps that delete one slot's unneeded task records, and mark its lost tasks as orphaned.
+    """Returns the steps that delete the unneeded tasks of one slot (replica) from the store, and mark its tasks on
+    removed or long-lost nodes as orphaned.
 
-    The slot's history is cut down to ``history_limit`` records, except for records that are still needed. A
-    negative limit keeps the whole history.
+    The slot's history is cut down to ``history_limit`` tasks, except for tasks that are still needed. A negative
+    limit keeps the whole history. ``service`` is None if it was removed.
     """
     steps: list[Step] = []
     kept: list[Task] = []
@@ -68,7 +69,9 @@ def _orphan_reason(task: Task, service: Service | None, nodes: Mapping[str, Node
     """Returns the reason for marking the task as orphaned now, or an empty string if it is not to be marked.
 
     A task that has not ended is orphaned if its node was removed or has been down for a day, because the node will
-    not report the task's end. The module's rules list the exceptions.
+    not report the task's end. The day does not count for a standalone container's network attachment, for a task
+    that keeps running by live-restore while only its engine is down, or for a task whose data its replacement
+    would use.
     """
     if not task.is_placed or task.status.state.ended:
         return ""
@@ -86,10 +89,10 @@ def _orphan_reason(task: Task, service: Service | None, nodes: Mapping[str, Node
 
 
 def _is_obsolete(task: Task, service: Service | None) -> bool:
-    """Returns whether the task's record can be deleted regardless of the history limit.
+    """Returns whether the task can be deleted from the store regardless of the task history limit.
 
-    That is so if the task has ended and its service or slot was removed, or if it was never placed and is no
-    longer wanted.
+    That is so if its service or slot (replica) was removed, and the task has ended or was never assigned to a
+    node. It is also so if the task was told to stop before it was assigned.
     """
     unwanted = service is None or task.desired_state is TaskState.REMOVE
     if not task.is_placed:
@@ -110,7 +113,8 @@ def _of_removed_node(kept: Sequence[Task], service: Service, nodes: Mapping[str,
 
 
 def _too_old(kept: Sequence[Task], service: Service, history_limit: int, now_s: float) -> Sequence[Task]:
-    """Returns the oldest ended tasks of a slot that exceed the history limit, and can be deleted.
+    """Returns the oldest ended tasks of a slot (replica) that exceed the task history limit, and can be deleted.
+    In a Compose project the history is also limited to ``MAX_IMAGES`` different images.
 
     The newest task always stays, because it represents its slot if the restart policy does not replace it. A task
     that completed in a job's current run stays too. So do the restarts that the restart policy still has to count.
@@ -141,7 +145,8 @@ def _count_with_recent_images(ordered: Sequence[Task]) -> int:
 
 
 def _needed_by_restart_policy(ordered: Sequence[Task], policy: RestartPolicy, now_s: float) -> int:
-    """Returns how many of a slot's newest records must stay so that the restart policy can count recent restarts.
+    """Returns how many of a replica's newest tasks must stay in the store so that the restart policy can count
+    recent restarts.
 
     Returns 0 unless the policy has both a maximum of attempts and a window.
     """
@@ -153,7 +158,9 @@ def _needed_by_restart_policy(ordered: Sequence[Task], policy: RestartPolicy, no
 
 
 def _completed(task: Task, service: Service) -> bool:
-    """Returns whether the task completed in the job's current run. Without its record the slot would run again."""
+    """Returns whether the task completed in its job service's current run. If such a task were deleted, its
+    replica would run again.
+    """
     status = service.job_status
     return (
         task.status.state is TaskState.COMPLETE

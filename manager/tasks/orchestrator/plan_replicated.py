@@ -48,10 +48,10 @@ def plan_replicated(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
 
 
 def plan_slots_only(planning: PlanContext, tasks: Sequence[Task]) -> Plan | None:
-    """Returns the plan for only some slots of a replicated service, or None if the whole service has to be
-    planned.
+    """Returns the plan for only some slots (replicas) of a replicated service, or None if the whole service has to
+    be planned.
 
-    The service must have been calm, which means that it matched its spec. ``tasks`` are all tasks of these slots.
+    The service must have matched its spec when it was last planned. ``tasks`` are all tasks of these slots.
     """
     begin_update(planning, tasks)
     slots = [PlannedSlot(planning, number, members) for number, members in grouped(tasks).items()]
@@ -63,10 +63,10 @@ def plan_slots_only(planning: PlanContext, tasks: Sequence[Task]) -> Plan | None
 
 
 def is_calm(planning: PlanContext, slots: Sequence[PlannedSlot]) -> bool:
-    """Returns whether the service is in a steady state, in which each slot can be planned by itself.
+    """Returns whether the service is in a steady state, in which each slot (replica) can be planned by itself.
 
-    That is so if no update is under way or due, nothing waits for other services, and no task is being moved or
-    waits to leave a drained node.
+    That is so if no update is under way or due, nothing waits for other services, and no task of ``slots`` is
+    being rebalanced, waits to leave a drained node, or is being prepared to replace a running task.
     """
     if planning.waits_for or is_active(planning.service):
         return False
@@ -74,9 +74,10 @@ def is_calm(planning: PlanContext, slots: Sequence[PlannedSlot]) -> bool:
 
 
 def _finish_move(planning: PlanContext, slot: PlannedSlot) -> None:
-    """Ends a slot's rebalancing move by stopping the old task once the new task is serving.
+    """Ends a replica's move to another node by ``swarm rebalance``, if one is under way: plans the stop of the old
+    task once the new task is running and healthy.
 
-    Stops the new task instead if its spec is outdated or it has not started in time.
+    Otherwise it plans the stop of the new task if its spec is outdated or it has not started in time.
     """
     if (move := move_among(slot.wanted)) is None:
         return
@@ -91,10 +92,10 @@ def _finish_move(planning: PlanContext, slot: PlannedSlot) -> None:
 
 
 def _make_room(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
-    """Counts the room under the service's maximum of replicas per node, and stops old tasks if room is short.
+    """Counts how many more tasks fit under the service's maximum of replicas per node, and stores the count in
+    ``planning.room``. If too few fit, it plans the stop of old tasks whose replacements have no node.
 
-    The count is stored in ``planning.room``. Without the stops, new tasks that should run beside the tasks they
-    replace would wait forever.
+    Without the stops, new tasks that should run beside the tasks they replace would wait forever.
     """
     # A successor needs no room of its own, because it can take the room of the task that it replaces.
     wanted: list[Task] = []
@@ -110,9 +111,10 @@ def _make_room(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
 
 
 def _leave_drained(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
-    """Creates replacements for the tasks on nodes that are drained start-first.
+    """Plans replacements for the tasks on nodes that are drained with ``--drain-order start-first``.
 
-    The service's update parallelism limits how many tasks are replaced at once.
+    The service's update parallelism limits how many tasks are replaced at once. An old task is stopped before its
+    replacement runs if that takes too long, or if the maximum of replicas per node leaves no room.
     """
     for slot in slots:
         _limit_wait(planning, slot)
@@ -141,10 +143,11 @@ def _limit_wait(planning: PlanContext, slot: PlannedSlot) -> None:
 
 
 def _fill(planning: PlanContext, slots: dict[int, PlannedSlot], missing: int) -> None:
-    """Creates tasks in ``missing`` free slots, the lowest numbers first.
+    """Plans new tasks in ``missing`` free slots (replica numbers), the lowest numbers first, and adds new slots to
+    ``slots``.
 
-    The slots that the service used before it was stopped take precedence, because they have its data. If a slot's
-    former task is still stopping, the new task waits for it.
+    The slots that the service used before a user stopped it take precedence, because they have its data. If a
+    slot's former task is still stopping, the new task waits for it.
     """
     stopped = (act.SERVICE_STOPPED, act.SERVICE_STARTED)
     former = [s for s in slots.values() if not s.alive and s.tasks and s.tasks[-1].stop_reason in stopped]
@@ -163,10 +166,10 @@ def _fill(planning: PlanContext, slots: dict[int, PlannedSlot], missing: int) ->
 
 
 def _to_remove(alive: Sequence[PlannedSlot], excess: int) -> list[PlannedSlot]:
-    """Returns the ``excess`` slots to remove when a service is scaled down.
+    """Returns the ``excess`` slots (replicas) to remove when a service is scaled down.
 
-    Slots without a node go first, then slots on the nodes that have the most. Among equals, slots that do not run
-    yet go first, then the highest numbers.
+    Slots without a node go first, then slots on the nodes that have the most replicas of the service. Among
+    equals, slots that do not run yet go first, then the highest numbers.
     """
     copies: Counter[str] = Counter()
     ranked: list[tuple[bool, int, bool, int, PlannedSlot]] = []
@@ -179,7 +182,9 @@ def _to_remove(alive: Sequence[PlannedSlot], excess: int) -> list[PlannedSlot]:
 
 
 def _node_of(slot: PlannedSlot) -> str:
-    """Returns the ID of the slot's node, preferring that of a running task; empty if no wanted task is placed."""
+    """Returns the ID of the node of a slot (replica), preferring the node of a running task. The result is empty
+    if none of the slot's tasks that are to run has been assigned to a node.
+    """
     placed = [t for t in slot.wanted if t.is_placed]
     running = [t for t in placed if t.status.state is TaskState.RUNNING]
     return (running or placed)[0].node_id if placed else ""

@@ -5,8 +5,9 @@
 - A rollback is an update to the previous spec, with its own configuration. A failed rollback pauses, and is never
   rolled back.
 - A paused update or rollback stays paused until the service is changed. Scaling and relabelling do not resume it.
-- A change of the service makes its current spec the previous spec. The exception is a spec that may be bad (see
-  ``trial.py``): scaling, resuming or forcing does not make that spec the target of a rollback.
+  One that has missed its progress deadline is also resumed when the service's volumes have a new node.
+- A change of the service makes its current spec the previous spec. The exception is a spec that is not yet known
+  to work (see ``trial.py``): scaling, resuming or forcing does not make that spec the target of a rollback.
 """
 
 from datetime import datetime
@@ -36,9 +37,7 @@ def is_active(service: Service) -> bool:
 
 
 def is_halted(service: Service) -> bool:
-    """Returns whether an update or a rollback of the service is paused. It stays paused until the service is
-    changed.
-    """
+    """Returns whether a rolling update or a rollback of the service is paused."""
     return _state(service) in (PAUSED, ROLLBACK_PAUSED)
 
 
@@ -50,10 +49,10 @@ def config_of(service: Service) -> UpdateConfig:
 
 
 def monitor_s(config: UpdateConfig) -> float:
-    """Returns how many seconds an update watches a new task for failure.
+    """Returns for how many seconds a rolling update watches a new task for failure.
 
-    The period is always longer than the delay between tasks, so that a failure is noticed before the next task is
-    replaced.
+    That is the configured monitor period or, if that is not longer than the delay between tasks, the delay plus
+    one second. So a failure is noticed before the next task is replaced.
     """
     watched_ns = config.monitor_ns if config.delay_ns < config.monitor_ns else config.delay_ns + SECOND_NS
     return watched_ns / SECOND_NS
@@ -74,11 +73,12 @@ def started(at: datetime, waits_for: str = "") -> UpdateStatus:
 
 
 def with_new_deadline(service: Service, at: datetime) -> Service:
-    """Returns the service with the progress deadline of its update restarted at ``at``.
+    """Returns the service with the progress deadline of its rolling update (how long the update may go without
+    progress) restarted at ``at``.
 
-    Call it when the service's tasks have their data back, because the update may have waited for that data. An
-    update or rollback that was paused for missing its deadline is resumed. A service with neither such a pause nor
-    an update under way is returned unchanged.
+    Call it when the service's volumes are available again on a node, because the update may have waited for them.
+    An update or rollback that was paused for missing its deadline is resumed. Any other service is returned
+    unchanged, unless an update that is no rollback is under way.
     """
     status = service.update_status
     if status is None or not (status.state == UPDATING or (is_halted(service) and NO_PROGRESS in status.message)):
@@ -88,7 +88,9 @@ def with_new_deadline(service: Service, at: datetime) -> Service:
 
 
 def waited_for(service: Service) -> str:
-    """Returns the part of the update's status message that says what it waits for, or an empty string."""
+    """Returns the part of the status message of the service's rolling update that says which services it waits
+    for, such as ``waiting for db to be updated``, or an empty string.
+    """
     status = service.update_status
     return status.message.partition(": ")[2] if status is not None and status.state == UPDATING else ""
 
@@ -99,8 +101,8 @@ def rolling_back(at: datetime, message: str = MANUALLY) -> UpdateStatus:
 
 
 def replaced_spec(service: Service, spec: ServiceSpec) -> Service:
-    """Returns the service with a new spec and no update status. Its current spec and credentials become the
-    previous.
+    """Returns the service with the new ``spec`` and no update status. Its current spec and registry credentials
+    are kept as the previous ones, for a rollback.
     """
     return replace(
         service,
@@ -115,11 +117,12 @@ def replaced_spec(service: Service, spec: ServiceSpec) -> Service:
 
 
 def _dependencies_met(service: Service, spec: ServiceSpec) -> datetime | None:
-    """Returns when the dependencies of the service's next ``spec`` were met, or None if they must still be
-    awaited.
+    """Returns when the services that the service's next ``spec`` depends on met their conditions, or None if they
+    must still be awaited.
 
-    Dependencies that were met once stay met. That is also remembered for the previous spec, so that a rollback
-    does not wait for the current spec's dependencies. A job waits again for each run.
+    The time is kept if ``spec`` has the same dependencies as the current spec. It is also remembered for the
+    previous spec, so that a rollback does not wait for the current spec's dependencies. A job waits again for each
+    run.
     """
     wanted, before = spec.pyswarm.depends_on, service.previous_spec
     if spec.mode.is_job:
@@ -135,9 +138,9 @@ def updated(service: Service, spec: ServiceSpec, *, on_trial: bool) -> Service:
     """Returns the service after an update to ``spec``, with its previous spec and update status set accordingly.
 
     Scaling and relabelling do not affect an update or a rollback that is under way or paused. Any other change
-    begins a new update. ``on_trial`` is the result of ``trial.is_on_trial``, and says that the current spec is not
-    yet known to work. A change that asks for the same tasks then keeps the previous spec as the target of a
-    rollback.
+    clears the update status, so that a new update can begin. ``on_trial`` says that the current spec is not yet
+    known to work. A change that asks for the same tasks then keeps the previous spec as the target of a rollback,
+    unless it brings a new build of the image while the update is not paused.
     """
     present, changed = service.spec, replaced_spec(service, spec)
     if only_scales_or_relabels(spec, present) and (is_active(service) or is_halted(service)):
@@ -165,9 +168,11 @@ def only_scales_or_relabels(spec: ServiceSpec, present: ServiceSpec) -> bool:
 
 
 def _wants_same_tasks(spec: ServiceSpec, other: ServiceSpec) -> bool:
-    """Returns whether two service specs ask for equivalent tasks and the same endpoint.
+    """Returns whether two service specs ask for equivalent tasks and have the same endpoint spec (published ports
+    and endpoint mode).
 
-    The counter of forced updates and the versions of secrets and configs are ignored.
+    The counter of forced updates is ignored, and so is the version of each secret and config that names no fixed
+    version.
     """
     template = replace(spec.task_template, force_update=other.task_template.force_update)
     template = with_versions(template, followed(other.task_template))
@@ -175,9 +180,10 @@ def _wants_same_tasks(spec: ServiceSpec, other: ServiceSpec) -> bool:
 
 
 def completed(service: Service, at: datetime, failing: int = 0) -> UpdateStatus:
-    """Returns the status of a completed update or rollback.
+    """Returns the status of a completed rolling update or rollback.
 
-    ``failing`` is the number of slots whose failure was tolerated and that have no running task.
+    ``failing`` is the number of replicas whose new task has failed without failing the update, and that have no
+    healthy new task. The status message names that number.
     """
     back = _state(service) == ROLLBACK_STARTED
     message = "rollback completed" if back else "update completed"
@@ -203,12 +209,13 @@ def cannot_roll_back(service: Service, why: str) -> UpdateStatus:
 
 
 def when_failed(service: Service, cause: str) -> act.SetUpdateStatus | act.RollBack:
-    """Returns the action for a failed update or rollback: pause it, or roll the service back.
+    """Returns the action for a failed update or rollback: pause it, or roll the service back. ``cause`` ends the
+    status message.
 
-    ``cause`` ends the status message. A rollback is never rolled back, nor is a service without a previous spec.
-    With the failure action ``continue`` this is not called for failed tasks; when an update makes no progress,
-    ``continue`` acts like ``pause``. An update that only brings new versions of secrets and configs is always
-    rolled back, because nobody may be watching it.
+    An update is rolled back if its failure action is ``rollback``, or if it only brings new versions of secrets
+    and configs, because nobody may be watching it. A rollback is never rolled back, nor is a service without a
+    previous spec. With the failure action ``continue`` this is not called for failed tasks; when an update makes
+    no progress, ``continue`` acts like ``pause``.
     """
     if _state(service) == ROLLBACK_STARTED:
         return _halt(service, ROLLBACK_PAUSED, f"rollback paused{cause}")

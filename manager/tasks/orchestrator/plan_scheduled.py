@@ -1,6 +1,6 @@
-"""Plans a scheduled job: begins a run when it is due and the previous one is over. Pure.
+"""Plans a job service with a cron schedule: begins a run when it is due and the previous one is over. Pure.
 
-The tasks of earlier runs stay on record for their logs, until the reaper deletes the oldest.
+The tasks of earlier runs stay in the store for their logs, up to the task history limit.
 """
 
 from collections.abc import Iterator, Sequence
@@ -66,9 +66,11 @@ def _when_idle(planning: PlanContext, status: JobStatus, schedule: ScheduleStatu
 
 
 def _retire(planning: PlanContext, former: Sequence[Task]) -> Iterator[act.ChangeTask]:
-    """Yields the actions that shut down the tasks of a job's earlier runs, which then stay as history.
+    """Yields the actions that shut down the tasks of a scheduled job's earlier runs (``former``), which then stay
+    as history.
 
-    A task whose slot no longer exists is removed instead, because no later run would push it out of the history.
+    A task whose slot (its replica number, or its node for a global job) no longer exists is removed instead,
+    because no later run would push it out of the history.
     """
     spec = planning.service.spec
     for task in former:
@@ -80,9 +82,10 @@ def _retire(planning: PlanContext, former: Sequence[Task]) -> Iterator[act.Chang
 
 
 def _replace_outdated(planning: PlanContext, present: Sequence[Task]) -> Iterator[act.ChangeTask]:
-    """Yields the actions that stop the current run's tasks that have an outdated spec and are unplaced or held.
+    """Yields the actions that stop those tasks of a scheduled job's current run that have an outdated spec, and
+    have no node yet or are not allowed to start yet.
 
-    The update may have removed what these tasks wait for.
+    The update of the job may have removed what these tasks wait for.
     """
     for task in present:
         is_waiting = not task.is_placed or task.desired_state is TaskState.READY

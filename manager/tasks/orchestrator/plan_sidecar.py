@@ -1,7 +1,8 @@
-"""Keeps a sidecar's tasks with the tasks of its owner, the service whose network namespace it uses. Pure.
+"""Keeps the tasks of a sidecar (a service that runs in another service's network namespace) with the tasks of that
+other service, its *owner*. Pure.
 
-These steps come before all other steps of the service. They ignore its restart policy, because the sidecar's task
-has not failed.
+These changes come before all other changes of the sidecar's tasks. They ignore its restart policy, because the
+sidecar's task has not failed.
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,10 +16,12 @@ from pyswarm.manager.tasks.orchestrator.plan_slots import grouped
 
 
 def plan_sidecar(service: Service, tasks: Sequence[Task], owners: Sequence[Task]) -> tuple[Step, ...]:
-    """Returns the steps that replace a sidecar's tasks which lost their owner's network, or are in the wrong slot.
+    """Returns the steps that replace tasks of a sidecar, a service that runs in the network namespace of another
+    service, its owner.
 
-    The owner is the service whose network namespace the sidecar uses. ``owners`` are the tasks of every service
-    whose namespace the sidecar's spec or one of its tasks names.
+    A task is replaced if the owner's task whose namespace it uses is gone, or if it has a slot (replica) number
+    that the owner lacks. ``owners`` are the tasks of every service whose namespace the sidecar's spec or one of
+    its tasks names. There are no steps for a stopped service.
     """
     if service.stopped is not None:
         return ()
@@ -27,8 +30,10 @@ def plan_sidecar(service: Service, tasks: Sequence[Task], owners: Sequence[Task]
 
 
 def _replace_cut_off(service: Service, wanted: Sequence[Task], owners: Sequence[Task]) -> Iterator[Step]:
-    """Yields a step for each slot that stops the tasks whose network namespace is gone, and refills an empty
-    slot.
+    """Yields a step for each slot (replica) of a sidecar that has tasks whose shared network namespace is gone.
+    The step stops these tasks, and creates a new task if none is left and the service is not global.
+
+    ``wanted`` are the sidecar's tasks that are to run, and ``owners`` are the tasks whose namespaces they may use.
     """
     alive = {task.id for task in owners if has_network(task)}
     slots: dict[int | str, list[Task]] = {}
@@ -48,8 +53,8 @@ def _replace_cut_off(service: Service, wanted: Sequence[Task], owners: Sequence[
 
 
 def _is_cut_off(task: Task, alive: set[str]) -> bool:
-    """Returns whether a sidecar's task has lost its network. ``alive`` are the IDs of the tasks that provide
-    one.
+    """Returns whether a sidecar's task has lost the network namespace that it shares with another service's task.
+    ``alive`` are the IDs of the tasks whose namespace can still be used.
     """
     state = task.status.state
     # The agent shuts the task down without waiting for the managers.
@@ -58,10 +63,11 @@ def _is_cut_off(task: Task, alive: set[str]) -> bool:
 
 
 def _follow_slots(service: Service, tasks: Sequence[Task], owners: Sequence[Task]) -> Iterator[Step]:
-    """Yields steps that move a sidecar from slot numbers that its owner service lacks to numbers that the owner
-    has.
+    """Yields steps that renumber the slots (replicas) of a sidecar to match those of its owner, the service whose
+    network namespace it uses: a slot that the owner lacks is removed, and one that only the owner has is filled.
 
-    Scaling down may remove any slots, so the two services can end up with different slot numbers.
+    Scaling down may remove any slots, so the two services can end up with different slot numbers. ``owners`` are
+    the owner's tasks.
     """
     if service.spec.mode.is_job or service.spec.mode.is_global:
         return
@@ -76,7 +82,9 @@ def _follow_slots(service: Service, tasks: Sequence[Task], owners: Sequence[Task
 
 
 def _successor(service: Service, slot: int, last: Task, detail: str) -> act.CreateTask:
-    """Returns the action that creates a task in ``slot``, held until the task ``last`` has stopped."""
+    """Returns the action that creates a sidecar's next task in ``slot``, to replace the task ``last``. The new
+    task has the desired state READY, so that it does not start before a later plan allows that.
+    """
     return act.CreateTask(
         slot,
         TaskState.READY,

@@ -60,7 +60,9 @@ class _NodeLoss(NamedTuple):
 
 
 class PlanContext:
-    """The inputs for planning one service, and the state that the planning of its slots shares."""
+    """The inputs for deciding which tasks of one service to create or stop, such as the service, the nodes and the
+    time, and the state that the decisions for its replicas share.
+    """
 
     def __init__(
         self,
@@ -116,11 +118,11 @@ class PlanContext:
         return task.node_id if node is None else node.display_name
 
     def has_stopped(self, task: Task) -> bool:
-        """Returns whether the slot's next task no longer has to wait for this task.
+        """Returns whether the next task of this task's slot (replica) no longer has to wait for this task.
 
         That is so if the task has ended or was never placed, or its node was removed. It is also so if the node is
-        down or the task hangs, unless the next task uses the same data. Host ports are not considered here,
-        because the scheduler makes the next task wait for them.
+        down or the task is long past its stop grace period, unless the next task uses the same data. Host ports
+        are not considered here, because the scheduler makes the next task wait for them.
         """
         if task.status.state.ended or not task.is_placed:
             return True
@@ -132,8 +134,8 @@ class PlanContext:
         return node.status.state is NodeState.DOWN or self._hangs(task, node)
 
     def _hangs(self, task: Task, node: Node) -> bool:
-        """Returns whether the task is ``HANGS_AFTER_S`` past its stop grace period. If not, requests a plan for
-        that time.
+        """Returns whether a task that was told to stop is ``HANGS_AFTER_S`` past its stop grace period. If not,
+        requests that the service is planned again at that time.
 
         A process that waits for a lost file server cannot be killed, and an engine that hangs cannot be asked to
         stop it.
@@ -215,30 +217,34 @@ class PlannedSlot:
 
     @property
     def order(self) -> tuple[int, str]:
-        """The key by which a service's slots are sorted."""
+        """The key by which a service's slots (replicas) are sorted: the slot's number, and for a global service
+        its node's ID.
+        """
         return self.number, self.node_id
 
     @property
     def is_open(self) -> bool:
-        """Whether new tasks may be made in the slot. Only a slot of a global service can be closed."""
+        """Whether new tasks may be created in the slot (replica). It is False only for a global service's slot
+        whose node cannot take new tasks, for example because it is paused.
+        """
         return self._is_open
 
     @property
     def alive(self) -> bool:
-        """Whether the slot counts as one of the replicas: it has a task that is to run, or is not to be
-        restarted.
+        """Whether the slot counts as one of the service's replicas: it has or gets a task that is to run, or its
+        last task has ended and the restart policy does not replace it.
         """
         return bool(self.wanted) or self.created is not None or self.settled
 
     @property
     def is_running(self) -> bool:
-        """Whether one of the wanted tasks runs."""
+        """Whether the slot (replica) has a running task that is not to be stopped."""
         return any(t.status.state is TaskState.RUNNING for t in self.wanted)
 
     @property
     def successor(self) -> Task | None:
-        """The held task that a stop-first update has created, while the task that it replaces is still wanted;
-        else None.
+        """The new task that a stop-first update has created in the slot (replica), while it is only being prepared
+        and the task that it replaces has not been told to stop; else None.
         """
         if len(self.wanted) < 2:
             return None
@@ -247,22 +253,26 @@ class PlannedSlot:
 
     @property
     def lacks_address(self) -> bool:
-        """Whether the slot's task waits for a network address that only a task of another slot can release."""
+        """Whether a task of the slot (replica) waits for a free IP address on a network, and no stopping task of
+        the same slot is about to release one.
+        """
         return any(task.waits_for_address for task in self.wanted) and self._blocking_task() is None
 
     def stop(self, task: Task, why: str, detail: str = "") -> None:
-        """Adds the action that shuts down one of the slot's wanted tasks, with ``why`` as its stop reason."""
+        """Plans the shutdown of one of the slot's tasks that were to run, with ``why`` as its stop reason.
+        ``detail`` goes into the task's history.
+        """
         self.actions.append(act.ChangeTask(task, TaskState.SHUTDOWN, why, detail))
         self.wanted.remove(task)
         if task in self.leaving:
             self.leaving.remove(task)
 
     def create(self, reason: str, delay_s: float = 0.0, *, detail: str = "", replaces: str = "") -> None:
-        """Adds the action that creates a new task in the slot.
+        """Plans the creation of a new task in the slot (replica), with ``reason`` and ``detail`` for its history.
 
-        The task is held while the slot's former task is still stopping or may still run, for ``delay_s``, and
-        while it waits for other services. ``replaces`` is the ID of a running task that is stopped only once the
-        new task is prepared.
+        The task is prepared but not started while the slot's former task is still stopping or may still run, for
+        ``delay_s`` seconds, and while it waits for other services. ``replaces`` is the ID of a running task that
+        is stopped only once the new task is prepared.
         """
         waits_for = self._planning.waits_for
         held_for = self._hold_reason(delay_s, replaces)
@@ -295,7 +305,9 @@ class PlannedSlot:
         return ""
 
     def promote(self) -> None:
-        """Adds the actions that start the slot's held tasks, if they have nothing more to wait for."""
+        """Plans the start of the slot's tasks that have the desired state READY, if they have nothing more to wait
+        for, such as a former task, a restart delay or other services.
+        """
         held = [task for task in self.wanted if task.desired_state is TaskState.READY]
         if not held or self._unreachable or self._blocking_task() is not None:
             return
@@ -311,10 +323,11 @@ class PlannedSlot:
                 self.actions.append(act.ChangeTask(task, self._planning.goal))
 
     def hand_over(self, *, start_first: bool) -> bool:
-        """Stops the slot's running task once its successor is prepared, or needs the running task's address.
+        """Plans the stop of the slot's running task once the new task that an update has created for the slot
+        (replica) is prepared, or needs the running task's IP address.
 
-        With ``start_first`` a prepared successor is started beside the running task instead. Returns whether
-        either action was planned.
+        With ``start_first`` a prepared new task is started beside the running task instead. Returns whether either
+        change was planned.
         """
         successor = self.successor
         if successor is None:
@@ -334,7 +347,7 @@ class PlannedSlot:
         return True
 
     def _update_waiting_text(self, task: Task) -> None:
-        """Updates the text that says which services a held task waits for.
+        """Plans an update of the task's ``waiting_for`` text, which says for which services its start waits.
 
         The text changes often, so it is updated once a second at most, and less often in a large service.
         """
@@ -357,7 +370,8 @@ class PlannedSlot:
         return task.created_at.timestamp() + self._planning.policy.effective_delay_s
 
     def _is_in_restart_delay(self, task: Task) -> bool:
-        """Returns whether the task is held and its restart delay is not over yet.
+        """Returns whether the task is not allowed to start yet (desired state READY), and its restart delay is not
+        over.
 
         The node prepares the task meanwhile. If that fails, for example because the image is missing, the next
         task must not be created before the delay is over.
@@ -365,7 +379,9 @@ class PlannedSlot:
         return task.desired_state is TaskState.READY and self._delay_ends_at_s(task) > self._planning.now_s
 
     def remove(self) -> None:
-        """Plans the removal of the slot: its tasks are stopped, and the reaper then deletes their records."""
+        """Plans the removal of the slot (replica) when the service is scaled down: its tasks get the desired state
+        REMOVE, so that they stop and are then deleted. This replaces all changes planned for the slot so far.
+        """
         # The wanted tasks come last. If the step is split over several transactions, the slot then still counts as
         # a slot to remove until the last transaction.
         self.actions = [
@@ -384,8 +400,8 @@ class PlannedSlot:
         return self.settled and not self._planning.is_clean(self.tasks[-1])
 
     def _blocking_task(self) -> Task | None:
-        """Returns a task of the slot that is no longer wanted, and that the next task must wait for; None if there
-        is none.
+        """Returns a task of the slot (replica) that is to stop, and whose end the slot's next task must wait for;
+        None if there is none.
         """
         wanted = {t.id for t in self.wanted}
         known = (*self._former, *self.tasks)
@@ -393,7 +409,8 @@ class PlannedSlot:
         return next((t for t in ending if not self._planning.has_stopped(t) or self._blocks_port(t)), None)
 
     def _blocks_port(self, task: Task) -> bool:
-        """Returns whether the task still holds a host port that its successor on the same node needs.
+        """Returns whether the task has not ended and publishes a host port that its prepared replacement on the
+        same node needs.
 
         The scheduler keeps all other tasks away from such a port.
         """
@@ -424,10 +441,12 @@ class PlannedSlot:
             self._examine_siblings(ended, refusal)
 
     def _examine_wanted_tasks(self) -> tuple[list[Task], _NodeLoss | None]:
-        """Fills ``wanted`` and ``leaving``, and takes out the tasks that cannot stay on their nodes.
+        """Sorts the slot's tasks that were not told to stop: ``wanted`` gets those that stay for now, and
+        ``leaving`` those among them that run on a drained node until their replacement runs. Tasks that cannot
+        stay on their nodes are taken out.
 
-        Returns the wanted tasks that have ended, and why the last task that lost its node did so, or None if no
-        task did.
+        Returns two things: those of the tasks that have ended, and the reason and details for the last task that
+        cannot stay on its node, or None if there is no such task.
         """
         planning = self._planning
         ended: list[Task] = []
@@ -451,9 +470,11 @@ class PlannedSlot:
         return ended, loss
 
     def _evict(self, task: Task, reason: str) -> None:
-        """Stops a task that cannot stay on its node, or sets it aside until its replacement is placed.
+        """Plans the stop of a task that cannot stay on its node, or puts the stop off until the task's replacement
+        has a node.
 
-        An up-to-date task is set aside if it may still run on a node that is down, and perhaps fits nowhere else.
+        The stop is put off for an up-to-date task that may still run on a node that is down, and perhaps fits
+        nowhere else.
         """
         if self._planning.fitness.keeps_until_replaced(task) and self._planning.is_clean(task):
             self.wanted.remove(task)
@@ -469,10 +490,12 @@ class PlannedSlot:
         self._unreachable = []
 
     def _refill(self, ended: list[Task], refusal: str, loss: _NodeLoss | None) -> None:
-        """Creates a task in a slot whose task has lost its node or has ended, or notes that it is not restarted.
+        """Plans a new task in a slot (replica) whose task has lost its node or has ended, or sets ``settled`` if
+        the slot's last task is not restarted.
 
         ``ended`` are the tasks that have just ended, and ``refusal`` says why the restart policy does not replace
-        them.
+        them. ``loss`` says why a task lost its node. A global service's slot gets no task while its node cannot
+        take one.
         """
         if loss is not None:
             if self._is_open:
@@ -484,18 +507,19 @@ class PlannedSlot:
             self.settled = bool(ended) or self._is_settled(self.tasks[-1])
 
     def _is_at_rest(self, task: Task) -> bool:
-        """Returns whether the task is wanted, is running and can stay on its node.
+        """Returns whether the task is running, has not been told to stop, and can certainly stay on its node.
 
-        Most slots have only such a task, so this is checked first.
+        Most replicas have only such a task, so this is checked first.
         """
         return task.is_wanted and task.status.state is TaskState.RUNNING and self._planning.fitness.keeps(task)
 
     def _examine_siblings(self, ended: list[Task], refusal: str) -> None:
-        """Chooses which wanted task to keep when an update or a drain has started a new task beside the old task.
+        """Chooses which task of the slot (replica) to keep when an update or a drain has started a new task beside
+        the old task.
 
         The old task is stopped once the new task runs. If the new task has ended, another is created, unless the
-        update is paused or the restart policy forbids it. The old task then keeps running, except that it always
-        has to leave a drained node.
+        restart policy forbids it, or the update is paused and no drain is under way. The old task then keeps
+        running, except that it has to leave a drained node.
 
         ``ended`` are the tasks that have just ended, and ``refusal`` says why the restart policy does not replace
         them.
@@ -513,7 +537,8 @@ class PlannedSlot:
             self.gave_up = any(self._was_refused(t) for t in self.tasks)
 
     def _retry_replacement(self, failed: Task, refusal: str) -> None:
-        """Creates another task after a replacement has ended, unless the restart policy has given a ``refusal``.
+        """Plans another task after ``failed``, the new task of an update or a drain, has ended. A non-empty
+        ``refusal`` says why the restart policy forbids that.
 
         After a refusal the old task keeps running, unless its node is being drained.
         """
@@ -530,7 +555,8 @@ class PlannedSlot:
             self.gave_up = True
 
     def _keep_one_new_task(self, new: list[Task]) -> None:
-        """Keeps one of the ``new`` tasks, preferably a running task, and stops the other new tasks.
+        """Keeps one of the ``new`` (up-to-date) tasks of the slot, preferably a running task, and plans the stop
+        of the other new tasks.
 
         The slot's old tasks are stopped too, once the kept task is running.
         """
@@ -550,13 +576,17 @@ class PlannedSlot:
 
     @property
     def waits_to_leave(self) -> bool:
-        """Whether the slot runs on a node that is being drained, and has no replacement yet."""
+        """Whether the slot's task runs on a node that is being drained with ``--drain-order start-first``, and no
+        replacement for it exists or is planned yet.
+        """
         return bool(self.leaving) and self.created is None and len(self.leaving) == len(self.wanted)
 
     def stop_to_make_room(self) -> bool:
-        """Stops the slot's running task if the task that should run beside it has no node yet.
+        """Plans the stop of the slot's running task if the new task that should start beside it has no node yet,
+        and returns True.
 
-        This makes room for the new task. Returns False, and does nothing, if the slot has no such pair of tasks.
+        This makes room for the new task under the service's maximum of replicas per node. Returns False, and does
+        nothing, if the slot has no such pair of tasks.
         """
         running = [task for task in self.wanted if task.status.state is TaskState.RUNNING]
         if not running or self.successor is not None or all(task.node_id for task in self.wanted):
@@ -623,6 +653,8 @@ def grouped(tasks: Iterable[Task]) -> dict[int, list[Task]]:
 
 
 def steps_of(service: Service, slots: Iterable[PlannedSlot]) -> tuple[act.Step, ...]:
-    """Returns one step for each slot that has actions, in the order of the slots."""
+    """Returns one step (a group of changes that are stored together) for each slot (replica) that has planned
+    changes, in the order of the slots.
+    """
     ordered = sorted((slot for slot in slots if slot.actions), key=lambda s: s.order)
     return tuple(act.Step(service, tuple(slot.actions)) for slot in ordered)

@@ -33,9 +33,11 @@ def plan_stopped(service: Service, stop: ServiceStop, tasks: Sequence[Task]) -> 
 
 
 def restart_steps(service: Service, tasks: Sequence[Task]) -> list[Step]:
-    """Returns the steps that let each slot get a new task whose last task the restart policy did not replace.
+    """Returns the steps that give a new task to each slot (replica) whose last task has ended and was not replaced
+    because of the restart policy.
 
-    The steps change the stop reason of those tasks. There are no steps for a scheduled job.
+    The steps only change the stop reason of those tasks, and the orchestrator then fills the slots. There are no
+    steps for a scheduled job.
     """
     if service.schedule is not None:
         return []
@@ -48,7 +50,8 @@ def restart_steps(service: Service, tasks: Sequence[Task]) -> list[Step]:
 
 
 def started(service: Service, by_name: Callable[[str], Service | None]) -> Service:
-    """Returns the service with its stop lifted.
+    """Returns a service that a user has stopped as no longer stopped, so that it gets tasks again. Any other
+    service is returned unchanged.
 
     The service waits for its dependencies again, unless one of them is stopped or removed: then the user has
     chosen to start the service alone.

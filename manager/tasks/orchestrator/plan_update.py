@@ -39,10 +39,12 @@ _NOT_AN_UPDATE = (act.SCALE, act.NODE_FITS, MADE_BY_REBALANCE)
 
 
 def begin_update(planning: PlanContext, tasks: Sequence[Task]) -> StatusAction | None:
-    """Checks whether too many tasks of the service's update have failed, and sets ``planning.paused``.
+    """Checks whether too many new tasks of the service's rolling update have failed, and sets ``planning.paused``
+    to whether the update has failed now or was paused before.
 
     Returns the action that pauses or rolls back a failed update, and otherwise None. It must be called before the
-    slots are planned. An update to new versions of secrets or configs can fail even after it has completed.
+    service's replicas are planned. An update to new versions of secrets or configs can fail even after it has
+    completed.
     """
     is_judged = rollback.is_active(planning.service) or has_new_crash(planning, tasks)
     failure = _judge_failures(planning, tasks) if is_judged else None
@@ -51,7 +53,11 @@ def begin_update(planning: PlanContext, tasks: Sequence[Task]) -> StatusAction |
 
 
 def _judge_failures(planning: PlanContext, tasks: Sequence[Task]) -> StatusAction | None:
-    """Returns the action for a failed update if the share of failed slots exceeds the allowed ratio, else None."""
+    """Returns the action that pauses or rolls back the service's rolling update if the share of replicas whose new
+    task has failed exceeds ``max_failure_ratio``.
+
+    Returns None otherwise, and always if the failure action is ``continue``.
+    """
     config = rollback.config_of(planning.service)
     if config.failure_action == "continue":
         return None
@@ -89,11 +95,12 @@ def _failed(planning: PlanContext, task: Task) -> bool:
 def plan_update(
     planning: PlanContext, slots: Sequence[PlannedSlot], closed: Sequence[PlannedSlot] = ()
 ) -> StatusAction | None:
-    """Advances the service's rolling update by adding the next replacements to ``slots``.
+    """Advances the service's rolling update by planning the next task replacements in ``slots``, the service's
+    replicas.
 
     Returns the action that changes the update's status or rolls it back, or None if the status stays. ``closed``
-    are slots that the update must not touch. Tasks that it started there earlier still count towards its
-    parallelism.
+    are slots that the update must not touch, such as those of a global service on paused nodes. Tasks that it
+    started there earlier still count towards its parallelism.
     """
     service = planning.service
     dirty = [slot for slot in slots if slot.is_dirty()]
@@ -140,10 +147,11 @@ def _replace_next_slots(
 
 
 def _is_wait_text_outdated(planning: PlanContext) -> bool:
-    """Returns whether the update's status has to be renewed, because it no longer says what the update waits for.
+    """Returns whether the status of the service's rolling update has to be written again, because its message no
+    longer says which services the update waits for.
 
-    Renewing the status also restarts the update's time. The text changes often, so it is renewed once a second at
-    most while the update waits.
+    Writing the status also resets the update's start time. The text changes often, so it is written once a second
+    at most while the update waits.
     """
     waits_for = planning.update_waits_for
     if rollback.is_going_back(planning.service) or rollback.waited_for(planning.service) == waits_for:
@@ -159,10 +167,12 @@ def _is_wait_text_outdated(planning: PlanContext) -> bool:
 def conclude(
     planning: PlanContext, status: StatusAction | None, steps: Sequence[act.Step], *, calm: bool
 ) -> act.Plan:
-    """Returns the service's plan, made of the change of its update's ``status`` and the ``steps`` of its slots.
+    """Returns the service's plan, made of the action that changes its rolling update's ``status``, if any, and the
+    ``steps`` for its replicas.
 
-    If the status is a rollback, the steps are dropped, because they are for the spec that is given up. ``calm``
-    says that from now on slots can be planned one by one; it applies only to a plan that changes nothing.
+    If ``status`` is a rollback, the steps are dropped, because they are for the spec that is given up. ``calm``
+    says that the service matches its spec, so that from now on replicas can be planned one by one; it applies only
+    to a plan that changes nothing.
     """
     if status is None:
         return act.Plan(tuple(steps), planning.wake_at_s, calm=calm and not steps)
@@ -179,11 +189,11 @@ def _needs_host_port(planning: PlanContext) -> bool:
 
 
 def _replace(planning: PlanContext, slot: PlannedSlot, *, start_first: bool) -> None:
-    """Plans the update of one slot: creates a task with the new spec, and stops the old tasks.
+    """Plans the update of one slot (replica): creates a task with the new spec, and stops the old tasks.
 
-    One running task is kept for now: with ``start_first`` until the new task runs, and otherwise until the new
-    task is prepared. A stop-first update keeps no task while a manager is too old for that. A second running task,
-    which an interrupted update started, is stopped.
+    One running task is kept for now: with ``start_first`` until the new task runs, and otherwise until its node
+    has prepared the new task. A stop-first update keeps no task while a manager's pyswarm release is too old for
+    that. A second running task, which an interrupted update started, is stopped.
     """
     running = [task for task in slot.wanted if task.status.state is TaskState.RUNNING]
     # A leader of release 0.2 would start the prepared task beside the old task.
@@ -197,11 +207,11 @@ def _replace(planning: PlanContext, slot: PlannedSlot, *, start_first: bool) -> 
 
 
 def hand_over(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
-    """Stops each running task whose successor is prepared, or starts the successor beside it if the order allows
-    that.
+    """Plans the stop of each running task whose replacement the rolling update has prepared, or starts the
+    replacement beside it if the update order allows that.
 
     The update's limits are checked again here. An image can take minutes to arrive, so the update may have been
-    paused since it created the successors, or other slots may have become empty.
+    paused since it created the replacements, or other replicas may have lost their tasks.
     """
     waiting = [slot for slot in slots if slot.successor is not None]
     if not waiting or planning.paused or planning.update_waits_for:
@@ -220,11 +230,12 @@ def hand_over(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
 
 
 def _starts_first(planning: PlanContext, slot: PlannedSlot) -> bool:
-    """Returns whether the slot's prepared successor should start before the old task stops, in the automatic
-    order.
+    """Returns whether the prepared new task of a slot (replica) should start before the old task stops, for a
+    service that leaves the update order to pyswarm.
 
-    Returns False if the service does not use the automatic order. That order starts first for a server that has
-    room of its own and needs nothing exclusively. These facts are known only once the successor is prepared.
+    Returns False for a service with a fixed order. Otherwise the new task starts first if it takes requests, fits
+    on its node while the old task runs, and neither task has anything exclusive, such as a writable mount or a
+    host port. These facts are known only once the new task is prepared.
     """
     service, successor = planning.service, slot.successor
     order = rollback_order(service.spec) if rollback.is_going_back(service) else update_order(service.spec)
@@ -234,15 +245,18 @@ def _starts_first(planning: PlanContext, slot: PlannedSlot) -> bool:
 
 
 def _is_awaited(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
-    """Returns whether the update is waiting for a task to come up in this slot, which has no running task."""
+    """Returns whether the rolling update is waiting for a task to come up in this slot (replica). The caller
+    passes only slots without a running task.
+    """
     return any(task.replaces for task in slot.wanted) or _in_progress(planning, slot, config)
 
 
 def _in_progress(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
-    """Returns whether the slot counts towards the update's parallelism.
+    """Returns whether the slot (replica) counts towards the rolling update's parallelism.
 
     A slot counts while its new task does not run yet, or has run for less than the update's delay. Replacements of
-    lost or failed tasks count too, so that the update does not empty more slots while others are empty.
+    lost or failed tasks count too, so that the update does not empty more slots while others are empty, unless the
+    update has tolerated the failure.
     """
     if slot.created is not None and slot.created.reason not in _NOT_AN_UPDATE and not slot.is_running:
         return not _failure_was_tolerated(planning, slot, config)
@@ -263,10 +277,11 @@ def _in_progress(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig)
 
 
 def _failure_was_tolerated(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
-    """Returns whether the slot's last task failed early, and the update has tolerated that failure.
+    """Returns whether the last former task of the slot (replica) was created by the rolling update and ended by
+    itself within the monitor period. As the update goes on, it has tolerated that failure.
 
-    The update then does not wait for the slot's next attempt, which may fail as well. A restarted task without any
-    earlier record counts as such an attempt.
+    The update then does not wait for the slot's next attempt, which may fail as well. If the slot's former tasks
+    have all been deleted, a task that is a restart counts as such an attempt.
     """
     wanted = {task.id for task in slot.wanted}
     former = [task for task in slot.tasks if task.id not in wanted]
@@ -276,9 +291,11 @@ def _failure_was_tolerated(planning: PlanContext, slot: PlannedSlot, config: Upd
 
 
 def _passed_monitoring(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig) -> bool:
-    """Returns whether all updated slots are running, and the latest has run for the whole monitor period.
+    """Returns whether the new tasks of the rolling update are running and healthy, and the latest has run for the
+    whole monitor period.
 
-    A slot whose failure the update tolerates is not waited for, because its task may restart forever.
+    A slot (replica) whose failure the update tolerates is not waited for, because its task may restart forever.
+    Neither is a slot whose new task the restart policy does not replace.
     """
     latest_s = 0.0
     for slot in slots:
@@ -300,9 +317,10 @@ def _passed_monitoring(planning: PlanContext, slots: Sequence[PlannedSlot], conf
 
 
 def _has_tolerated_failure(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
-    """Returns whether one of the update's tasks has failed in this slot, and the update tolerates failures.
+    """Returns whether one of the rolling update's tasks has failed in this slot (replica), and the update
+    tolerates failures by its failure action ``continue`` or its ``max_failure_ratio``.
 
-    A restarted task counts too, because the record of the failed task may have been deleted.
+    A restarted task counts too, because the failed task may have been deleted from the store.
     """
     may_fail = config.failure_action == "continue" or config.max_failure_ratio > 0
     return may_fail and any(
@@ -312,10 +330,12 @@ def _has_tolerated_failure(planning: PlanContext, slot: PlannedSlot, config: Upd
 
 
 def _missed_deadline(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig) -> str:
-    """Returns the failure text if the update has missed its progress deadline, and otherwise an empty string.
+    """Returns the failure text if the rolling update has made no progress for longer than the service's progress
+    deadline, and otherwise an empty string.
 
-    The deadline counts from the latest progress in the store: the update began, its dependencies were met, it
-    created a task, or one of its tasks began to run.
+    The deadline counts from the latest progress in the store, for example when the update began, created a task,
+    or saw one of its tasks begin to run. It also starts again under a new leader, and does not apply while the
+    update waits for other services.
     """
     deadline_ns = planning.service.spec.pyswarm.progress_deadline_ns
     waiting = (slot for slot in slots if not (slot.settled or slot.gave_up or _is_updated(planning, slot)))
@@ -344,8 +364,8 @@ def _missed_deadline(planning: PlanContext, slots: Sequence[PlannedSlot], config
 
 
 def _describe_stuck_task(planning: PlanContext, waiting: Iterable[PlannedSlot]) -> str:
-    """Returns ``; TASK: REASON`` for the first task that the update waits for, or an empty string if there is
-    none.
+    """Returns ``; TASK: REASON`` for the first task that the rolling update waits for in the ``waiting`` replicas,
+    or an empty string if there is none. REASON is for example the task's error.
     """
     for slot in waiting:
         for task in _made_and_wanted(planning, slot):
@@ -356,19 +376,25 @@ def _describe_stuck_task(planning: PlanContext, waiting: Iterable[PlannedSlot]) 
 
 
 def _is_updated(planning: PlanContext, slot: PlannedSlot) -> bool:
-    """Returns whether a task with the current spec is serving in the slot."""
+    """Returns whether the slot (replica) has a task with the service's current spec that is running, healthy and
+    not paused.
+    """
     return any(planning.is_clean(t) and t.is_serving for t in slot.wanted)
 
 
 def _made_and_wanted(planning: PlanContext, slot: PlannedSlot) -> Iterator[Task]:
-    """Yields the slot's wanted tasks that the current update has created."""
+    """Yields the tasks of the slot (replica) that were created from the service's current spec to replace another
+    task, and that are not to be stopped.
+    """
     return (task for task in slot.wanted if _made_by_update(planning, task))
 
 
 def _made_by_update(planning: PlanContext, task: Task) -> bool:
-    """Returns whether the task was created from the current spec to replace another task.
+    """Returns whether the task was created from the service's current spec to replace another task, for example by
+    the rolling update or by a restart. Tasks created by scaling or rebalancing do not count.
 
-    Tasks of a removed slot do not count, or the course of an update would depend on when the reaper deletes them.
+    Tasks of a removed replica do not count either, or the course of an update would depend on when they are
+    deleted from the store.
     """
     if task.desired_state is TaskState.REMOVE:
         return False

@@ -1,4 +1,6 @@
-"""The loop that deletes task records which are no longer needed. ``plan_reaper.py`` has the rules."""
+"""The leader's loop that deletes old tasks from the store, and marks the tasks of lost nodes as orphaned.
+``plan_reaper.py`` has the rules.
+"""
 
 import heapq
 
@@ -106,7 +108,9 @@ def _tasks_in(view: View, key: SlotKey) -> list[Task]:
 
 
 def _reaping_fields(task: Task) -> tuple[object, ...]:
-    """Returns the fields of a task whose change makes the reaper check its slot again."""
+    """Returns the task's desired state, whether it has ended, and its node. When one of these changes, the tasks
+    of its replica are checked again for deletion.
+    """
     return (task.desired_state, task.status.state.ended, task.node_id)
 
 

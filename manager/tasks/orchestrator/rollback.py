@@ -1,4 +1,6 @@
-"""Carries out an automatic rollback: gives the service its previous spec, and what that spec needs."""
+"""Carries out the automatic rollback of a failed service update: gives the service its previous spec, with the
+registry credentials and published ports of that spec.
+"""
 
 from msgspec.structs import replace
 
@@ -18,17 +20,23 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import cannot_roll_back, r
 
 
 def note_version(tx: Transaction, service: Service, action: NoteVersion) -> None:
-    """Records on a version of a secret or config that the service is being rolled back from it, and why."""
+    """Records, on the version that the service uses of the secret or config ``action.file``, that the service is
+    being rolled back from it, and why. The service then is not updated to that version again automatically.
+
+    Does nothing unless the service's previous spec has an older version.
+    """
     if service.previous_spec is not None:
         why = _reason(tx.view, service, action.message)
         leave(tx, service, service.previous_spec.task_template, why, [action.file])
 
 
 def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
-    """Returns the service rolled back to its previous spec, and makes the related changes in ``tx``.
+    """Returns the service rolled back to its previous spec, and makes the related changes in ``tx``, such as
+    marking the secret and config versions that the service gives up.
 
-    The result has no previous spec, so the service cannot be rolled back twice. If a secret, config or network of
-    the previous spec is gone, or its ports are taken, the service keeps its current spec and its status says why.
+    The result has no previous spec, so the service cannot be rolled back twice. If the rollback is impossible, for
+    example because a secret, config or network of the previous spec is gone or its ports are taken, the service
+    keeps its current spec and its update status says why.
     """
     spec = service.previous_spec
     if spec is None:

@@ -28,8 +28,8 @@ def first_status(spec: ServiceSpec, now: datetime) -> JobStatus:
 
 
 def next_iteration(status: JobStatus, now: datetime, schedule: ScheduleStatus | None = None) -> JobStatus:
-    """Returns the job's status for its next run: the iteration is one higher, and ``now`` is the last
-    execution.
+    """Returns a job service's status for its next run: the run's number (``job_iteration``) is one higher, ``now``
+    is the time of the last execution, and ``schedule`` is the new state of its schedule.
     """
     return JobStatus(Version(index=status.job_iteration.index + 1), now, schedule)
 
@@ -69,10 +69,12 @@ def resumed(service: Service, now: datetime) -> Service:
 
 
 def not_started(service: Service, present: Service | None, now: datetime) -> Service:
-    """Returns a newly created or updated service, changed so that the new spec does not start it.
+    """Returns a newly created or updated service, changed so that the new spec does not start a stopped service or
+    run a job.
 
     ``present`` is the service before the update, or None if it is new. A stopped service stays stopped, and a job
-    runs only once it is due or updated again. An unfinished run ends, unless it is a scheduled run.
+    runs only once it is due or updated again. An unfinished run ends, unless the job had a schedule and still has
+    one.
     """
     if present is not None and present.stopped is not None:
         service = replace(service, stopped=present.stopped)

@@ -19,9 +19,12 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import PAUSED, UPDATING, c
 def is_on_trial(
     service: Service, tasks: Iterable[Task], node_of: Callable[[str], Node | None], now: datetime
 ) -> bool:
-    """Returns whether the service's current spec is still on trial, which means that it is not yet known to work.
+    """Returns whether the service's current spec is still on trial, which means that it has replaced an earlier
+    spec and is not yet known to work.
 
-    ``tasks`` are all stored tasks of the service, because a task that has ended may have run for long enough.
+    That is so while its update is under way or paused or, without an update status, until a task with this spec
+    has run for the monitor period. ``tasks`` are all stored tasks of the service, because a task that has ended
+    may have run for long enough.
     """
     before, present = service.previous_spec, service.spec
     if before is None or present.mode.is_job:

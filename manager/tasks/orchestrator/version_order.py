@@ -1,8 +1,8 @@
 """Gives a new version of a secret or config to services in the order of their dependencies. Pure.
 
 - A service gets its new spec at once.
-- Its update then waits for each service that it depends on, directly or indirectly, and that follows the same
-  secret or config.
+- Its rolling update then waits for each service that it depends on, directly or indirectly, and that also gets the
+  new versions of this secret or config.
 - If such a dependency is rolled back from the version, so is the service.
 """
 
@@ -24,8 +24,11 @@ from pyswarm.manager.tasks.orchestrator.version_watch import is_watched, tries_v
 
 
 class _SharedVersion(NamedTuple):
-    """A secret or config that both a service and its ``dependency`` follow, with the service's new ``version`` of
-    it.
+    """A secret or config whose new versions go both to a service and to its ``dependency``, a service that it
+    depends on.
+
+    ``file`` has the kind and ID of the secret or config, and ``version`` is the ID of the version that the
+    dependent service is getting.
     """
 
     dependency: Service
@@ -58,10 +61,11 @@ def waits_for_versions(view: View, service: Service) -> str:
 
 
 def dependency_gone_back(view: View, service: Service, now: datetime) -> str:
-    """Returns the name of a dependency whose rollback from a secret or config version rolls the service back too.
+    """Returns the name of a service that ``service`` depends on, and that was rolled back from a secret or config
+    version which ``service`` has got too. ``service`` must then be rolled back as well.
 
-    Returns an empty string if there is none, or if the service's update to that version is over and no longer
-    watched.
+    Returns an empty string if there is none, if the service's update changed more than such versions or has
+    failed, or if that update is over and no new task is in its first minute.
     """
     name = next((shared.dependency.spec.name for shared in _shared(view, service) if _went_back(view, shared)), "")
     if not name or not tries_versions(service):
@@ -71,8 +75,10 @@ def dependency_gone_back(view: View, service: Service, now: datetime) -> str:
 
 
 def _shared(view: View, service: Service) -> Iterator[_SharedVersion]:
-    """Yields each secret or config whose new version the service is getting, once for each dependency that follows
-    it.
+    """Yields each secret or config of which the service's last update brought a newer version, once for each
+    service that it depends on and that also gets the new versions of that secret or config.
+
+    Jobs are left out on both sides.
     """
     if not service.spec.pyswarm.depends_on or service.spec.mode.is_job:
         return
@@ -99,7 +105,9 @@ def _dependencies(view: View, service: Service) -> list[Service]:
 
 
 def _is_pending(view: View, shared: _SharedVersion) -> bool:
-    """Returns whether the dependency is about to get the shared version, or is still being updated to it."""
+    """Returns whether the service ``shared.dependency`` is about to get a new version of the secret or config that
+    it shares with a dependent service, or is still being updated to it.
+    """
     dependency, file = shared.dependency, shared.file
     own = followed(dependency.spec.task_template)[file]
     if shared.is_behind:
@@ -114,6 +122,8 @@ def _is_pending(view: View, shared: _SharedVersion) -> bool:
 
 
 def _went_back(view: View, shared: _SharedVersion) -> bool:
-    """Returns whether the dependency was rolled back from the shared version, and still has an older version."""
+    """Returns whether the service ``shared.dependency`` was rolled back from ``shared.version`` of a secret or
+    config, and still has an older version.
+    """
     content = file_content(view, shared.file[0], shared.version)
     return shared.is_behind and content is not None and has_left(content, shared.dependency.id)

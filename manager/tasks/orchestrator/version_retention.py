@@ -30,7 +30,8 @@ def services_needing(view: View, file: Secret | Config, *, any_version: bool) ->
     """Returns the services that still need this version of a secret or config, or with ``any_version`` any version
     of it.
 
-    An update that is under way or paused also needs the versions of its old tasks and of the previous spec.
+    A service whose update is under way or paused also needs the versions of its old tasks and of its previous
+    spec.
     """
     kind, wanted = key_of(file)
     named = {service.id for service in users_of(view, file, previous=True)}
@@ -44,10 +45,10 @@ def services_needing(view: View, file: Secret | Config, *, any_version: bool) ->
 
 
 def needed_by(view: View, service: Service, *, to_go_back: bool) -> set[FileKey]:
-    """Returns the versions of secrets and configs that a service's spec and its wanted tasks need.
+    """Returns the kind and version ID of each secret and config that a service's spec and its tasks need.
 
-    With ``to_go_back`` the versions of the previous spec are included, for a rollback. A task that was told to
-    stop does not count, because it has its files already or will never start.
+    With ``to_go_back`` the versions of the previous spec are included, for a rollback. A task that has ended or
+    was told to stop does not count, because it has its files already or will never start.
     """
     keys = set(keys_in(service.spec))
     if to_go_back and service.previous_spec is not None:

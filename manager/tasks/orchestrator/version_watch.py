@@ -1,8 +1,9 @@
-"""Watches the first minute of tasks that got a new version of a secret or config. Pure.
+"""Notices tasks that crash in their first minute after an update that only brought new versions of secrets or
+configs, so that the service can be rolled back. Pure.
 
-A program often notices a wrong password only at its first request, when the update is complete already. The watch
-needs no timer and no state of its own: a crash is judged when it is reported, from the times stored with the task.
-So it does not slow the update, and a new leader continues it.
+A program often notices a wrong password only at its first request, when the update is complete already. This needs
+no timer and no state of its own: a crash is judged when it is reported, from the times stored with the task. So it
+does not slow the update, and a new leader continues it.
 """
 
 from collections.abc import Iterable
@@ -31,7 +32,8 @@ def tries_versions(service: Service) -> bool:
 
 
 def is_watched(service: Service, tasks: Iterable[Task], now: datetime) -> bool:
-    """Returns whether a task that got new versions of secrets or configs is still in its first minute.
+    """Returns whether the service's last update only brought new versions of secrets or configs, and one of its
+    new tasks is still in its first minute of running.
 
     A crash in that minute can roll the service back.
     """
@@ -45,10 +47,11 @@ def is_watched(service: Service, tasks: Iterable[Task], now: datetime) -> bool:
 
 
 def continues_watch(service: Service, spec: ServiceSpec, tasks: Iterable[Task], now: datetime) -> bool:
-    """Returns whether a change to ``spec`` keeps up the watch for crashes after new secret or config versions.
+    """Returns whether a crash can still roll back the service's update to new secret or config versions after the
+    service is changed to ``spec``.
 
-    That is so if a task is still in its first minute, and ``spec`` at most scales or relabels the service. Such a
-    change must not replace the previous spec, which has the versions for a rollback.
+    That is so if a task of that update is still in its first minute, and ``spec`` at most scales or relabels the
+    service. Such a change must not replace the previous spec, which has the versions for a rollback.
     """
     return (spec == service.spec or only_scales_or_relabels(spec, service.spec)) and is_watched(
         service, tasks, now
@@ -56,8 +59,8 @@ def continues_watch(service: Service, spec: ServiceSpec, tasks: Iterable[Task], 
 
 
 def crashed(planning: PlanContext, task: Task) -> bool:
-    """Returns whether the task got new versions of secrets or configs, and failed by itself within its first
-    minute.
+    """Returns whether the task belongs to an update that only brought new versions of secrets or configs, and
+    failed by itself within its first minute of running.
     """
     status = task.status
     if status.state is not TaskState.FAILED or status.was_interrupted or not ended_unasked(task):
@@ -73,10 +76,10 @@ def crashed(planning: PlanContext, task: Task) -> bool:
 
 
 def has_new_crash(planning: PlanContext, tasks: Iterable[Task]) -> bool:
-    """Returns whether a task has crashed soon after getting new secret or config versions, and no plan has handled
-    that.
+    """Returns whether a task has crashed within a minute after an update that only brought new secret or config
+    versions, and the orchestrator has not handled that crash yet.
 
-    The plan that handles a crash also stops the task, so only tasks that are still wanted count.
+    Handling a crash also tells the task to stop, so only tasks that were not told to stop count.
     """
     return any(task.is_wanted and crashed(planning, task) for task in tasks)
 

@@ -21,8 +21,9 @@ _HALTED = {"paused": "its update is paused", "rollback_paused": "its rollback is
 def why_slot(
     service: Service, tasks: Sequence[Task], node_of: Callable[[str], Node | None], now: datetime
 ) -> TaskDiagnosis | None:
-    """Returns a diagnosis of why the slot's newest task is not running, or None if nothing is wrong.
+    """Returns a diagnosis of why the newest task of a slot (replica) is not running, or is paused.
 
+    Returns None if that task runs normally or was stopped on purpose, and for a job's slot that has completed.
     ``tasks`` are all stored tasks of the slot, oldest first.
     """
     newest = tasks[-1]
@@ -62,7 +63,9 @@ def last_failures(tasks: Sequence[Task]) -> str:
 
 
 def why_service(service: Service, nodes: Iterable[Node]) -> str:
-    """Returns why the service as a whole makes no progress, or an empty string if nothing is wrong."""
+    """Returns why the service as a whole makes no progress: it is stopped, its update is paused or waits for other
+    services, or it is global and no node can take a task. Returns an empty string if none of these applies.
+    """
     if service.stopped is not None:
         return "it is stopped: 'pyswarm compose start' or any update starts it"
     causes = []
@@ -97,7 +100,9 @@ def why_no_node(service: Service, nodes: Sequence[Node]) -> str:
 
 
 def _diagnose_ended(newest: Task, tasks: Sequence[Task], due: datetime) -> TaskDiagnosis | None:
-    """Returns the diagnosis of a slot whose newest task has ended, or None if that task was stopped on purpose."""
+    """Returns the explanation for users of a slot (replica) whose ``newest`` task has ended, or None if that task
+    was stopped on purpose. ``due`` is the time of the next attempt, or the Unix epoch if none is known.
+    """
     gave_up = newest.stop_reason.startswith(act.NOT_RESTARTED)
     if newest.desired_state is TaskState.REMOVE or not (newest.is_wanted or gave_up):
         return None

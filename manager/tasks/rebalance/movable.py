@@ -3,8 +3,10 @@
 A task may move only if all of this is true:
 
 - Its service is replicated, and has no unfinished update.
-- It is its slot's only wanted task, and is serving on a node that is ready and active.
-- It has no volume, bind mount, host port or device, and need not stay with a sidecar or a proxy.
+- It is the only task of its slot (replica) that is to run, and is running and healthy on a node that is ready and
+  active.
+- It has no volume, bind mount, host port or device, shares its network namespace with no other service, and need
+  not stay with a Traefik proxy.
 - Nothing suggests that it must not run twice for a moment.
 """
 
@@ -18,10 +20,11 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_halte
 
 
 def why_stays(service: Service, wanted: Sequence[Task], node: Node | None, partners: Mapping[str, str]) -> str:
-    """Returns why rebalancing cannot move a slot off its ``node``, or an empty string if the slot may move.
+    """Returns why rebalancing cannot move a slot (replica) off its ``node``, or an empty string if the slot may
+    move.
 
-    ``wanted`` are the slot's tasks that are to run. ``partners`` maps the name of a service to what ties it to its
-    node, such as ``a sidecar``.
+    ``wanted`` are the slot's tasks that are to run. ``partners`` maps the name of a service to the words for what
+    ties it to its node, such as ``a sidecar``.
     """
     spec = service.spec
     if spec.mode.kind != "replicated":
@@ -45,9 +48,9 @@ def why_stays(service: Service, wanted: Sequence[Task], node: Node | None, partn
 def _runs_alone(service: Service, task: Task) -> bool:
     """Returns whether the task may have to run alone, so that its replacement must not start beside it.
 
-    That is assumed for a Compose service that updates stop-first, and for a single replica that is neither a
-    server nor updated start-first. Outside Compose projects, stop-first is the default and so says nothing about
-    the service.
+    That is assumed for a Compose service that updates stop-first, and for a single replica that neither is updated
+    start-first nor takes requests (on a domain, a declared port, or an exposed port with a health check). Outside
+    Compose projects, stop-first is the default and so says nothing about the service.
     """
     order = update_order(service.spec)
     if order == STOP_FIRST and PROJECT_LABEL in service.spec.labels:

@@ -20,9 +20,10 @@ from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 
 
 async def planned_moves(view: View, slices: Slices) -> AsyncIterator[TaskMove]:
-    """Yields the moves that would even out the number of tasks on the nodes, without starting them.
+    """Yields the moves of tasks that would even out the number of tasks on the nodes, without starting them.
+    ``slices`` gives way to the event loop meanwhile.
 
-    Raises FailedPrecondition while a node's release is too old for rebalancing.
+    Raises FailedPrecondition while a node that is not down runs a pyswarm release that is too old for rebalancing.
     """
     _require_upgraded(view)
     snapshot = await take_snapshot(view, view, slices)
@@ -75,7 +76,12 @@ def _require_upgraded(view: View) -> None:
 
 
 def _partners(view: View) -> dict[str, str]:
-    """Maps the name of each service that a proxy or a sidecar ties to its node to the words for that reason."""
+    """Returns the services that rebalancing must not move because of another service, by name, each with the words
+    for the reason.
+
+    The words are ``to stay with its proxy`` for a Traefik and the services behind it, and ``a sidecar`` for a
+    service whose network namespace another service uses.
+    """
     services = list(view.services.values())
     proxied = {
         view.services.find(service_id).spec.name: "to stay with its proxy" for service_id in proxy_links(services)

@@ -27,8 +27,8 @@ MIN_DIFFERENCE = 2
 
 
 def plan_moves(movable: Iterable[Task], snapshot: SchedulerSnapshot) -> Iterator[TaskMove | None]:
-    """Yields the moves of ``movable`` tasks that even out the nodes, and applies each move to the snapshot at
-    once.
+    """Yields the moves of ``movable`` tasks that even out the number of tasks on the nodes, and applies each move
+    to the scheduler's ``snapshot`` of the nodes at once.
 
     Also yields None between moves, so that the caller can give way to the event loop.
     """
@@ -51,8 +51,8 @@ def plan_moves(movable: Iterable[Task], snapshot: SchedulerSnapshot) -> Iterator
 
 
 def _uneven_pairs(idlest_first: list[NodeLoad]) -> Iterator[tuple[NodeLoad, NodeLoad]]:
-    """Yields the pairs of source and target whose loads differ enough: the busiest source and idlest target
-    first.
+    """Yields the pairs of a source node and a target node with at least ``MIN_DIFFERENCE`` fewer tasks: the
+    busiest source and the idlest target first.
     """
     for source in reversed(idlest_first):
         for target in idlest_first:
@@ -68,10 +68,12 @@ def _best_task(
     snapshot: SchedulerSnapshot,
     filters: dict[str, NodeFilters],
 ) -> Task | None:
-    """Returns the task to move from ``source`` to ``target``, or None if none of ``tasks`` should move there.
+    """Returns the task to move from the node ``source`` to the node ``target``, or None if none of ``tasks``
+    should move there.
 
-    Among the tasks that fit on the target, it picks from the service that has the most tasks more on the source
-    than on the target. ``filters`` caches each service's filters.
+    The task must pass the scheduler's filters on the target, and keep its service's spread. Its service must have
+    more tasks on the source than on the target, and the service with the largest difference is preferred.
+    ``filters`` caches each service's filters.
     """
     first_of = {task.service_id: task for task in reversed(list(tasks))}
     gains = {key: source.by_service[key] - target.by_service.get(key, 0) for key in first_of}
@@ -101,12 +103,16 @@ def _keeps_spread(task: Task, source: NodeLoad, target: NodeLoad, snapshot: Sche
 
 
 def _branch(load: NodeLoad, levels: Iterable[str]) -> tuple[str, ...]:
-    """Returns the node's values of the labels in ``levels``."""
+    """Returns the node's value of each label in ``levels``, such as ``node.labels.zone``. A label that the node
+    lacks gives an empty string.
+    """
     return tuple(value_of(load, level) for level in levels)
 
 
 def _count_move(task: Task, target: NodeLoad, snapshot: SchedulerSnapshot) -> Task:
-    """Moves the task to ``target`` in the snapshot, and returns the moved task."""
+    """Moves the task to the node ``target`` in the scheduler's in-memory ``snapshot`` only, and returns the task
+    with its new node.
+    """
     moved = replace(task, node_id=target.id, generic_resources=target.claim(generic_of(task.spec)))
     snapshot.cluster.unplace(task.id, task.node_id)
     snapshot.cluster.place(moved, target.id)

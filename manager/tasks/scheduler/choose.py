@@ -32,12 +32,16 @@ class Chooser(ABC):
     @property
     @abstractmethod
     def fit(self) -> int:
-        """The number of nodes that passed the filters for the last task."""
+        """The number of nodes that met all placement conditions, such as constraints and resources, for the last
+        task.
+        """
 
     @property
     @abstractmethod
     def ruled_out(self) -> Mapping[Filter, int]:
-        """How many nodes each filter ruled out for the last task."""
+        """How many nodes each filter (a placement condition, such as constraints or resources) ruled out for the
+        last task.
+        """
 
     def explain(self) -> str:
         """Returns the ``no suitable node`` message that says why the last task got no node."""
@@ -73,8 +77,11 @@ class IndexChooser(Chooser):
         return self._best_without_own_tasks() or self._best() or self._avoided()
 
     def _best_without_own_tasks(self) -> NodeLoad | None:
-        """Returns the best node of the shared ranking that has no task of the service and is not avoided, or
-        None.
+        """Returns the least loaded suitable node that has no task of the service, and on which its tasks do not
+        keep failing.
+
+        It is taken from the ranking that services with equal requirements share. Returns None if there is no such
+        node, or if the shared ranking is not in use.
         """
         if self._shared is None:
             return None
@@ -83,12 +90,16 @@ class IndexChooser(Chooser):
         return self._shared.take({*own, *self.avoided} if self.avoided else own)
 
     def _best(self) -> NodeLoad | None:
-        """Returns the best node of the service's own ranking that is not avoided, or None."""
+        """Returns the suitable node with the fewest tasks of the service, and then the fewest tasks in all, or
+        None if there is none. Nodes on which the service's tasks keep failing are skipped.
+        """
         self._order = self._index.order(self.requirements)
         return self._order.take(self.avoided)
 
     def _avoided(self) -> NodeLoad | None:
-        """Returns the suitable node with the fewest failures among the avoided nodes, or None."""
+        """Returns the suitable node with the fewest failures among the nodes on which the service's tasks keep
+        failing, or None if none of them is suitable.
+        """
         loads = (self.cluster.loads[node_id] for node_id in self.avoided if node_id in self.cluster.loads)
         fit = [load for load in loads if self._order.filters.failed(load) is None]
         return min(fit, key=self._rank_by_failures, default=None)

@@ -77,8 +77,8 @@ def _parse_all(texts: tuple[str, ...]) -> tuple[Constraint, ...]:
 
 
 def require_satisfiable(constraints: Iterable[Constraint]) -> None:
-    """Raises InvalidArgument if the constraints contradict each other or name an unknown role, so that no node can
-    match.
+    """Raises InvalidArgument if the placement constraints contradict each other or name an unknown role, so that
+    no node can match. Constraints on ``node.ip`` are not checked.
     """
     by_key: dict[str, list[Constraint]] = {}
     for constraint in constraints:
@@ -100,8 +100,8 @@ def require_satisfiable(constraints: Iterable[Constraint]) -> None:
 
 
 def readable(texts: Iterable[str]) -> tuple[Constraint, ...] | None:
-    """Parses stored constraints, or returns None if this release cannot read them because a newer release stored
-    them.
+    """Parses stored placement constraints, or returns None if one is invalid, which means that a newer pyswarm
+    release with a wider grammar has stored it.
     """
     try:
         return parse(texts)
@@ -174,7 +174,11 @@ def _normalized_key(key: str, text: str) -> str:
 
 
 def _networks(values: Iterable[str], text: str) -> _Networks:
-    """Parses the addresses and networks of a ``node.ip`` constraint, and groups them by IP version and size."""
+    """Parses the addresses and networks of a ``node.ip`` constraint, and groups them by IP version and size.
+
+    Each entry of the result has the IP version, the number of host bits, and the networks' addresses as integers
+    without these bits. Raises InvalidArgument, which quotes the whole constraint ``text``, for any other value.
+    """
     by_size: dict[tuple[int, int], set[int]] = {}
     for value in dict.fromkeys(values):
         try:

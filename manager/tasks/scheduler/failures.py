@@ -35,8 +35,8 @@ class Failures:
             self._forget_older(at_s - FAILURE_MEMORY_S)
 
     def avoided(self, task: Task, now_s: float) -> Mapping[str, int]:
-        """Returns the nodes on which the task's service and spec version keep failing, with their recent failure
-        counts.
+        """Returns the number of recent failures by node ID, for the nodes on which tasks with this task's service
+        and spec version have failed at least ``FAILURES_TO_AVOID`` times within ``FAILURE_MEMORY_S``.
         """
         by_node = self._at_s.get((task.service_id, task.spec_version))
         if not by_node:

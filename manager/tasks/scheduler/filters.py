@@ -154,7 +154,7 @@ class OptionsFilter(Filter):
 
 
 class EncryptionFilter(Filter):
-    """Accepts only nodes with a WireGuard key, if the task is on an encrypted network."""
+    """Accepts only nodes with a WireGuard key, if the task is on an overlay network whose traffic is encrypted."""
 
     name = "encryption"
 
@@ -246,7 +246,12 @@ class MaxReplicasFilter(Filter):
 
 
 class VolumesFilter(Filter):
-    """Accepts only the node that has the data of all the task's volumes, or any node if they have no data yet."""
+    """Accepts only the nodes to which the task is tied (``requirements.data_nodes``), or any node if it is tied to
+    none.
+
+    A task is tied to a node by the data of its volumes, by other tasks with which it must share a node, or by
+    ports that clients expect on that host.
+    """
 
     name = "volumes"
 
@@ -262,7 +267,9 @@ class VolumesFilter(Filter):
 
 
 class OutdatedFilter(Filter):
-    """Rejects the nodes that have an outdated copy of the data at a host path that the task mounts."""
+    """Rejects the nodes on which a host path that the task mounts holds outdated data, because the data has since
+    continued on another node, for example after a failover.
+    """
 
     name = "outdated data"
 
@@ -295,7 +302,9 @@ class ShareFilter(Filter):
 
 
 class FileSystemFilter(Filter):
-    """Accepts the nodes that have the programs to create the file systems of the task's new volumes."""
+    """Accepts the nodes that have the programs to create the file systems of the task's new volumes with a fixed
+    size. A node that has not reported its file systems yet passes.
+    """
 
     name = "file systems"
 
@@ -312,12 +321,16 @@ class FileSystemFilter(Filter):
 
     @property
     def packages(self) -> str:
-        """The names of the system packages that provide these file systems, joined with "or" for a message."""
+        """The names of the system packages that a node needs to create the file systems of the task's new volumes,
+        joined with "or" for a message.
+        """
         return " or ".join(sorted({FILE_SYSTEM_PACKAGES[v.file_system] for v in self.requirements.new_volumes}))
 
 
 class DrbdFilter(Filter):
-    """Accepts only nodes that can be a DRBD primary, if a new volume of the task has a synchronous standby."""
+    """Accepts only the nodes that can replicate a volume with DRBD, if a new volume of the task is to be mirrored
+    synchronously to another node.
+    """
 
     name = "DRBD"
 
@@ -333,7 +346,8 @@ class DrbdFilter(Filter):
 
 
 class VolumeSpaceFilter(Filter):
-    """Accepts the nodes that have disk space for the task's new volumes, or that have these volumes already.
+    """Accepts the nodes that have disk space for the task's new volumes with a fixed size, or that have these
+    volumes already.
 
     A node that has not reported its space yet passes, and rejects the task itself if need be.
     """
@@ -354,7 +368,9 @@ class VolumeSpaceFilter(Filter):
 
 
 class PolicyFilter(Filter):
-    """Accepts the nodes on which the swarm's current policy allows the permissions that the task needs."""
+    """Accepts the nodes on which the swarm's current policy allows the permissions that the task needs, such as
+    bind mounts or added capabilities.
+    """
 
     name = "policy"
 
@@ -410,7 +426,8 @@ class NodeFilters:
         return None
 
     def overloaded(self, load: NodeLoad) -> Filter | None:
-        """Returns the first load-dependent filter that rules the node out, or None if there is none.
+        """Returns the first filter that rules the node out among those that depend on its tasks, such as the
+        filters for free resources and host ports, or None if there is none.
 
         This is the shorter check for a node that has passed all filters before, and may have more tasks now.
         """
@@ -421,8 +438,8 @@ class NodeFilters:
 
 
 def facts_of(node: Node | None) -> tuple[object, ...]:
-    """Returns the fields of a node that filters read. While these fields stay equal, a filter's result stays
-    valid.
+    """Returns the fields of a node that the scheduler's filters read, or an empty tuple for None. While these
+    fields and the node's tasks stay the same, a filter's result stays valid.
     """
     return (node.spec, node.description, node.status.state, node.status.addr) if node is not None else ()
 

@@ -19,7 +19,9 @@ class GenericStock:
         self._named: Counter[tuple[str, str]] = Counter()
 
     def add(self, claimed: Iterable[GenericResource], sign: int = 1) -> None:
-        """Counts the resources that a task was given as used, or with ``sign=-1`` as free again."""
+        """Counts the generic resources, such as GPUs, that a task was given as used, or with ``sign=-1`` as free
+        again.
+        """
         for resource in claimed:
             named, discrete = resource.named_resource_spec, resource.discrete_resource_spec
             if named is not None:
@@ -28,7 +30,8 @@ class GenericStock:
                 self._counted[discrete.kind] += sign * discrete.value
 
     def free(self, kind: str, total: Iterable[GenericResource]) -> int:
-        """Returns how many resources of a kind are still free, out of the node's ``total``.
+        """Returns how many generic resources of a kind, such as ``gpu``, are still free, out of the node's
+        ``total``.
 
         For a single named resource, written as ``kind=name``, the result is 1 or 0.
         """
@@ -66,8 +69,8 @@ class GenericStock:
         return tuple(found)
 
     def _left(self, kind: str, total: Iterable[GenericResource]) -> tuple[list[str] | None, int]:
-        """Returns the names of a kind's free resources, and their number. The names are None if the kind is only
-        counted.
+        """Returns the names of the node's free generic resources of a kind, such as ``gpu``, and their number. The
+        names are None if the node's ``total`` has only a count of that kind, or nothing.
         """
         names: list[str] = []
         has_names, number = False, 0

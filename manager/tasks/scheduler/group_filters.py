@@ -1,6 +1,7 @@
 """Decides which nodes can run all the tasks of a group. Pure.
 
-A group is a set of slots that must be on one node (``manager.resources.volume_records.groups``).
+A group is a set of slots (replicas of services) that must be on one node, for example because they share a volume
+(``manager.resources.volume_records.groups``).
 """
 
 from collections import Counter
@@ -18,7 +19,8 @@ from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements
 
 
 class GroupFilters:
-    """Checks whether a node can run all tasks of a group, which is a set of slots that must be on one node.
+    """Checks whether a node can run all tasks of a group, which is a set of slots (replicas of services) that must
+    be on one node.
 
     It applies each service's own filters, and then filters for the resources that the tasks need together. A slot
     that was scaled away needs no resources, but its constraints count, because it may come back.
@@ -47,7 +49,8 @@ class GroupFilters:
         self.in_order = (*self._owners, *NodeFilters(_total(lasting, jobs), policy).in_order)
 
     def failed(self, load: NodeLoad) -> Filter | None:
-        """Returns the first filter that rules the node out for the group, or None if the node passes.
+        """Returns the first filter that rules the node out for the group (the replicas that must share a node), or
+        None if the node passes.
 
         The group's own tasks on the node do not count as load.
         """
@@ -58,34 +61,34 @@ class GroupFilters:
             return next((condition for condition in self.in_order if not condition.check(load)), None)
 
     def owner(self, condition: Filter) -> Service | None:
-        """Returns the service whose requirements a filter checks, or None if the filter is for the group as a
-        whole.
+        """Returns the service whose requirements a filter checks. Returns None if the filter is for all services
+        that must share the node, such as the filter for their total resources or for the node's readiness.
         """
         return None if isinstance(condition, ReadyFilter | EngineFilter) else self._owners.get(condition)
 
 
 def wanted_tasks(group: Group) -> list[Task]:
-    """Returns the tasks that the group's slots would get on a new node, leaving out slots that were scaled
-    away.
+    """Returns a stand-in for the task that each slot (replica) of a group would get on a new node, leaving out
+    slots that were scaled away. A group is a set of slots that must be on one node.
     """
     slots = ((group.services[service_id], number) for service_id, number in group.slots)
     return [next_task(service, number) for service, number in slots if number <= slot_count(service)]
 
 
 def _runs_first(service: Service) -> bool:
-    """Returns whether the service is a job without a schedule, which is assumed to finish before its group's
-    services.
+    """Returns whether the service is a job without a schedule, which is assumed to finish before the services that
+    must share its node start.
 
-    A scheduled job runs beside the other services, so it needs room of its own.
+    A scheduled job runs beside the other services, so it needs resources of its own.
     """
     return service.spec.mode.is_job and service.schedule is None
 
 
 def _total(lasting: list[TaskRequirements], jobs: list[TaskRequirements]) -> TaskRequirements:
-    """Returns the resources and new volumes that a group of tasks needs on its node.
+    """Returns the resources and new volumes that tasks which must share a node need there together.
 
-    The reservations of the ``lasting`` tasks are summed. Each of the ``jobs`` only has to fit by itself, because
-    other tasks often wait for its end, and then take its room.
+    The reservations of the ``lasting`` tasks are summed. Each of the ``jobs``, which run once, only has to fit by
+    itself, because other tasks often wait for its end, and then take its resources.
     """
 
     def most(amount: Callable[[TaskRequirements], int]) -> int:

@@ -1,7 +1,7 @@
 """Chooses the node of a group whose volumes do not exist yet, and keeps the group's other tasks there. Pure.
 
-A group is a set of slots that must be on one node, because they share volumes, a network namespace or a proxy such
-as Traefik (``manager.resources.volume_records.groups``).
+A group is a set of slots (replicas of services) that must be on one node, because they share volumes, a network
+namespace or a proxy such as Traefik (``manager.resources.volume_records.groups``).
 """
 
 from collections import Counter
@@ -21,9 +21,10 @@ from pyswarm.manager.tasks.scheduler.port_hosts import port_host_of
 
 
 class GroupNodes:
-    """Chooses and remembers the node of each group, which is a set of slots that must be on one node.
+    """Chooses and remembers the node of each group, which is a set of slots (replicas of services) that must be on
+    one node, for example because they share a volume.
 
-    An instance lasts for one round of planning. After that round, the group's volumes say where the group is.
+    An instance lasts for one round of scheduling. After that round, the group's volumes say where the group is.
     """
 
     def __init__(
@@ -36,9 +37,11 @@ class GroupNodes:
         self._errors: dict[Slot, str] = {}
 
     def group_of(self, task: Task) -> Group | None:
-        """Returns the group of slots with which the task must share a node, or None if it need not share a node.
+        """Returns the task's group: the slots (replicas) that must be on one node with it because they share a
+        Compose project's volumes, a network namespace or a Traefik proxy. Returns None if there are no such slots.
 
-        A single slot counts as a group while it waits for other services to be deployed.
+        A single slot counts as a group while it waits for other services that will share its volumes to be
+        deployed.
         """
         shares_volumes = task.spec.container_spec.mounts and PROJECT_LABEL in task.service_labels
         if not (shares_volumes or self._groups.shares_network(task.service_id) or self._has_proxies(task)):
@@ -50,14 +53,20 @@ class GroupNodes:
         return PROJECT_LABEL in task.service_labels and task.service_id in self._groups.proxied
 
     def port_host(self, task: Task) -> Node | None:
-        """Returns the node on which the task stays for its ports or those of its group, if there is one."""
+        """Returns the node on which the task must stay because clients expect published ports at that host, or
+        None.
+
+        The ports are those of the task's service, or of a service with which it must share a node. A label that
+        ``compose up`` sets when it takes a service over from Docker Compose names the node.
+        """
         group = self.group_of(task)
         if group is None and PORT_HOST_LABEL in task.service_labels:
             group = self._groups.of_slot(Slot(task.service_id, task.slot))
         return None if group is None else port_host_of(group, self._find_node)
 
     def nodes_for(self, task: Task) -> frozenset[str] | None:
-        """Returns the ID of the node that the task's group or its published ports tie it to, as a set.
+        """Returns, as a set, the ID of the node to which the task is tied by its group (the replicas with which it
+        must share a node), or by ports that clients expect on that host.
 
         The set is empty if the volumes that the task needs are on several nodes. Returns None if nothing ties the
         task to a node yet.
@@ -72,17 +81,19 @@ class GroupNodes:
         return frozenset([home]) if home else None
 
     def _needed_volumes(self, slot: Slot) -> tuple[Volume, ...]:
-        """Returns the volumes without which a slot cannot run, leaving out those that only share a proxy with the
-        slot.
+        """Returns the existing volumes with which a slot (replica) must be on one node: its own, and those of the
+        slots with which it shares volumes or a network namespace. Slots that only share a Traefik proxy with it do
+        not count.
         """
         return self._groups.without_proxies.of_slot(slot).volumes
 
     def _home_node_id(self, group: Group) -> str:
-        """Returns the ID of the node on which a group belongs, or an empty string if it has no node yet.
+        """Returns the ID of the node on which a group (replicas that must share a node) belongs, or an empty
+        string if it has no node yet.
 
-        That is the node with most of the group's volumes, or else its port host, or else the node chosen in this
-        round. A proxy can join volumes on several nodes into one group. If the proxy needs volumes itself, only
-        these count.
+        That is the node with most of the group's volumes, or else the node on which clients expect its ports, or
+        else the node chosen in this round of scheduling. A Traefik proxy can join volumes on several nodes into
+        one group. If the proxy needs volumes itself, only these count.
         """
         proxies = (slot for slot in group.slots if is_proxy(group.services[slot.service_id]))
         volumes = [volume for slot in proxies for volume in self._needed_volumes(slot)] or group.volumes
@@ -93,20 +104,20 @@ class GroupNodes:
         return self._chosen.get(group.slots[0], "") if port_host is None else port_host.id
 
     def proxy_nodes(self, group: Group, cluster: ClusterLoad) -> set[str]:
-        """Returns the IDs of the nodes that run the group's proxies or, if none does, the services behind the
-        proxies.
+        """Returns the IDs of the nodes that have tasks of the Traefik proxies in a group (replicas that must share
+        a node) or, if none does, tasks of the services behind these proxies.
         """
         linked = [service for service in group.services.values() if service.id in self._groups.proxied]
         of_proxies = {node for service in filter(is_proxy, linked) for node in cluster.of_service(service.id)}
         return of_proxies or {node for service in linked for node in cluster.of_service(service.id)}
 
     def elsewhere(self, task: Task, node_id: str, cluster: ClusterLoad) -> Iterator[Task]:
-        """Yields the tasks that should follow ``task`` to the node ``node_id``, because they share a proxy with
-        it.
+        """Yields the tasks that should follow ``task`` to the node ``node_id``, because a Traefik proxy and the
+        services behind it must share a node.
 
-        These are the tasks of the proxy and of the services behind it that run on other nodes, and that no data
-        keeps there. They were placed before the group formed. Yields nothing unless ``node_id`` is the group's
-        node.
+        These are the tasks of the proxy and of the services behind it that are on other nodes, and that no data
+        keeps there. They were placed before the proxy tied them together. Yields nothing unless ``node_id`` is the
+        node on which they all belong.
         """
         group = self.group_of(task)
         linked = group.services.keys() & self._groups.proxied.keys() if group is not None else set()
@@ -124,9 +135,11 @@ class GroupNodes:
     def choose(
         self, task: Task, group: Group, filters: Callable[[], GroupFilters], loads: Iterable[NodeLoad]
     ) -> str:
-        """Assigns the group to the first node in ``loads`` that can run all its tasks.
+        """Assigns a group (replicas that must share a node) to the first node in ``loads`` that can run all its
+        tasks.
 
-        Returns an empty string on success, and otherwise the reason why the group has no node.
+        Returns an empty string on success, and otherwise the reason why the group has no node, worded for its
+        member ``task``. Later calls for the same group return the first result.
         """
         key = group.slots[0]
         if key not in self._errors:
@@ -143,7 +156,8 @@ class GroupNodes:
         return why_no_node(task, group, filters, ruled_out)
 
     def reason(self, task: Task, find: Callable[[str], Node | None]) -> str:
-        """Returns a text that says on which nodes the volumes of the task's group are.
+        """Returns a text that says on which nodes the volumes of the task's group (the replicas with which it must
+        share a node) are.
 
         The text explains why a task without data of its own is tied to a node. It is empty if the task has no
         group, or the group has no volumes.
@@ -168,8 +182,8 @@ class GroupNodes:
 
 
 def why_incomplete(group: Group) -> str:
-    """Returns a text that names the group's services which are not deployed yet, or an empty string if all
-    exist.
+    """Returns a text that names the services which will share a volume with the group (replicas that must be on
+    one node) but which ``compose up`` has not deployed yet, or an empty string if there are none.
     """
     if not (awaited := _undeployed_names(group)):
         return ""
@@ -177,8 +191,11 @@ def why_incomplete(group: Group) -> str:
 
 
 def why_no_node(task: Task, group: Group, filters: GroupFilters, ruled_out: dict[Filter, int]) -> str:
-    """Returns Docker's ``no suitable node (...)`` message for a group of tasks, with the most frequent cause
-    first.
+    """Returns Docker's ``no suitable node (...)`` message for a task whose group (the replicas with which it must
+    share a node) fits on no node.
+
+    The message says what the group shares, and then lists the causes, the most frequent first. ``ruled_out`` says
+    how many nodes each filter ruled out.
     """
     causes = sorted((f for f, nodes in ruled_out.items() if nodes), key=lambda f: -ruled_out[f])
     texts = (_explained(task, filters, condition, ruled_out[condition]) for condition in causes)
@@ -186,13 +203,17 @@ def why_no_node(task: Task, group: Group, filters: GroupFilters, ruled_out: dict
 
 
 def _explained(task: Task, filters: GroupFilters, condition: Filter, nodes: int) -> str:
-    """Returns why a filter ruled out that many nodes, with the name of the service that the filter is for."""
+    """Returns why the filter ``condition`` ruled out that many ``nodes`` for tasks that must share a node. If the
+    filter checks one service's requirements, the text ends with ``for SERVICE``.
+    """
     owner = filters.owner(condition)
     return condition.explain(nodes) + (f" for {name_for(task, owner)}" if owner is not None else "")
 
 
 def _undeployed_names(group: Group) -> list[str]:
-    """Returns the names of the services that are declared to be in the group, but are not in it yet."""
+    """Returns the names of the services that the specs of a group (replicas that must share a node) announce in
+    ``placed_with`` as about to share its volumes, but that are not in the group yet.
+    """
     specs = [service.spec for service in group.services.values()]
     return sorted({name for spec in specs for name in spec.pyswarm.placed_with} - {spec.name for spec in specs})
 

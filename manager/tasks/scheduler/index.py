@@ -1,10 +1,10 @@
 """Caches the eligible nodes for a task's requirements, best first, between scheduling decisions.
 
 Looking at every node for every task costs tasks times nodes. A ``NodeOrder`` looks at every node once. Tasks that
-are added afterwards can only raise a node's rank or make it too full, and that is checked when the node comes
-first. Any other change of a node (a task ended, a label changed) is noted in ``ClusterLoad.touched``, and each
-order looks at those nodes again before it is next used. So the work per task is a few steps on a ``Ladder``,
-whatever the number of nodes.
+are added afterwards can only move a node back in the order or make it too full, and that is checked when the node
+comes first. Any other change of a node (a task ended, a label changed) is noted in ``ClusterLoad.touched``, and
+each order looks at those nodes again before it is next used. So the work per task is a few operations on a
+priority queue (``Ladder``), whatever the number of nodes.
 """
 
 from collections import OrderedDict
@@ -21,8 +21,8 @@ MAX_ORDERS = 128
 
 
 class NodeOrder:
-    """A ranking of the nodes that meet one ``TaskRequirements``, best first, kept up to date as the cluster
-    changes.
+    """A ranking of the nodes that can run tasks with the given requirements, the least loaded first, kept up to
+    date as the cluster changes.
 
     It also records which filter ruled out each other node.
     """
@@ -50,7 +50,7 @@ class NodeOrder:
         return self._counts
 
     def take(self, skip: Container[str] = ()) -> NodeLoad | None:
-        """Returns the best suitable node whose ID is not in ``skip``, or None if there is none.
+        """Returns the least loaded suitable node whose ID is not in ``skip``, or None if there is none.
 
         The caller must count the task on that node before the next call.
         """
@@ -87,12 +87,16 @@ class NodeOrder:
         return load.rank(self._requirements.service_id)[:-1]
 
     def _enter(self, node_id: str, height: Height) -> None:
-        """Enters the node into the ranking at this height, which invalidates its earlier entries."""
+        """Enters the node into the ranking with the sort key ``height`` (its numbers of the service's tasks and of
+        all tasks). Its entries with another key become invalid.
+        """
         self._heights[node_id] = height
         self._ladder.add(height, node_id)
 
     def _catch_up(self) -> None:
-        """Checks the nodes again that have changed since the last call, or all nodes if too many have changed."""
+        """Filters and ranks again the nodes that have changed since the last call, or all nodes if too many have
+        changed.
+        """
         touched = self._cluster.touched
         if touched.end == self._caught_up_to:
             return

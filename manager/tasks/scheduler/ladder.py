@@ -1,10 +1,9 @@
-"""Keeps node ids sorted by rank, the lowest first.
+"""A priority queue of node IDs for the scheduler, sorted by rank (the node's numbers of tasks), the lowest first.
 
-Ranks are numbers of tasks, so thousands of nodes share a few of them. Each rank is a step that holds its nodes
-sorted by id. A node that is given a task moves to a higher step, and because nodes are taken in the order of their
-ids, it goes to that step's end. So taking a node and adding it again costs hardly more for ten thousand nodes than
-for ten. In a heap it costs one more comparison of two ranks, scattered in memory, each time the number of nodes
-doubles.
+Thousands of nodes share a few ranks. Each rank is a step that holds its nodes sorted by id. A node that is given a
+task moves to a higher step, and because nodes are taken in the order of their ids, it goes to that step's end. So
+taking a node and adding it again costs hardly more for ten thousand nodes than for ten. In a heap it costs one
+more comparison of two ranks, scattered in memory, each time the number of nodes doubles.
 """
 
 import heapq
@@ -19,7 +18,8 @@ Height = tuple[int, ...]
 class Ladder:
     """A priority queue of node IDs, ordered by height and then by ID.
 
-    A height is a node's rank without the ID. The same pair of height and ID may be in the queue twice.
+    A height is a tuple of integers that says how loaded the node is, such as its numbers of tasks. The same pair
+    of height and ID may be in the queue twice.
     """
 
     def __init__(self) -> None:
@@ -31,7 +31,9 @@ class Ladder:
         return self._entries
 
     def add(self, height: Height, node_id: str) -> None:
-        """Adds a node's ID at the given height."""
+        """Adds a node's ID to the priority queue. ``height`` is its sort key, such as the node's numbers of tasks;
+        lower keys come first.
+        """
         step = self._steps.get(height)
         if step is None:
             step = self._steps[height] = _Step()
@@ -40,14 +42,18 @@ class Ladder:
         self._entries += 1
 
     def first(self) -> tuple[Height, str] | None:
-        """Returns the lowest height and its lowest node ID, or None if the ladder is empty."""
+        """Returns the first entry of the priority queue without removing it: the lowest sort key, and the lowest
+        node ID with that key. Returns None if the queue is empty.
+        """
         if not self._heights:
             return None
         height = self._heights[0]
         return height, self._steps[height].first
 
     def remove_first(self) -> None:
-        """Removes the entry that ``first`` returns."""
+        """Removes the first entry of the priority queue: the lowest node ID with the lowest sort key. The queue
+        must not be empty.
+        """
         height = self._heights[0]
         if self._steps[height].remove_first():
             heapq.heappop(self._heights)
@@ -56,7 +62,9 @@ class Ladder:
 
 
 class _Step:
-    """The sorted node IDs at one height of a ``Ladder``. The IDs before the index ``_begin`` count as removed."""
+    """The sorted node IDs that have the same sort key in the priority queue ``Ladder``. The IDs before the index
+    ``_begin`` count as removed.
+    """
 
     __slots__ = ("_begin", "_ids")
 
@@ -75,7 +83,7 @@ class _Step:
             insort(self._ids, node_id, self._begin)
 
     def remove_first(self) -> bool:
-        """Removes the lowest ID, and returns whether the step is empty now."""
+        """Removes the lowest node ID, and returns whether no ID is left."""
         self._begin += 1
         if self._begin > _MAX_TAKEN and 2 * self._begin > len(self._ids):
             del self._ids[: self._begin]

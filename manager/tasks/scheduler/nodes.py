@@ -56,8 +56,8 @@ class NodeLoad:
         """Returns the node's sort key for placing a task of the service. The node with the lowest key is chosen.
 
         The key is the number of the service's tasks, the number of all tasks, and the node's ID, so no two nodes
-        have the same key. Adding tasks to a node must never lower its key, because the index notices such a change
-        late.
+        have the same key. Adding tasks to a node must never lower its key, because the cached rankings
+        (``NodeOrder``) notice such a change late.
         """
         return (self.by_service.get(service_id, 0) if service_id else 0, self.tasks, self.id)
 
@@ -71,8 +71,8 @@ class NodeLoad:
         )
 
     def free_for_volumes(self, wanted: Iterable[TaskVolume] = ()) -> int | None:
-        """Returns how many bytes stay free once the volumes of the node's tasks and the ``wanted`` volumes are
-        created.
+        """Returns how many bytes of the node's disk space for volumes stay free once the fixed-size volumes of its
+        tasks and the ``wanted`` volumes are created.
 
         Returns None if the node has not reported its space.
         """
@@ -99,8 +99,8 @@ class NodeLoad:
         return all(r.named_resource_spec is None or r.named_resource_spec in offered for r in claimed)
 
     def add(self, task: Task, sign: int = 1) -> None:
-        """Adds a task's reservations to the node's load, or with ``sign=-1`` subtracts them. An ended task is
-        ignored.
+        """Adds a task to the node's load (its counts of tasks, reserved resources, host ports and new volumes), or
+        with ``sign=-1`` subtracts it. An ended task is ignored.
         """
         if task.status.state.ended:
             return
@@ -122,11 +122,11 @@ class NodeLoad:
 
 
 class ClusterLoad:
-    """The scheduler's record of all nodes, and of the tasks that are placed on each node.
+    """The scheduler's in-memory model of all nodes, and of the tasks that are placed on each node.
 
     The tasks of a node that is not known yet are remembered until the node appears. ``touched`` lists the nodes
-    that have changed in any other way than by getting more tasks. A result about a node stays valid until the node
-    is touched, except that its load may have grown.
+    that have changed in any other way than by getting more tasks. A cached filter result for a node stays valid
+    until the node is listed there, except that its load may have grown.
     """
 
     def __init__(self, nodes: Iterable[Node] = (), tasks: Iterable[Task] = ()) -> None:
@@ -145,7 +145,7 @@ class ClusterLoad:
 
     @property
     def loads(self) -> Mapping[str, NodeLoad]:
-        """The load of each node, by node ID."""
+        """Each node with its number of tasks and its reserved resources, by node ID."""
         return self._loads
 
     def find(self, node_id: str) -> Node | None:
@@ -154,11 +154,17 @@ class ClusterLoad:
         return load.node if load is not None else None
 
     def of_service(self, service_id: str) -> Mapping[str, int]:
-        """Returns the number of the service's wanted tasks by node ID, for the nodes that have any."""
+        """Returns the number of the service's tasks by node ID, for the nodes that have any.
+
+        Tasks that have ended or were told to stop do not count. Neither does a task whose replacement an update is
+        preparing, unless the service has a maximum per node.
+        """
         return self._of_service.get(service_id, _NONE)
 
     def observe_node(self, node_id: str, node: Node | None) -> None:
-        """Updates the record after a node was added, changed, or removed (``node`` is None)."""
+        """Updates the scheduler's model of the nodes after a node was added, changed, or removed (``node`` is
+        None).
+        """
         load = self._loads.get(node_id)
         if node is not None and load is not None:
             load.node = node
@@ -174,7 +180,9 @@ class ClusterLoad:
         self.touched.note(node_id)
 
     def observe_task(self, old: Task | None, new: Task | None) -> None:
-        """Updates the loads after a task was created (``old`` is None), changed, or deleted (``new`` is None).
+        """Updates the nodes' task counts and reserved resources after a task was created (``old`` is None),
+        changed, or deleted (``new`` is None). A task that has just failed or was rejected is noted as a failure on
+        its node.
 
         A task that is created for a certain node counts only once the scheduler has placed it.
         """
@@ -198,18 +206,19 @@ class ClusterLoad:
             self.failures.note(new, new.updated_at.timestamp())
 
     def observe_successor(self, task: Task, predecessor: Task) -> None:
-        """Records that ``task`` is held until it takes over from the running ``predecessor``.
+        """Records that ``task`` is being prepared by an update, and starts only when it takes over from the
+        running task ``predecessor``.
 
-        The predecessor then keeps its resources, but no longer counts in its node's rank, unless the service has a
-        maximum per node.
+        The predecessor then keeps its resources, but no longer counts in its node's numbers of tasks, unless the
+        service has a maximum per node.
         """
         if self.predecessor_of(task) is None:
             with self._recounted(predecessor.id, predecessor.node_id):
                 self._successors[predecessor.id] = task, predecessor.node_id
 
     def forget_successor(self, task: Task) -> None:
-        """Undoes ``observe_successor``, once the task no longer waits to take over from the task that it
-        replaces.
+        """Records that ``task`` no longer waits to take over from the running task that it replaces, so that this
+        task counts in its node's numbers of tasks again. It undoes ``observe_successor``.
         """
         successor, node_id = self._successors.get(task.replaces, (None, ""))
         if successor is not None and successor.id == task.id:
@@ -225,8 +234,8 @@ class ClusterLoad:
 
     @contextmanager
     def _recounted(self, task_id: str, node_id: str) -> Iterator[None]:
-        """Takes a task out of its node's load during the ``with`` block, and counts it again by the new rules
-        afterwards.
+        """Takes a task out of its node's load during the ``with`` block, and adds it again afterwards. The block
+        may change whether the task has a prepared replacement, which affects how the task counts.
         """
         counted = self._tasks.get(node_id, {}).get(task_id)
         with self.without(counted) if counted is not None else nullcontext():
@@ -313,7 +322,9 @@ _NONE: Mapping[str, int] = {}
 
 
 def _weight(task: Task) -> tuple[bool, bool]:
-    """Returns the fields of a task that decide how it counts in its node's load."""
+    """Returns whether the task has ended, and whether it is still meant to run. These two facts decide how the
+    task counts in its node's load.
+    """
     return task.status.state.ended, task.is_wanted
 
 

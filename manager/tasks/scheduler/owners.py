@@ -1,4 +1,8 @@
-"""Finds the task whose network a sidecar's task joins (``manager.resources.volume_records.sidecars``). Pure."""
+"""Finds the task whose network namespace a sidecar's task joins. Pure.
+
+A sidecar is a service whose tasks run in the network namespace of another service's tasks
+(``manager.resources.volume_records.sidecars``).
+"""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -23,9 +27,10 @@ class _Tasks(Protocol):
 
 
 class Owners:
-    """Finds, for each task of a sidecar, the task whose network namespace it must join.
+    """Finds, for each task of a sidecar (a service that runs in another service's network namespace), the task
+    whose namespace it must join.
 
-    An instance lasts for one round of planning.
+    An instance lasts for one round of scheduling.
     """
 
     def __init__(self, services: _Services, tasks: _Tasks) -> None:
@@ -66,7 +71,9 @@ class Owners:
         return [self._as_planned(task) for task in tasks]
 
     def _as_planned(self, task: Task) -> Task:
-        """Returns the task as assigned to its node if this round has placed it, and otherwise unchanged."""
+        """Returns the task as assigned to its node if the current round of scheduling has chosen a node for it
+        that is not stored yet, and otherwise unchanged.
+        """
         if task.is_placed or task.id not in self.placed:
             return task
         return replace(task, node_id=self.placed[task.id], status=replace(task.status, state=TaskState.ASSIGNED))

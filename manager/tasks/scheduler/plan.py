@@ -4,17 +4,18 @@
    the node with that data.
 2. Tasks of one spec are placed one after the other, each on the node that ranks first. The ranking considers the
    spread over labels, if the service asks for it, then the fewest tasks of the service, then the fewest tasks.
-   Nodes on which the service keeps failing come last.
-3. A task of a global service, or a task that a rebalance has created, has its node already, and is only confirmed
-   there.
-4. A group is a set of slots that must be on one node, for example because they share volumes. Groups are placed
-   before other tasks. A group's first task gets a node that can run the whole group, and the other tasks follow
-   it.
+   Nodes on which the service keeps failing come last, as far as the spread allows.
+3. A task of a global service, or a task that ``swarm rebalance`` has created, has its node already, and is only
+   confirmed there.
+4. A group is a set of slots (replicas) that must be on one node, for example because they share volumes. Groups
+   are placed before other tasks. A group's first task gets a node that can run the whole group, and the other
+   tasks follow it.
 5. A sidecar follows the task whose network namespace it uses. If the sidecar cannot run there, but the group can
    run elsewhere, that task is stopped.
-6. A proxy can form a group of tasks that are already running. Those without data on other nodes are replaced, so
-   that they follow.
-7. A task that is to take over from a running task, and fits on no node beside it, gets that task's room.
+6. A Traefik proxy forms a group with the services behind it, which may already be running. Their tasks on other
+   nodes are replaced so that they follow, unless data keeps them there.
+7. A task that is to take over from a running task, and fits on no node beside it, goes to that task's node if it
+   fits once that task has ended.
 """
 
 import itertools
@@ -48,7 +49,8 @@ _HAS_PORTS = "clients expect its ports on this node"
 
 
 class SchedulerSnapshot:
-    """The scheduler's view of the cluster: the nodes with their loads, the volumes, the groups and the policy.
+    """The scheduler's view of the cluster: the nodes with their tasks and reserved resources, the volumes, the
+    groups of replicas that must share a node, and the swarm's policy of allowed permissions.
 
     Planning adds each task that it places to the snapshot, so that the next decision takes that task into account.
     """
@@ -79,7 +81,8 @@ class SchedulerSnapshot:
         self.owners: Owners | None = None
 
     def nodes_for(self, task: Task) -> frozenset[str] | None:
-        """Returns the IDs of the nodes to which the task's data, or else its group, restricts the task.
+        """Returns the IDs of the nodes to which the task is restricted: by the data of its volumes, or else by
+        ports that clients expect on a certain host, or by the replicas with which it must share a node.
 
         Returns an empty set if no node qualifies, and None if there is no such restriction.
         """
@@ -101,14 +104,17 @@ class SchedulerSnapshot:
         return self.groups.reason(task, find) + self.volumes.remedy(group.volumes, find)
 
     def filters_for(self, group: Group) -> GroupFilters:
-        """Returns the filters that a node must pass in order to run all tasks of a group."""
+        """Returns the filters that a node must pass in order to run all tasks of a group, which is a set of
+        replicas that must share a node.
+        """
         return GroupFilters(group, self.cluster, self.policy, self.requirements_of)
 
     def requirements_of(self, task: Task, data_nodes: frozenset[str] | None = None) -> TaskRequirements:
         """Returns the task's requirements for a node, including those that depend on the state of the cluster.
 
-        These follow from templated secrets and configs, encrypted networks, outdated host paths, and volumes that
-        have yet to be created. ``data_nodes`` restricts the task to these nodes.
+        These follow from templated secrets and configs, encrypted or routed networks, host paths that hold
+        outdated data on some nodes, and volumes with pyswarm's own settings, such as a size. ``data_nodes``
+        restricts the task to these nodes.
         """
         found = on_networks(requirements_of(task, data_nodes, self.templated), task, self.transports)
         if task.paths and self.outdated:
@@ -121,7 +127,9 @@ class SchedulerSnapshot:
         return msgspec.structs.replace(found, format=newest, new_volumes=self.volumes.to_create(task))
 
     def use_policy(self, policy: Policy) -> bool:
-        """Sets the swarm's policy; returns whether it changed."""
+        """Sets the swarm's policy, which says what permissions tasks may use on which nodes. Returns whether it
+        changed, in which case the cached rankings of nodes are dropped.
+        """
         if policy == self.policy:
             return False
         self.policy = policy
@@ -140,7 +148,9 @@ class SchedulerSnapshot:
             self.owners.placed[task.id] = node_id
 
     def unplace(self, task: Task, node_id: str) -> None:
-        """Undoes ``place`` for an assignment that could not be stored."""
+        """Takes a task off a node in the snapshot, with its volumes and resources, because its assignment to that
+        node could not be stored.
+        """
         self.cluster.unplace(task.id, node_id)
         self.volumes.unplace(task, node_id)
 
@@ -149,9 +159,9 @@ class TaskPlacement(msgspec.Struct, frozen=True):
     """The scheduler's decision about one task: its node, or in ``err`` the reason why it has none.
 
     ``why`` and ``detail`` say why the task got that node. ``claimed`` are the generic resources that it is given,
-    and ``node`` is the node as it was when it was chosen. ``owner`` is the task whose network a sidecar joins. If
-    the sidecar gets no node, ``owner`` is stopped. ``followers`` are tasks of the same group on other nodes, which
-    are replaced.
+    and ``node`` is the node as it was when it was chosen. ``owner`` is the task whose network namespace a sidecar
+    joins. A decision with an ``owner`` but no node stops the owner, so that both can go elsewhere. ``followers``
+    are tasks on other nodes that must share a node with this task, and are replaced.
     """
 
     task: Task
@@ -166,7 +176,9 @@ class TaskPlacement(msgspec.Struct, frozen=True):
 
 
 def is_waiting(task: Task) -> bool:
-    """Returns whether a task is ready to be scheduled: it is pending, is wanted, and has its network addresses."""
+    """Returns whether a task is ready to be scheduled: it is pending, has not been told to stop, and has its
+    network addresses.
+    """
     return (
         task.status.state is TaskState.PENDING
         and task.is_wanted
@@ -207,11 +219,12 @@ def plan_placements(
 
 
 def _batch_order(task: Task, snapshot: SchedulerSnapshot) -> tuple[bool, bool, tuple[Slot, ...], bool]:
-    """Returns the sort key that decides in which order batches of tasks are placed.
+    """Returns the sort key that decides in which order batches of equal tasks are placed. ``task`` is a batch's
+    first task.
 
-    Groups go first, each in one piece, so that no other task takes the room that was counted for them. Among
-    groups, those with volumes go first, because they cannot go to another node. Sidecars come after the services
-    whose network they use.
+    Groups (replicas that must share a node) go first, each in one piece, so that no other task takes the resources
+    that were counted for them. Among groups, those with volumes go first, because they cannot go to another node.
+    Sidecars come after the services whose network namespace they use.
     """
     group = snapshot.groups.group_of(task)
     place = (True, True, ()) if group is None else (False, not group.volumes, group.slots[:1])
@@ -224,10 +237,10 @@ def _is_alike(spec: TaskSpec, other: TaskSpec) -> bool:
 
 
 def _confirm(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
-    """Places a task that was created for a certain node on that node, or returns the error if it does not fit
-    there.
+    """Places a task that was created for a certain node on that node. If it does not fit there, it may take the
+    place of the running task that it replaces.
 
-    Returns None if the task has that error already.
+    Otherwise the result has the error to store for the task, or is None if the task has that error already.
     """
     load = snapshot.cluster.loads.get(task.node_id)
     requirements = snapshot.requirements_of(task, snapshot.nodes_for(task))
@@ -242,7 +255,9 @@ def _confirm(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
 
 
 def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -> Iterator[TaskPlacement | None]:
-    """Yields a placement, or None if nothing changes, for each task in a batch of tasks with the same spec."""
+    """Yields the scheduler's decision (a node or an error) for each task in a batch of tasks with the same spec,
+    or None for a task for which nothing has to be stored.
+    """
     requirements = snapshot.requirements_of(tasks[0])
     chooser: Chooser | None = None
     unfit: frozenset[str] = frozenset()
@@ -288,9 +303,10 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
 def _place_first_of_group(
     task: Task, group: Group, snapshot: SchedulerSnapshot, now_s: float
 ) -> TaskPlacement | None:
-    """Chooses a node that can run the task's whole group, and places the task there as the group's first.
+    """Chooses a node that can run the task's whole group (the replicas that must share a node), and places the
+    task there as the group's first.
 
-    If there is no such node, returns the error for the task, or None if the task has that error already.
+    If there is no such node, the result has the error for the task, or is None if the task has that error already.
     """
 
     def best_first() -> Iterator[NodeLoad]:
@@ -330,10 +346,10 @@ def _join_owner(task: Task, owner: Task | str, snapshot: SchedulerSnapshot) -> T
 
 
 def _fits_only_elsewhere(task: Task, load: NodeLoad, snapshot: SchedulerSnapshot) -> bool:
-    """Returns whether the sidecar task's group does not fit on the node ``load``, but fits on another node it may
-    use.
+    """Returns whether a sidecar's task, together with the replicas that must share its node, does not fit on the
+    node ``load``, but fits on another node that their volumes allow.
 
-    Replacing the task whose network the sidecar uses then moves the whole group there.
+    Replacing the task whose network namespace the sidecar uses then moves them all there.
     """
     group = snapshot.groups.group_of(task)
     if group is None or task.node_id:
@@ -365,8 +381,8 @@ def _place_on_predecessor(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacem
 
 
 def _with_error(task: Task, err: str) -> TaskPlacement | None:
-    """Returns a placement that stores the error of a task without a node, or None if the task has that error
-    already.
+    """Returns the scheduler's decision to store ``err`` as the reason why the task has no node, or None if the
+    task has that error already.
     """
     return TaskPlacement(task, err=err) if task.status.err != err else None
 
@@ -389,9 +405,11 @@ def _follow_data(
     snapshot: SchedulerSnapshot,
     why: str,
 ) -> TaskPlacement | None:
-    """Places a task on the best of the nodes that its data or its group allows, or returns the error if none fits.
+    """Places a task on the least loaded suitable node among ``requirements.data_nodes``, the nodes to which for
+    example its data ties it. If none fits, it may take the place of the running task that it replaces.
 
-    Returns None if the task has that error already.
+    Otherwise the result has the error to store for the task, or is None if the task has that error already.
+    ``why`` goes into the task's history.
     """
     load = _best_of(requirements.data_nodes or (), task, requirements, snapshot)
     if load is not None:
@@ -402,7 +420,9 @@ def _follow_data(
 def _best_of(
     node_ids: Iterable[str], task: Task, requirements: TaskRequirements, snapshot: SchedulerSnapshot
 ) -> NodeLoad | None:
-    """Returns the best-ranked of the given nodes that passes the task's filters, or None if none passes."""
+    """Returns the least loaded of the given nodes that meets the task's requirements, or None if none does. The
+    number of the service's own tasks counts first.
+    """
     filters = NodeFilters(requirements, snapshot.policy)
     loads = snapshot.cluster.loads
     ranks = [loads[node_id].rank(task.service_id) for node_id in node_ids if node_id in loads]
@@ -411,9 +431,11 @@ def _best_of(
 
 
 def _data_reason(task: Task, requirements: TaskRequirements, snapshot: SchedulerSnapshot) -> str:
-    """Returns the ``no suitable node`` message for a task that its data or its group ties to a node.
+    """Returns the ``no suitable node`` message for a task that is tied to a node, for example by its data or by
+    tasks with which it must share a node.
 
-    The message says where the data is, and which filters rule that node out apart from its state.
+    The message says what ties the task, and which filters rule that node out, apart from the filter for nodes that
+    are down, paused or drained. Without such an explanation, it lists the filters' causes for all nodes.
     """
     loads = snapshot.cluster.loads
     reason = snapshot.data_reason(task)
@@ -428,7 +450,12 @@ def _data_reason(task: Task, requirements: TaskRequirements, snapshot: Scheduler
 def _assign(
     task: Task, load: NodeLoad, snapshot: SchedulerSnapshot, requirements: TaskRequirements, why: str
 ) -> TaskPlacement:
-    """Counts the task on the node in the snapshot, and returns the placement to store."""
+    """Counts the task on the node ``load`` in the snapshot, and returns the decision to store, with ``why`` for
+    the task's history.
+
+    The decision also names the task's generic resources, and the tasks on other nodes that must follow it because
+    they share a Traefik proxy.
+    """
     own = load.by_service.get(task.service_id, 0)
     of_service = f"{count_tasks(own)} of the service and " if task.service_id else ""
     detail = f"it had {of_service}{count_tasks(load.tasks)} in all"

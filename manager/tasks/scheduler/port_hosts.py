@@ -1,10 +1,11 @@
 """Says which node a service stays on because clients expect its ports there. Pure.
 
-A port on 127.0.0.1 answers only on the host of its task, typically for a web server on that host. When such a
-service moves in from Docker Compose, ``compose up`` names the server in a label. That node is its port host.
+A port on 127.0.0.1 answers only on the host of its task, typically for a web server on that host. When the swarm
+takes such a service over from Docker Compose, ``compose up`` names the server in a label. That node is its port
+host.
 
 1. The service's task starts only on the port host, and waits while that node is down or drained. So do the other
-   tasks of its group.
+   tasks of its group, the replicas that must share a node with it.
 2. Data comes first: a group that has volumes runs where they are, and moves with them.
 3. The label has no effect if the node was removed, if a constraint of the group rules the node out, or if the
    service has several tasks, which could not share a port.
@@ -21,7 +22,12 @@ from pyswarm.manager.tasks.scheduler import constraints
 
 
 def port_host_of(group: Group, find_node: Callable[[str], Node | None]) -> Node | None:
-    """Returns the node on which a group stays for the ports of one of its services, or None if there is none."""
+    """Returns the node on which a group (replicas that must share a node) stays because a label of one of its
+    services says that clients expect the service's ports there.
+
+    Returns None if there is no such node, if the group has volumes, or if a constraint of the group rules the node
+    out. The label of a global service, or of a service with several replicas, is ignored.
+    """
     if group.volumes:
         return None
     for service in sorted(group.services.values(), key=lambda service: service.spec.name):

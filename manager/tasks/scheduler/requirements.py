@@ -1,4 +1,5 @@
-"""Reduces a task to the requirements that the filters check. Pure.
+"""Reduces a task to what it requires of a node, such as resources, ports and constraints, for the scheduler's
+filters. Pure.
 
 Tasks with the same needs have equal ``TaskRequirements``, so the filters' results for one such task apply to all.
 """
@@ -29,8 +30,9 @@ _BUILT_IN_LOGS = ("", "none")
 class TaskRequirements(msgspec.Struct, frozen=True):
     """Everything that a task requires of its node, in a hashable form.
 
-    ``service_id`` is empty when it does not matter which tasks a node has already. ``generic`` holds kinds and
-    numbers as ``generic.py`` reads them, and ``host_ports`` holds pairs of protocol and port.
+    ``service_id`` is empty when it does not matter how many of the service's tasks a node has already. ``generic``
+    holds the generic resources as pairs of kind and number, such as ``("gpu", 2)``, and ``host_ports`` holds pairs
+    of protocol and port.
     """
 
     service_id: str = ""
@@ -59,7 +61,9 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     outdated_nodes: frozenset[str] = frozenset()
 
     def of_no_service(self) -> "TaskRequirements":
-        """Returns a copy without the service's ID and its maximum per node, which several services can share."""
+        """Returns a copy of these requirements without the service's ID and its maximum of replicas per node, so
+        that several services can share one cached ranking of nodes.
+        """
         return msgspec.structs.replace(self, service_id="", max_replicas=0)
 
 
@@ -78,7 +82,7 @@ def requirements_of(
     """Returns what a task requires of its node.
 
     ``data_nodes`` restricts the task to these nodes. ``templated`` are the secrets and configs that are templates,
-    which need a newer agent.
+    which need a node whose pyswarm release can fill them in.
     """
     spec = task.spec
     reserved, placement = spec.resources.reservations, spec.placement
@@ -108,7 +112,8 @@ def requirements_of(
 def platforms_of(spec: TaskSpec, build_architecture: str) -> tuple[Platform, ...]:
     """Returns the platforms on which a task's image runs, or an empty tuple if any platform will do.
 
-    That is the architecture of a Compose build, or else the platforms that the image's registry has named.
+    That is ``build_architecture``, which is set for an image that ``pyswarm compose`` has built, or else the
+    platforms in the spec's placement, which come from the image's registry.
     """
     return (Platform(architecture=build_architecture),) if build_architecture else spec.placement.platforms
 
@@ -116,10 +121,11 @@ def platforms_of(spec: TaskSpec, build_architecture: str) -> tuple[Platform, ...
 def on_networks(
     found: TaskRequirements, task: Task, transports: Mapping[str, NetworkTransport]
 ) -> TaskRequirements:
-    """Returns the requirements ``found``, extended by what the task's networks need: a newer agent, and
-    encryption.
+    """Returns the requirements ``found``, extended by what the task's overlay networks need: a pyswarm release
+    that supports encrypted or routed networks, and WireGuard for an encrypted network.
 
-    ``transports`` has the transport of each network that is not plain VXLAN, by network ID.
+    ``transports`` says for each network that is not plain VXLAN how its packets travel between hosts, by network
+    ID.
     """
     used = {transports[n] for n in task.network_ids if n in transports} if transports else None
     if not used:
@@ -159,7 +165,9 @@ def _volume_drivers(spec: TaskSpec) -> tuple[str, ...]:
 
 
 def _permissions(spec: TaskSpec) -> tuple[str, ...]:
-    """Returns the sorted names of the permissions that the spec needs from the swarm's policy."""
+    """Returns the sorted names of the permissions, such as bind mounts or added capabilities, that the spec needs
+    and that the swarm's policy must allow.
+    """
     container = spec.container_spec
     if (
         container.mounts

@@ -143,9 +143,10 @@ class Scheduler(StoreLoop):
             self._snapshot.cluster.observe_successor(task, predecessor)
 
     def _plan_waiting(self) -> None:
-        """Requests another round of planning if any tasks are waiting for a node.
+        """Requests another round of scheduling if any tasks are waiting for a node.
 
-        Call it after a change that may affect where a task's data is, or whether the task follows its data.
+        Call it after a change that may affect where a task's data is, or whether the task must run on the node
+        with its data.
         """
         if self._waiting:
             self._plan_soon()
@@ -183,7 +184,8 @@ class Scheduler(StoreLoop):
         """Returns the waiting tasks that may be placed now, and the new errors to store for the tasks that may
         not.
 
-        A task may not be placed while its volume is blocked, for example by a move or a failover.
+        A task may not be placed while its volume must not be used, for example during a move to another node or a
+        failover.
         """
         stopped = stopped_volumes(self.store.view)
 
@@ -197,9 +199,11 @@ class Scheduler(StoreLoop):
         return [task for task, why in reasons if not why], held
 
     async def _commit(self, batch: Sequence[TaskPlacement]) -> bool:
-        """Stores a batch of placements, and returns whether all assignments to nodes were stored.
+        """Stores a batch of scheduling decisions (a node or an error for each task), and returns False if any
+        assignment to a node was outdated, and otherwise True.
 
-        If some were outdated, they are taken back in the snapshot, and another round of planning is requested.
+        Outdated assignments are taken back in the scheduler's model of the nodes, and another round of scheduling
+        is requested.
         """
         unstored = await self.store.update_each(
             batch, _carry_out, reason="scheduler", instead=self._replace_too_large
@@ -211,9 +215,10 @@ class Scheduler(StoreLoop):
         return not void
 
     def _replace_too_large(self, placement: TaskPlacement) -> Sequence[TaskPlacement]:
-        """Takes back a placement that is too large to store, and returns the error to store for its task instead.
+        """Takes back a task's assignment to a node that is too large for one transaction, and returns the error to
+        store for the task instead.
 
-        Returns nothing if the task has that error already, or if the placement assigned no node.
+        Returns nothing if the task has that error already, or if ``placement`` assigned no node.
         """
         if not placement.node_id:
             return ()
@@ -222,9 +227,11 @@ class Scheduler(StoreLoop):
 
 
 async def take_snapshot(view: View, visible: View, slices: Slices) -> SchedulerSnapshot:
-    """Builds a scheduler's snapshot from the store, for explanations and for plans outside the scheduler's loop.
+    """Builds the scheduler's model of the nodes, their tasks and the volumes from the store, for explanations and
+    for plans outside the scheduler's loop.
 
-    Explanations name only the tasks in ``visible``. ``slices`` gives way to the event loop meanwhile.
+    Explanations name only the tasks in ``visible``, the part of the store that the user may see. ``slices`` gives
+    way to the event loop meanwhile.
     """
     cluster = ClusterLoad(list(view.nodes.values()))
     for task in list(view.tasks.values()):
@@ -245,7 +252,9 @@ async def take_snapshot(view: View, visible: View, slices: Slices) -> SchedulerS
 
 
 def _removed_copies(cluster: Cluster) -> tuple[object, ...]:
-    """Returns the cluster's records of removed volumes and standbys, whose leftover copies may block tasks."""
+    """Returns the cluster object's lists of removed volumes and of removed standby copies of volumes. The data
+    that these have left on nodes may keep tasks from being placed.
+    """
     return cluster.removed_volumes, cluster.removed_standbys
 
 
@@ -254,17 +263,24 @@ def _groups_in(view: View) -> GroupNodes:
 
 
 def templated_in(view: View) -> Iterator[FileKey]:
-    """Yields the keys of all secrets and configs in the store that are templates."""
+    """Yields the kind and ID of each secret and config in the store that is a template."""
     return templated([*view.secrets.values(), *view.configs.values()])
 
 
 def policy_of(cluster: Cluster | None) -> Policy:
-    """Returns the swarm's policy, or the default policy if there is no swarm yet."""
+    """Returns the swarm's policy, which lists the permissions that services may use, such as bind mounts. Returns
+    the default policy if there is no swarm yet.
+    """
     return cluster.spec.pyswarm.policy if cluster is not None else Policy()
 
 
 def _carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
-    """Writes a placement to the transaction. Returns False, and writes nothing, if the placement is outdated."""
+    """Writes the scheduler's decision about one task to the transaction, and returns True. The decision assigns a
+    node, stores an error, or stops the task whose network namespace a sidecar cannot join.
+
+    Returns False, and writes nothing, if the decision is outdated, for example because the task or the node has
+    changed.
+    """
     task = tx.view.tasks.get(placement.task.id)
     if task is None or task.version != placement.task.version:
         return False

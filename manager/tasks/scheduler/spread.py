@@ -1,4 +1,5 @@
-"""Spreads tasks over the values of labels, in the order of a service's placement preferences.
+"""Spreads tasks over the values of labels, in the order of a service's placement preferences. The nodes are
+arranged in a tree for that.
 
 - Each level of the tree is one preference, and its branches are the values of that label. A node without the label
   is in the branch of the empty value.
@@ -67,7 +68,9 @@ class SpreadTree:
         return self._take(self._root)
 
     def _settle(self) -> None:
-        """Updates the rank of the node that got the last task, and of the branches above that node."""
+        """Updates the sort key of the node that got the last task, and the task counts and sort keys of the
+        branches above that node in the tree of label values.
+        """
         for leaf in self._changed:
             load = leaf.leaves[0][1]
             heapq.heapreplace(leaf.leaves, (self._order(load), load))
@@ -99,13 +102,17 @@ class SpreadTree:
         return None
 
     def _offer(self, branch: "_Branch", value: str, child: "_Branch") -> None:
-        """Adds ``child`` to the candidates of ``branch``, if the child still has a suitable node."""
+        """Adds ``child``, the subtree of the nodes with the label value ``value``, to the heap from which
+        ``branch`` picks a subtree for the next task, if the child still has a suitable node.
+        """
         best = self._best(child)
         if best is not None:
             heapq.heappush(branch.open, (child.tasks, best, value))
 
     def _best(self, branch: "_Branch") -> SpreadRank | None:
-        """Returns the rank of the node that the branch would give next, or None if it has no suitable node."""
+        """Returns the sort key (recent failures, then numbers of tasks) of the node that this subtree would pick
+        for the next task, or None if it has no suitable node.
+        """
         if branch.children:
             return branch.open[0][1] if branch.open else None
         while branch.leaves and not self._still_fits(branch.leaves[0][1]):
@@ -128,8 +135,8 @@ class _Branch:
         self.leaves: list[tuple[SpreadRank, NodeLoad]] = []
 
     def add(self, load: NodeLoad, values: Sequence[str], tasks: int) -> None:
-        """Adds a node to the subtree at the path ``values``, and counts its ``tasks`` in each branch on that
-        path.
+        """Adds a node to the subtree at the path ``values``, the node's label values, and adds its number of the
+        service's ``tasks`` to each branch on that path.
         """
         self.tasks += tasks
         if not values:

@@ -53,12 +53,16 @@ _SOON = "it is about to be placed"
 
 
 def waits(task: Task) -> bool:
-    """Returns whether a wanted task that has not ended is held for other services, or has no node yet."""
+    """Returns whether a task that is to run and has not ended waits for the services that it depends on, or has
+    not been assigned to a node yet.
+    """
     return task.is_wanted and not task.status.state.ended and (bool(task.waiting_for) or not task.is_placed)
 
 
 def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
-    """Returns a diagnosis of why a task waits: what it is held for, what it lacks, or why nodes were ruled out."""
+    """Returns a diagnosis of why a task has not started: for example which services it waits for, that it lacks
+    network addresses, or why nodes were ruled out and what would help.
+    """
     if task.waiting_for:
         return _diagnosis(task, task.waiting_for)
     if task.status.state is TaskState.NEW or not is_waiting(task) or task.status.err.startswith(HELD):
@@ -89,7 +93,9 @@ def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
 
 
 def _why_group(task: Task, group: Group, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
-    """Returns a diagnosis of why no node can take the task's group, whose volumes do not exist yet."""
+    """Returns a diagnosis of why the task's group (the replicas that must share a node) has no node, for a group
+    whose volumes do not exist yet. If a node fits, the diagnosis says that the task is about to be placed.
+    """
     if text := why_incomplete(group):
         return _diagnosis(task, text)
     filters = snapshot.filters_for(group)
@@ -292,7 +298,9 @@ def _host_port_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Sche
 
 
 def _holder(load: NodeLoad, requirements: TaskRequirements, snapshot: SchedulerSnapshot) -> Task | None:
-    """Returns a task on the node that publishes one of the required host ports, or None if no task does."""
+    """Returns a task on the node that has not ended and publishes one of the required host ports, or None if there
+    is none.
+    """
     tasks = (task for task in snapshot.cluster.tasks_on(load.node.id) if not task.status.state.ended)
     return next((task for task in tasks if set(host_ports(task)) & set(requirements.host_ports)), None)
 
