@@ -1,1 +1,3 @@
-"""Keeps the data of volumes: moves, backups and their stores, standbys, and recovery."""
+"""Keeps the data of volumes safe: moves between nodes, backups and the places that hold them, standbys (replicas
+of volumes on other nodes), and recovery after the loss of a host.
+"""

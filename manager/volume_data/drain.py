@@ -1,8 +1,8 @@
 """The operation that drains a node together with its data. Pure.
 
-It moves the node's volumes away, one group after the other, copies the backups that only this node has, and then
-sets the node's availability to drain. Until then the node stays active, so that a task whose move fails can start
-there again.
+It moves the node's volumes away, one group (volumes that must be on one node) after the other, copies the backups
+that only this node has, and then sets the node's availability to drain. Until then the node stays active, so that
+a task whose move fails can start there again.
 """
 
 from collections.abc import Sequence
@@ -38,8 +38,8 @@ class Drain(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def begin(tx: Transaction, node: Node) -> Operation:
-    """Starts the drain of a node with its data. Raises FailedPrecondition, before anything changes, if some data
-    has nowhere to go.
+    """Starts the operation that moves a node's volumes and backups away and then drains the node. Raises
+    FailedPrecondition, before anything changes, if some data has nowhere to go.
     """
     # The node's id locks the node as a volume's id does the volume.
     steps.require_idle(tx.view, node.id)
@@ -54,8 +54,8 @@ def begin(tx: Transaction, node: Node) -> Operation:
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
-    """Returns the step that begins the next move or copy, or that drains the node at the end. Waits while the last
-    move or copy runs, or another operation is in the way.
+    """Returns the step of a node's drain that begins the next move of volumes or copy of backups, or that drains
+    the node at the end. Returns a wait while the last move or copy runs, or another operation is in the way.
     """
     drain = steps.data_of(op, Drain)
     if (last := view.operations.get(drain.move_id)) is not None and not last.state.ended:
@@ -66,13 +66,15 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Returns no orders, as each move and copy cleans up after itself."""
+    """Returns no cleanup jobs for a failed drain, as each of its moves of volumes and copies of backups cleans up
+    after itself.
+    """
     return ()
 
 
 def _begin_next_part(tx: Transaction, op: Operation, drain: Drain) -> Operation:
-    """Begins the drain's next move or, once no volume is left, its next copy of backups. Returns the drain as it
-    is to be stored.
+    """Begins the next move of volumes off a node that is being drained or, once no volume is left, the next copy
+    of its backups. When neither is left, it drains the node. Returns the drain operation as it is to be stored.
     """
     last, remaining = tx.view.operations.get(drain.move_id), _remaining_volumes(tx.view, drain.node_id)
     op = replace(op, warnings=(*op.warnings, *(last.warnings if last is not None else ())))
@@ -91,8 +93,9 @@ def _begin_next_part(tx: Transaction, op: Operation, drain: Drain) -> Operation:
 
 
 def _take_backups(tx: Transaction, op: Operation, drain: Drain) -> Operation:
-    """Begins the next copy of backups that only the node has. Once none is left, it gives the node's services
-    other port hosts, drains the node and completes the operation.
+    """Begins the next copy of backups that only the node to be drained has, and returns the drain operation as it
+    is to be stored. Once none is left, it assigns another node to the services that were kept on this one for
+    their published ports, drains the node and completes the operation.
     """
     if _blocking_operation(tx.view, drain.node_id) is not None:
         return steps.advanced(op, COPYING, drain)
@@ -162,8 +165,8 @@ def _another_target(view: View, group: Group, failed: Operation, tried: Sequence
 
 
 def _remaining_volumes(view: View, node_id: str) -> list[Volume]:
-    """Returns the node's volumes that still have to move, sorted by name: those that keep slots on this node, now
-    or once the slots mount them again.
+    """Returns the node's volumes that still have to move before it is drained, sorted by name: those that keep
+    replicas of services on this node, now or once the replicas mount them again.
     """
     groups = Groups(view.services.values(), view.volumes.values())
     found = []

@@ -1,5 +1,5 @@
-"""The table of all kinds of operations: for each name in an operation's spec, the module that decides its
-steps.
+"""The table of all kinds of long operations on volumes, such as ``move`` and ``backup``: for each kind's name, the
+module that decides its steps.
 """
 
 from pyswarm.common.types.conversion import CONVERSION

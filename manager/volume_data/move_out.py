@@ -1,4 +1,5 @@
-"""The leader's loop that lets go of the volumes and paths that have moved out to Docker Compose.
+"""The leader's loop that makes the swarm forget the volumes and bind-mounted host paths which Docker Compose has
+taken back from it.
 
 ``volume_records/moved_out.py`` has the rules.
 """
@@ -79,9 +80,11 @@ class MoveOutLoop(StoreLoop):
                 )
 
     async def _disown(self, data: NodeData) -> bool:
-        """Has the node delete the epoch that it has saved for an outdated copy of a volume with a size, or it
-        would report that copy as outdated again. Does nothing for other data. Returns False if the node has
-        failed.
+        """Has a node delete the epoch (a counter of the volume's failovers) that it has saved for data that Docker
+        Compose has taken back, or it would report that data as outdated again.
+
+        This concerns only the former copy of a volume that has a file system of its own and is now on another
+        node. Nothing is done for other data. Returns False if the node's job has failed, and else True.
         """
         volume = data.volume
         if not volume.settings.size_bytes or data.node_id == volume.node_id:
@@ -98,8 +101,8 @@ class MoveOutLoop(StoreLoop):
 
 
 def _let_go(tx: Transaction, data: NodeData) -> bool:
-    """Deletes what the swarm has stored about data that has moved out to Docker Compose, but keeps its last
-    backups. Returns False if that has to wait.
+    """Deletes what the swarm has stored about a volume or path that Docker Compose has taken back, but keeps its
+    last backups. Returns False if that has to wait, or the data is no longer unused by the swarm.
     """
     view = tx.view
     # The swarm may have changed while the node was asked.

@@ -1,4 +1,6 @@
-"""The leader's loop that keeps the list of backups and the stores in agreement."""
+"""The leader's loop that keeps the managers' list of backups in agreement with what the backup stores (S3 buckets
+and the disks of nodes) contain.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -43,8 +45,8 @@ StoresRead = Callable[[str], Awaitable[None]]
 
 
 class _WatchedStore:
-    """The catalog's state for one backup store: its inventory, the task that reads it, and the time of its next
-    scan.
+    """The state that ``BackupCatalog`` keeps for one backup store (an S3 bucket or a node's disk): the
+    ``StoreInventory`` that reads and writes it, the asyncio task that does so, and the time of its next scan.
     """
 
     def __init__(self, place: Place, store: Store, clock: Clock, send: Send) -> None:
@@ -64,8 +66,8 @@ class _WatchedStore:
         self.is_due.set()
 
     def is_being_read(self) -> bool:
-        """Returns whether the due scan has neither ended nor failed, and the store has not been silent for too
-        long.
+        """Returns whether a scan of the backup store is still worth waiting for: the first or a newly requested
+        scan has neither ended nor failed, and no request has been unanswered for ``SILENT_TIMEOUT_S``.
         """
         is_silent = self._asked_s is not None and self._clock.monotonic() - self._asked_s >= SILENT_TIMEOUT_S
         return not self.was_tried and not is_silent
@@ -79,10 +81,11 @@ class _WatchedStore:
 
 
 class BackupCatalog(StoreLoop):
-    """Keeps the managers' list of backups in agreement with the backup stores.
+    """Keeps the managers' list of backups in agreement with the backup stores (S3 buckets and the disks of nodes).
 
-    It reads each store when this manager begins to lead, when the store appears or returns, and every hour. In
-    between, it writes the record files of changed backups to their stores.
+    It reads each backup store when this manager begins to lead, and when the store appears or returns. S3 stores,
+    and disks that have backups, are also read every hour. In between, it writes a record file for each changed
+    backup to the backup's store, from which a restored swarm can learn of the backup.
     """
 
     name = "backup-catalog"
@@ -104,11 +107,12 @@ class BackupCatalog(StoreLoop):
             await self._stop(set(self._targets))
 
     async def wait_until_read(self, lost_id: str = "") -> None:
-        """Waits until each backup store has been read, has failed or is silent, so that no recovery picks an older
-        backup than exists.
+        """Waits until each backup store has been scanned for backups, has failed or has stopped answering, so that
+        no recovery picks an older backup than exists.
 
-        ``lost_id`` is a node that is being failed over, and whose disk is not waited for. If its failover needs
-        only standbys, this returns at once. Raises Unavailable after ``READ_TIMEOUT_S``, and NotLeader.
+        ``lost_id`` is a node whose volumes are being failed over to other nodes, and whose disk is not waited for.
+        If the newest copy of each of its volumes is a standby and not a backup, this returns at once. Raises
+        Unavailable after ``READ_TIMEOUT_S``, and NotLeader if the catalog's loop has ended.
         """
         end_s = self.clock.monotonic() + READ_TIMEOUT_S
         while self._has_unread(_places(self.store.view) - {Place(node_id=lost_id)}):
@@ -173,7 +177,9 @@ class BackupCatalog(StoreLoop):
                 await self._finish(operation_ids, "its store is gone or down")
 
     def _rescan_for_stranded_backups(self) -> None:
-        """Requests a scan of each node that may have the backups of a node that is gone."""
+        """Requests a scan of each node's disk that may hold the backups of a node that is down or removed, because
+        its host may have joined the swarm again as that new node.
+        """
         for backup in rejoin.stranded_backups(self.store.view):
             for node in self.store.view.nodes.values():
                 if rejoin.may_have_brought(node, backup):
@@ -184,8 +190,8 @@ class BackupCatalog(StoreLoop):
             await self._targets.pop(place).tasks.stop()
 
     async def _keep_current(self, place: Place, target: _WatchedStore) -> None:
-        """Scans one store whenever that is due and writes its records, until cancelled. Errors are retried with
-        exponential backoff.
+        """Scans one backup store whenever that is due, and writes the record files that describe its backups,
+        until cancelled. Errors are retried with exponential backoff.
         """
         retry_s = FIRST_RETRY_S
         while True:
@@ -207,8 +213,9 @@ class BackupCatalog(StoreLoop):
             await wait_at_most(target.is_due, self.clock, wait_s)
 
     async def _update(self, place: Place, target: _WatchedStore) -> None:
-        """Scans a store if that is due, writes its records, and completes the backup operations that have waited
-        for those records.
+        """Scans a backup store if that is due, writes the record files that describe its backups, and completes
+        the backup operations that have waited for those files. If the backup store fails, the operations complete
+        with a warning, and the error is raised.
         """
         waiting = records.awaiting_records(self.store.view).get(place, ())
         try:
@@ -237,16 +244,16 @@ class BackupCatalog(StoreLoop):
 
 
 def _needs_backups(view: View, node_id: str) -> bool:
-    """Returns whether a failover of the node needs more than standbys: for one of its volumes, the newest copy
-    elsewhere is a backup, or there is no copy.
+    """Returns whether a failover of the node needs more than standbys (replicas of its volumes on other nodes):
+    for one of its volumes, the newest copy elsewhere is a backup, or there is no copy.
     """
     copies = (newest_copy(view, volume, node_id) for volume in view.volumes.values() if volume.node_id == node_id)
     return any(copy is None or copy.backup is not None for copy in copies)
 
 
 def _places(view: View) -> set[Place]:
-    """Returns the places that can be asked for backups now: all S3 stores, and the disks of the nodes that are up
-    and recent enough.
+    """Returns the places that can be asked for backups now: all S3 stores, and the disks of the nodes that are
+    ready or only disconnected, and run release 0.3 or later.
     """
     up = (node for node in view.nodes.values() if node.status.state in (NodeState.READY, NodeState.DISCONNECTED))
     return {

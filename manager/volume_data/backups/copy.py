@@ -62,9 +62,10 @@ def _copying_node_id(view: View, ends: Sequence[str]) -> str:
 
 
 def next_step(view: View, op: Operation) -> Run:
-    """Returns the job that copies the snapshots, after which each copied backup gets a record.
+    """Returns the next step of an operation that copies backups to another node: a node's job that copies the
+    restic snapshots, after which the managers store a ``Backup`` object for each new copy.
 
-    A new target repository is first created in a step of its own, for which the volume's backups wait.
+    A new target repository is first created in a step of its own, for which new backups of the volume wait.
     """
     data = steps.data_of(op, _Data)
     order = CopyOrder(
@@ -92,12 +93,16 @@ def next_step(view: View, op: Operation) -> Run:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Returns no orders, as the next copy continues with the data that the failed copy has written."""
+    """Returns no cleanup jobs for a failed operation that copied backups, as the next attempt continues with the
+    data that the failed one has written.
+    """
     return ()
 
 
 def _record_copy(tx: Transaction, source: Backup, target: Repository, snapshot_id: str) -> None:
-    """Stores the record of a new copy of a backup. If the backup was removed meanwhile, so is the new copy."""
+    """Stores a ``Backup`` object for the new copy of ``source`` in the ``target`` repository, unless that snapshot
+    has one already. If the backup was removed meanwhile, the new copy is stored as removed too.
+    """
     # The removal of a second record would delete the snapshot of the first.
     if any(backup.snapshot.id == snapshot_id for backup in records.in_repository(tx.view, target)):
         return

@@ -3,8 +3,8 @@
 Each check takes these steps:
 
 1. All copies of a backup get the latest time at which its volume was found unchanged.
-2. Surplus copies are dropped (``redundancy.py``).
-3. Second copies are dropped if a backup needs their room (``room.py``).
+2. Damaged copies, and copies on more than two hosts, are deleted (``redundancy.py``).
+3. Copies of backups that another host has too are deleted if a new backup needs their disk space (``room.py``).
 4. The next batch of backups is copied to a second host (``redundancy.py``).
 """
 
@@ -32,9 +32,11 @@ CHECK_INTERVAL_S = 30.0
 
 
 class CopyLoop(StoreLoop):
-    """Copies backups to a second host, and drops the copies that are surplus or take needed room.
+    """Copies backups to a second host, and deletes the copies that are surplus or take disk space that a new
+    backup needs.
 
-    Before either, it awaits ``stores_read``, as a restored swarm lists copies that no longer exist.
+    Before either, it awaits ``stores_read``, which returns once the backup stores have been scanned, as a restored
+    swarm lists copies that no longer exist.
     """
 
     name = "backup-copies"
@@ -98,7 +100,9 @@ class CopyLoop(StoreLoop):
 
 
 def _with_latest_unchanged_at(view: View) -> Iterator[Backup]:
-    """Yields, with the new value, each copy of a backup whose ``unchanged_at`` is behind that of another copy."""
+    """Yields each copy of a backup whose ``unchanged_at`` (when its volume was last found to have the same data)
+    is behind that of another copy, with the later time filled in.
+    """
     for copies in records.by_original(records.listed(view)).values():
         latest = max((stored.unchanged_at for stored in copies if stored.unchanged_at is not None), default=None)
         yield from (replace(stored, unchanged_at=latest) for stored in copies if stored.unchanged_at != latest)

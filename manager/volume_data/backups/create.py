@@ -1,10 +1,10 @@
-"""The operation that backs up a volume, or several volumes as a set. Pure.
+"""The operation that backs up a volume, or several volumes at one moment (a *set*). Pure.
 
-1. It chooses a repository for each volume.
-2. Only for the backups of a project, the node captures the volumes in a step of its own, so that a deployment need
-   not wait for the rest.
-3. The node writes the data to the repositories, and the managers store a record of each backup.
-4. The operation waits until ``catalog.py`` has written the record to the backup store.
+1. It chooses a restic repository for each volume.
+2. Only for the backups of a Compose project, the node captures the volumes (takes a local snapshot or temporary
+   copy of each) in a step of its own, so that a deployment need not wait for the rest.
+3. The node writes the data to the repositories, and the managers store a ``Backup`` object for each backup.
+4. The operation waits until ``catalog.py`` has written a file with that object to the backup store.
 """
 
 from collections.abc import Iterator, Sequence
@@ -59,8 +59,9 @@ _KEY_REMINDER = (
 
 
 class _Data(records.RepositoryUser, frozen=True, kw_only=True):
-    """What a backup operation stores about one volume. In a set, the first volume also holds the ``others`` and
-    the fields that concern the whole set.
+    """What a backup operation stores about one volume between its steps. If several volumes are backed up
+    together, the first volume's ``_Data`` also holds those of the ``others``, and the fields that concern them
+    all.
     """
 
     node_id: str
@@ -96,15 +97,17 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
 
 
 class _Sizes(records.RepositoryUser, frozen=True, kw_only=True):
-    """The part of ``_Data`` that tells how much is backed up, and to which repository."""
+    """The fields of a backup operation's stored state that tell how much is backed up and to which repository, for
+    decoding only these.
+    """
 
     size_bytes: int = 0
     others: tuple["_Sizes", ...] = ()
 
 
 class RunningBackup(NamedTuple):
-    """A volume that an unfinished operation backs up. ``repository`` names neither a store nor a node until the
-    operation has chosen one.
+    """A volume that an unfinished operation backs up. ``repository`` names neither an S3 store nor a node until
+    the operation has chosen where the backup goes.
     """
 
     operation_id: str
@@ -138,9 +141,9 @@ def begin(
 ) -> Operation:
     """Starts the operation that backs up one volume.
 
-    Problems such as an unknown store do not raise here but fail the operation, so that the failures of a schedule
-    are visible. A backup of the default schedule passes a ``survey``. Other schedules pass the data's
-    ``size_bytes``.
+    Problems such as an unknown backup store do not raise here but fail the operation, so that the failures of a
+    schedule are visible. A backup by the swarm's default schedule passes a ``survey``, the node's measurement of
+    the volume's size and fingerprint. Other schedules pass the data's ``size_bytes``.
     """
     data = replace(_data_for(tx, volume, max_pause_s), is_scheduled=is_scheduled, size_bytes=size_bytes)
     if survey is not None:
@@ -162,7 +165,8 @@ def begin_set(tx: Transaction, members: Sequence[sets.SetMember], max_pause_s: f
 def begin_for_project(
     tx: Transaction, members: Sequence[sets.SetMember], max_pause_s: float, store_name: str, about: OperationSpec
 ) -> Operation:
-    """Starts the operation that backs up a project's volumes on one node, which are captured all or not at all.
+    """Starts the operation that backs up a Compose project's volumes on one node. The node first captures them
+    (takes a local snapshot or temporary copy of each), all or none.
 
     Once they are captured, the operation's result has the IDs of the backups. ``about`` has the operation's
     labels, and says whether a deployment follows.
@@ -299,13 +303,16 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Returns no orders: the job cleans up its own node, and the next pruning cleans up the repository."""
+    """Returns no cleanup jobs for a failed backup: the backup job cleans up its own node, and the next pruning
+    cleans up the restic repository.
+    """
     return ()
 
 
 def _with_repositories(view: View, op: Operation, data: _Data) -> Operation:
-    """Returns the operation after a repository was chosen for each volume. In a scheduled set, a volume that can
-    get no repository drops out. In any other backup, its error is raised.
+    """Returns the backup operation at its next step, with a restic repository chosen for each volume. In a
+    scheduled backup of several volumes, a volume that can get no repository drops out. In any other backup, its
+    error is raised.
     """
     backups = records.by_volume(records.distinct(view, records.listed(view)))
     members = []
@@ -341,8 +348,9 @@ def _repository_for(view: View, data: _Data, earlier: Sequence[Backup]) -> tuple
 
 
 def _continue_with(op: Operation, data: _Data, members: Sequence[_Data], errors: dict[str, str]) -> Operation:
-    """Returns the operation at the step that captures or copies these members, or as failed if no member is
-    left.
+    """Returns the backup operation at the step that backs up the volumes in ``members``, or as failed with
+    ``errors`` if no member is left. For a Compose project, that step only takes local snapshots or temporary
+    copies of them.
     """
     if not members:
         return _failed_for(op, data, errors)
@@ -351,8 +359,9 @@ def _continue_with(op: Operation, data: _Data, members: Sequence[_Data], errors:
 
 
 def _after_capture(view: View, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
-    """Returns the operation after the node has captured a project's volumes, with the backups' IDs as its result.
-    Any error fails the operation.
+    """Returns the backup operation at its next step once the node has captured a project's volumes (taken a local
+    snapshot or temporary copy of each), with the backups' IDs as its result. An error for any volume fails the
+    operation.
     """
     if result.errors:
         return _failed_for(op, data, result.errors)
@@ -373,8 +382,9 @@ def _failed_for(op: Operation, data: _Data, errors: dict[str, str]) -> Operation
 
 
 def _record_result(tx: Transaction, op: Operation, data: _Data, answer: bytes) -> Operation:
-    """Stores the result of a single volume's backup job, and returns the operation at its next step. A default
-    backup whose pause was too short is repeated with a longer pause, if one is allowed.
+    """Stores the result of a single volume's backup job, and returns the operation at its next step. If a backup
+    by the swarm's default schedule could not copy the files while the containers were paused, it is repeated with
+    a longer pause, if one is allowed.
     """
     if not data.reports_pause:
         result = BackupResult(snapshot=steps.decoded(answer, Snapshot))
@@ -394,8 +404,11 @@ def _record_result(tx: Transaction, op: Operation, data: _Data, answer: bytes) -
 
 
 def _record_set_result(tx: Transaction, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
-    """Stores the result of a set's backup job, and returns the operation at its next step. If the pause was too
-    short, the job is repeated for the members that are allowed a longer pause and their tasks' other volumes.
+    """Stores the result of a job that backed up several volumes at one moment, and returns the operation at its
+    next step.
+
+    If the containers' pause was too short to copy a volume, no backup is stored. That volume fails unless it is
+    allowed a longer pause, and the job is repeated for the volumes that ``_members_to_retry`` picks from the rest.
     """
     errors = data.errors | {
         member.spec.name: result.errors[member.spec.name]
@@ -421,7 +434,8 @@ def _record_set_result(tx: Transaction, op: Operation, data: _Data, result: Back
 
 
 def _members_to_retry(view: View, members: list[_Data], limits_s: dict[str, float]) -> list[_Data]:
-    """Returns the members of a set to back up again after a pause was too short, with their new pause limit.
+    """Returns which of the volumes that are backed up together to try again after their containers' pause was too
+    short to copy them, each with its new pause limit.
 
     ``limits_s`` has the longer limits by volume name. The longer pause is only for the tasks that need it, so the
     volumes of other tasks are left out, and stay due. If no member has a longer limit, all are returned.
@@ -436,8 +450,9 @@ def _members_to_retry(view: View, members: list[_Data], limits_s: dict[str, floa
 def _record_set(
     tx: Transaction, op: Operation, data: _Data, members: Sequence[_Data], result: BackupSetResult
 ) -> Operation:
-    """Stores a record of each new backup of a set, renews the backups of unchanged members, and returns the
-    operation at its next step.
+    """Stores the outcome of backing up several volumes at one moment, and returns the operation at its next step.
+    Each new backup gets a ``Backup`` object. For an unchanged volume, its earlier backup is marked as still
+    current instead.
     """
     errors, made, backup_set = dict(data.errors), [], {}
     for member in members:
@@ -479,8 +494,8 @@ def _warnings(result: BackupResult, snapshot: Snapshot) -> Iterator[str]:
 def _record(
     tx: Transaction, op: Operation, data: _Data, snapshot: Snapshot, backup_set: dict[str, datetime]
 ) -> Backup:
-    """Stores the record of a new backup, and returns it. Raises FailedPrecondition if the node has reported the
-    snapshot of an earlier backup.
+    """Stores the ``Backup`` object for a new restic snapshot, and returns it. Raises FailedPrecondition if the
+    node has reported the snapshot of an earlier backup.
     """
     # The expiry of such a record would delete the earlier backup.
     if any(b.snapshot.id == snapshot.id and b.repository == data.repository for b in tx.view.backups.values()):

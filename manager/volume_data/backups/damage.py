@@ -1,9 +1,11 @@
 """Notes which backups are damaged, and decides what is verified next. Pure.
 
-1. Backups in a repository share their data. So damage makes all of them *suspect*, until each has been read.
+1. Backups in a restic repository share their data. So damage makes all of them *suspect*, until each has been
+   read.
 2. The swarm runs one background verification at a time, and none for a volume whose backups an operation uses.
-3. Suspect backups are read first, with the backups at which an operation has failed as if they were damaged.
-4. Otherwise each repository gets a routine check every day, which reads one part of its data.
+3. Suspect backups are read first. So are the backups at which an operation has failed with an error that points to
+   damage.
+4. Otherwise each undamaged repository gets a routine check every day, which reads one part of its data.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -50,35 +52,39 @@ def is_supported(view: View) -> bool:
 
 
 def marked(backup: Backup, state: BackupState, now: datetime) -> Backup:
-    """Returns the backup with a newly found state. Any state but ``GOOD`` also marks its repository as damaged."""
+    """Returns the backup with the state that a check has found at ``now``. Any state but ``GOOD`` also sets its
+    flag ``is_repository_damaged``.
+    """
     is_damaged = backup.is_repository_damaged or state is not BackupState.GOOD
     return replace(backup, state=state, is_repository_damaged=is_damaged, checked_at=now)
 
 
 def unmarked(view: View) -> list[Backup]:
-    """Returns the backups that are in a damaged repository, but are not marked so yet."""
+    """Returns the backups that lack the flag ``is_repository_damaged``, although another backup in the same restic
+    repository has it.
+    """
     damaged = {backup.repository for backup in view.backups.values() if backup.is_repository_damaged}
     return [b for b in view.backups.values() if b.repository in damaged and not b.is_repository_damaged]
 
 
 def mark_suspects(tx: Transaction) -> None:
-    """Marks the backups in damaged repositories as suspect, as many as fit into the transaction. Backups share
-    data, so none of them counts as good until it has been read.
+    """Marks as suspect (possibly damaged) the backups in damaged repositories that are not flagged yet, as many as
+    fit into the transaction. Backups share data, so none of them counts as good until it has been read.
     """
     for backup in unmarked(tx.view)[: MAX_CHANGES - 2]:
         tx.update(marked(backup, BackupState.SUSPECT, tx.now))
 
 
 def check_lock(repository: Repository) -> str:
-    """Returns the lock name that a background verification of the repository has in ``spec.volumes``, in place of
-    a volume's ID.
+    """Returns the name under which a background verification locks the repository. The operation lists it in its
+    ``spec.volumes`` in place of a volume's ID, and no two unfinished operations may list the same name there.
     """
     return f"check/{repository.store}/{repository.node_id}/{repository.directory}"
 
 
 def attempts(view: View) -> dict[str, Operation]:
-    """Returns the latest background verification of each repository among the stored operations, by its
-    ``check_lock``.
+    """Returns the latest background verification of each repository among the stored operations. The key is the
+    name under which the operation locks the repository (``check_lock``).
     """
     of_kind = (op for op in view.operations.values() if op.spec.kind == records.VERIFY)
     return {lock: op for op in sorted(of_kind, key=lambda op: op.created_at) for lock in op.spec.volumes}
@@ -100,9 +106,11 @@ def doubted_by(view: View, op: Operation) -> Backup | None:
 
 
 def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> BackupCheck | None:
-    """Returns the background verification to start now, or None if none is due or one is running.
+    """Returns the background verification to start now. Returns None if none is due, if one is running, or if a
+    manager's release cannot store its result.
 
-    Suspect backups and those in ``doubted_ids`` go first, the newest first. Routine checks of repositories follow.
+    Suspect backups (those in a damaged repository that have not been read since) and those in ``doubted_ids`` go
+    first, the newest first. Routine checks of repositories follow.
     """
     latest = attempts(view)
     if not is_supported(view) or any(not op.state.ended for op in latest.values()):
@@ -150,7 +158,10 @@ def _has_just_failed(attempt: Operation | None, now: datetime) -> bool:
 
 
 def _routine_checks(backups: Sequence[Backup]) -> Iterable[tuple[datetime, BackupCheck]]:
-    """Returns the routine checks for the backups of one repository, each with the time at which it is due."""
+    """Returns the periodic verifications for the backups of one restic repository, each with the time at which it
+    is due: a daily check of one part of the repository or, if it is known to be damaged, a full read of each good
+    backup every ``MAX_PARTS`` days.
+    """
     if any(backup.is_repository_damaged for backup in backups):
         # restic's check would only find the known damage again.
         good = (backup for backup in backups if backup.is_good)

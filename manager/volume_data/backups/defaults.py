@@ -5,9 +5,10 @@ have:
 
 1. It covers only volumes that have no interval of their own, and that services use or that it has backed up
    before.
-2. It pauses tasks for at most ``SHORT_PAUSE_S``. If that is too short, it tries ``LONG_PAUSE_S``, and runs at most
-   daily. If that is too short as well, the volume counts as busy, and is tried without a pause.
-3. It leaves out data above ``MAX_DEFAULT_BACKUP_BYTES``, and data for which there is no room.
+2. It pauses tasks for at most ``SHORT_PAUSE_S`` while their files are copied. If that is too short, it tries
+   ``LONG_PAUSE_S``, and runs at most daily. If that is too short as well, the volume counts as busy, and is tried
+   without a pause.
+3. It leaves out data above ``MAX_DEFAULT_BACKUP_BYTES``, and data for which there is no disk space.
 
 ``Volume.unprotected`` stores the *obstacle* that keeps a volume from its default backups.
 """
@@ -36,9 +37,9 @@ def swarm_interval_s(view: View) -> int:
 
 
 def has_own_interval(volume: Volume) -> bool:
-    """Returns whether a user has set the volume's backup interval, even to 0, or has marked the volume as a cache.
-
-    A 0 from a mount is found in the spec's options, where release 0.3 has stored it.
+    """Returns whether a user has set the volume's backup interval, even to 0, or has marked the volume as a cache
+    (disposable data). An interval of 0 that a service's mount has set is found in the options of the volume's
+    spec, where release 0.3 has stored it.
     """
     settings = volume.settings
     is_off = settings.backups_off or settings.is_cache
@@ -46,8 +47,10 @@ def has_own_interval(volume: Volume) -> bool:
 
 
 def applies(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
-    """Returns whether the default schedule covers a volume that has these backups. The schedule continues after
-    the volume's services are removed, or their last writes would be in no backup.
+    """Returns whether the swarm's default backup schedule covers a volume that has these backups: the swarm has
+    such a schedule, the volume has no interval of its own and is no cache, and a service keeps data in it or the
+    schedule has backed it up before. So the schedule continues after the volume's services are removed, or their
+    last writes would be in no backup.
     """
     is_kept = bool(volume.claims) or any(backup.is_default for backup in backups)
     return is_kept and bool(swarm_interval_s(view)) and not has_own_interval(volume)
@@ -66,8 +69,8 @@ def interval_s(view: View, volume: Volume, backups: Sequence[Backup]) -> int:
 
 
 def max_pause_s(volume: Volume) -> float:
-    """Returns for how long the next default backup may pause the volume's tasks. It is 0 if snapshots make a pause
-    unnecessary, or if even the long pause was too short.
+    """Returns for how long the next backup by the swarm's default schedule may pause the volume's tasks to copy
+    its files. It is 0 if btrfs snapshots make a pause unnecessary, or if even ``LONG_PAUSE_S`` was too short.
     """
     if has_snapshots(volume.settings):
         return 0.0
@@ -78,17 +81,20 @@ def max_pause_s(volume: Volume) -> float:
 
 
 def obstacle_of(volume: Volume) -> Obstacle:
-    """Returns the stored reason why the default schedule cannot back up the volume. ``BUSY`` no longer counts once
-    the volume was converted to a file system with snapshots.
+    """Returns the stored reason why the swarm's default schedule cannot back up the volume, or ``Obstacle.NONE``.
+    ``BUSY`` (copying needs too long a pause of its tasks) no longer counts once the volume was converted to a file
+    system with snapshots.
     """
     is_solved = volume.unprotected is Obstacle.BUSY and has_snapshots(volume.settings)
     return Obstacle.NONE if is_solved else volume.unprotected
 
 
 def after_survey(view: View, volume: Volume, size_bytes: int, previous: Backup | None) -> Volume:
-    """Returns the volume with the obstacle, if any, that keeps it from a default backup at the surveyed size.
+    """Returns the volume with ``unprotected`` set to the reason, if any, why the swarm's default schedule cannot
+    back it up at its newly measured size.
 
-    If its files have shrunk to less than half since a pause was too short, pauses are tried again.
+    If a pause of its tasks was once too short to copy its files, and these have shrunk to less than half since,
+    that failure is forgotten, so that pauses are tried again.
     """
     if size_bytes < volume.exceeded_pause.size_bytes / 2:
         volume = replace(volume, exceeded_pause=ExceededPause(), unprotected=Obstacle.NONE)
@@ -98,7 +104,9 @@ def after_survey(view: View, volume: Volume, size_bytes: int, previous: Backup |
 
 
 def size_obstacle(view: View, volume: Volume, size_bytes: int, previous: Backup | None) -> Obstacle:
-    """Returns why a volume of that size gets no backup that nobody has asked for, or ``Obstacle.NONE``."""
+    """Returns why a volume of that size gets no automatic backup, such as one by the swarm's default schedule:
+    ``TOO_LARGE``, ``NO_ROOM`` for a lack of disk space, or ``Obstacle.NONE`` if it can get one.
+    """
     if size_bytes > MAX_DEFAULT_BACKUP_BYTES:
         return Obstacle.TOO_LARGE
     return Obstacle.NONE if _fits(view, volume, size_bytes, previous) else Obstacle.NO_ROOM
@@ -113,8 +121,11 @@ def _fits(view: View, volume: Volume, size_bytes: int, previous: Backup | None) 
 
 
 def after_backup(volume: Volume, result: BackupResult, size_bytes: int) -> Volume:
-    """Returns the volume as it is stored after an attempt at a default backup: as protected after a success, and
-    otherwise with the pause that was too short. It is marked as busy if no longer pause is allowed.
+    """Returns the volume as it is to be stored after a backup attempt by the swarm's default schedule.
+
+    A success clears ``unprotected``, the reason why it had no backup. After a failure, the volume notes which
+    pause of its tasks was too short to copy its files, and gets the reason ``BUSY`` if the schedule has no longer
+    pause left to try.
     """
     allowed_s = max_pause_s(volume)
     if result.snapshot is not None:
@@ -125,8 +136,9 @@ def after_backup(volume: Volume, result: BackupResult, size_bytes: int) -> Volum
 
 
 def protected(volume: Volume, pause_s: float = 0.0) -> Volume:
-    """Returns the volume without its obstacle, for when all its data is in a backup. A volume that needed long
-    pauses returns to short pauses if ``pause_s`` shows that they would clearly do.
+    """Returns the volume with ``unprotected`` (the reason why the default schedule cannot back it up) cleared, for
+    when all its data is in a backup. A volume whose tasks needed the long pause for a backup returns to the short
+    pause if ``pause_s``, the pause that this backup took, is less than half of the short one.
     """
     is_calm = max_pause_s(volume) == LONG_PAUSE_S and pause_s < SHORT_PAUSE_S / 2
     exceeded = ExceededPause() if is_calm else volume.exceeded_pause

@@ -1,4 +1,4 @@
-"""Decides which volumes to survey, to skip and to back up. Pure.
+"""Decides which volumes to survey, to skip and to back up on their schedule. Pure.
 
 A *survey* is a node's measurement of a volume: its size, and a fingerprint that changes with any file. A *set* is
 a number of volumes that are backed up at one moment (``sets.py``). A *turn* is the single volume, or the members
@@ -6,15 +6,17 @@ of a set, that one backup takes.
 
 1. A volume is due one interval after its latest scheduled backup. A new volume is due soon after its tasks are
    healthy. After a failure it waits for a whole interval. It is retried sooner only if snapshots make that cheap,
-   or if a node has come or gone.
-2. No backup starts before the size of its data is known. A survey tells the size before each default backup, each
-   set, and the first backup of any other schedule. Otherwise the latest backup tells it.
+   if a node has come or gone, or if the backup gave way to other work.
+2. The size of the data is found before a backup starts, if the node's release can survey. A survey tells the size
+   before each backup by the swarm's default schedule, each set, and the first backup of any other schedule.
+   Otherwise the latest backup tells it.
 3. A volume whose survey shows no change since its latest backup is skipped.
 4. The volumes of a set take one turn, when the first of them is due.
-5. A node makes one backup at a time. First backups go first, the smallest first, and then the longest overdue.
+5. A node makes one backup at a time, except as in 6. First backups go first, the smallest first, and then the
+   longest overdue.
 6. Large data, such as a media library, delays no first backup of other data. That backup leaves the large members
    of its set for later, and the members whose survey is slow. It also runs beside a backup of large data.
-7. A first backup waits for the room that second copies give up (``room.py``).
+7. A first backup waits while second copies of other backups are deleted to free disk space for it (``room.py``).
 """
 
 from collections.abc import Iterator, Mapping, Sequence, Set
@@ -50,7 +52,9 @@ REPLACE_AFTER = timedelta(minutes=2)
 
 
 class Surveyed(NamedTuple):
-    """The result of a volume's survey, with the time at which it was ordered and how long it took."""
+    """The result of a volume's survey (its node's measurement of its size and of a fingerprint of its files), with
+    the time at which it was ordered and how long it took.
+    """
 
     at: datetime
     survey: Survey
@@ -58,13 +62,13 @@ class Surveyed(NamedTuple):
 
     @property
     def ended_at(self) -> datetime:
-        """The time at which the survey's result arrived."""
+        """The time at which the node's measurement of the volume arrived."""
         return self.at + self.took
 
 
 class Start(NamedTuple):
-    """The backup of a single volume that is to begin. A backup of the default schedule has a ``survey``, and a
-    backup of any other schedule has ``size_bytes``.
+    """The backup of a single volume that is to begin. A backup by the swarm's default schedule has a ``survey``
+    (the measured size and fingerprint of the files), and a backup by any other schedule has ``size_bytes``.
     """
 
     volume: Volume
@@ -73,7 +77,9 @@ class Start(NamedTuple):
 
 
 class SetStart(NamedTuple):
-    """The backup of a set of volumes that is to begin, with the longest pause that their tasks may get."""
+    """A backup of several volumes at one moment that is to begin, with the longest time for which it may pause
+    their tasks.
+    """
 
     members: list[sets.SetMember]
     max_pause_s: float
@@ -81,8 +87,8 @@ class SetStart(NamedTuple):
 
 @dataclass
 class BackupPlan:
-    """What the backup loop has to do now: surveys to order, changes to store, and backups to start. ``next_at`` is
-    when the next volume will be due.
+    """What the backup loop has to do now: volumes whose size and fingerprint nodes are to measure (``surveys``),
+    changed objects to store, and backups to start. ``next_at`` is when the next volume will be due.
     """
 
     #: The volumes to survey, by node ID.
@@ -122,7 +128,7 @@ class _Scheduled(NamedTuple):
 
     @property
     def is_large(self) -> bool:
-        """Whether the volume's data is known to be above the size limit of the default schedule."""
+        """Whether the volume's data is known to be above the size limit of the swarm's default backup schedule."""
         return self.size_bytes > MAX_DEFAULT_BACKUP_BYTES
 
     @property
@@ -139,10 +145,11 @@ def plan_backups(
     *,
     makes_sets: bool = True,
 ) -> BackupPlan:
-    """Returns which volumes to survey and to back up now, and which results of surveys to store.
+    """Returns which volumes to survey (have their node measure their size and fingerprint) and to back up now, and
+    which results of surveys to store.
 
     ``surveyed`` has the latest surveys by volume ID, and ``slow`` has the IDs of the volumes whose survey is
-    running and takes long.
+    running and takes long. Without ``makes_sets``, each volume is backed up alone.
     """
     locked = {volume_id for op in unfinished(view) for volume_id in op.spec.volumes}
     turns = []
@@ -160,8 +167,11 @@ def plan_backups(
 
 
 def needs_of_room(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -> list[room.NeededRoom]:
-    """Returns the backups for which disk space has to be kept or made: the first backups that are surveyed but
-    have not begun, and the default backups that have found no room.
+    """Returns the coming backups for which disk space has to be kept or made: those of volumes that have no usable
+    scheduled backup yet, and those for which the swarm's default schedule has found no space.
+
+    A volume counts only if ``surveyed`` has a recent measurement of it, no operation uses it, and it is not left
+    out by the default schedule for its size.
     """
     locked = {volume_id for op in unfinished(view) for volume_id in op.spec.volumes}
     needs = []
@@ -175,8 +185,8 @@ def needs_of_room(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -
 
 
 def _with_surveys(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -> list[_Scheduled]:
-    """Returns the volumes that are to get scheduled backups, each with its recent survey, if any, and its known
-    size.
+    """Returns the volumes that are to get scheduled backups, each with its recent measurement from ``surveyed``,
+    if any, and its size by that measurement or else by its latest backup.
     """
     volumes = []
     for scheduled in _scheduled(view, now):
@@ -190,7 +200,9 @@ def _with_surveys(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -
 
 
 def _busy_nodes(view: View) -> tuple[set[str], set[str]]:
-    """Returns the IDs of the nodes that make a backup, and of those that make a backup without large data."""
+    """Returns two sets of node IDs: the nodes that are making a backup, and those among them with a running backup
+    in which no volume is above ``MAX_DEFAULT_BACKUP_BYTES``.
+    """
     busy, large = set(), set()
     running = list(create.running_backups(view))
     for backup in running:
@@ -202,14 +214,15 @@ def _busy_nodes(view: View) -> tuple[set[str], set[str]]:
 
 def _is_urgent(turn: Sequence[_Scheduled]) -> bool:
     """Returns whether a turn (the volumes that are backed up together) includes a volume's first backup, and no
-    large data.
+    volume above ``MAX_DEFAULT_BACKUP_BYTES``.
     """
     return any(member.is_first for member in turn) and not any(member.is_large for member in turn)
 
 
 def _rank(turn: Sequence[_Scheduled]) -> tuple[bool, int, datetime]:
-    """Returns the key that sorts pending backups: first backups without large data go first, the smallest first,
-    and the rest by the time at which they were due.
+    """Returns the sort key of a pending backup, whose volumes are ``turn``. Backups that include a volume's first
+    backup and no very large volume go first, the smallest first. The rest follow by the time at which they were
+    due.
     """
     if _is_urgent(turn):
         return False, sum(member.size_bytes for member in turn), turn[0].due_at
@@ -217,8 +230,9 @@ def _rank(turn: Sequence[_Scheduled]) -> tuple[bool, int, datetime]:
 
 
 def _without_large(turn: list[_Scheduled], slow: Set[str]) -> list[_Scheduled]:
-    """Returns the volumes of a turn without the large or slowly surveyed members, if these would delay the first
-    backup of another member. They stay due, so a backup of the whole set follows.
+    """Returns the volumes of a turn (those that are backed up together) without the members that would delay
+    another member's first backup: very large volumes with a schedule of their own, and those in ``slow``, whose
+    measurement takes long. These stay due, so a backup of all members follows.
     """
     quick = []
     for member in turn:
@@ -234,8 +248,9 @@ def _without_large(turn: list[_Scheduled], slow: Set[str]) -> list[_Scheduled]:
 def _next_start(
     view: View, turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan
 ) -> Start | SetStart | None:
-    """Returns the backup to start for the volumes of a turn, or None if they need none or it cannot begin yet. The
-    surveys and updates that have to come first are added to ``plan``.
+    """Returns the backup to start for the volumes of a turn (those that are backed up together), or None if they
+    need none or it cannot begin yet. The measurements of volumes and the changes of stored objects that have to
+    come first are added to ``plan``.
     """
     first = turn[0]
     needs_survey = first.is_default or len(turn) > 1 or (first.latest is None and first.can_survey)
@@ -254,7 +269,9 @@ def _next_start(
 def _divided_into_sets(
     view: View, scheduled: Sequence[_Scheduled], *, makes_sets: bool
 ) -> Iterator[list[_Scheduled]]:
-    """Yields the volumes divided into backup sets. A volume that can join no set is alone in its list."""
+    """Yields the volumes divided into backup sets: lists of volumes that are backed up at one moment. A volume
+    that can join no set is alone in its list, as is every volume if ``makes_sets`` is false.
+    """
     joining = {member.volume.id: member for member in scheduled if member.can_join and makes_sets}
     yield from ([member] for member in scheduled if member.volume.id not in joining)
     for volumes in sets.divided(view, [member.volume for member in joining.values()]):
@@ -262,10 +279,11 @@ def _divided_into_sets(
 
 
 def _next_turn(view: View, together: Sequence[_Scheduled], now: datetime) -> list[_Scheduled]:
-    """Returns the members of a set that its next backup takes, the longest overdue first.
+    """Returns which volumes of a backup set (volumes that are backed up at one moment) its next backup takes, the
+    longest overdue first.
 
     Each member goes along with any other member that is due, and so follows the most frequent schedule. Members
-    that need a long pause are left out until one of them is due.
+    whose tasks need a long pause for the copy are left out until one of them is due.
     """
     # Trying again costs nothing only if no task is paused for long, and no other volume gets a backup by it.
     is_cheap = all(has_snapshots(member.volume.settings) and _has_failed(member.attempt) for member in together)
@@ -283,11 +301,12 @@ def _next_turn(view: View, together: Sequence[_Scheduled], now: datetime) -> lis
 def _members_to_back_up(
     view: View, turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan
 ) -> list[sets.SetMember]:
-    """Returns the volumes of a turn (those that one backup takes) as set members if any of them needs a backup and
-    all can have one, and else an empty list.
+    """Returns a ``SetMember`` for each volume of a turn (those that one backup takes) if any of them needs a
+    backup and all can have one now, and else an empty list.
 
-    What has to happen first, or instead, is added to ``plan``: missing surveys, changed obstacles, and the renewal
-    of backups whose volumes have not changed.
+    What has to happen first, or instead, is added to ``plan``: missing measurements of the volumes, changed
+    reasons why the default schedule cannot back one up, and a new ``unchanged_at`` for backups whose volumes have
+    not changed.
     """
     surveys = [scheduled.surveyed for scheduled in turn if scheduled.surveyed is not None]
     if len(surveys) < len(turn):
@@ -315,7 +334,10 @@ def _members_to_back_up(
 
 
 def _plan_surveys(turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan) -> None:
-    """Adds the volumes of a turn that have no recent survey to the plan's surveys, if it is time for them."""
+    """Adds to ``plan.surveys`` the volumes of a turn (those that one backup takes) whose size and fingerprint were
+    not measured recently. It does so if their backup is due, or if it is due within half an interval, is not their
+    first, and their node has volumes to measure anyway.
+    """
     first = turn[0]
     # Volumes that are due soon are surveyed too, so that one transaction renews a node's unchanged backups.
     is_soon = first.latest is not None and first.due_at <= now + first.every / 2
@@ -325,15 +347,19 @@ def _plan_surveys(turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan) -
 
 
 def _as_member(view: View, scheduled: _Scheduled, survey: Survey) -> sets.SetMember:
-    """Returns a surveyed volume as the member of a set, with its latest backup if that still has its data."""
+    """Returns the ``SetMember`` that describes a measured volume for its coming backup. Its ``unchanged`` is the
+    volume's latest backup if the fingerprint in ``survey`` shows no change since, and that backup can be reached.
+    """
     latest = scheduled.latest
     unchanged = latest if latest is not None and _is_unchanged(view, latest, survey) else None
     return sets.SetMember(scheduled.volume, survey, scheduled.is_default, unchanged)
 
 
 def _with_obstacle(view: View, member: sets.SetMember, previous: Backup | None) -> Volume:
-    """Returns the member's volume with the obstacle to default backups, if any, that its survey has shown. A
-    volume that is not on the default schedule is returned as it is."""
+    """Returns the member's volume with ``unprotected`` brought up to date from its latest measurement. That field
+    says why the swarm's default schedule cannot back it up, for example that it is too large. A volume that is not
+    on the default schedule is returned as it is.
+    """
     if not member.is_default:
         return member.volume
     if member.unchanged is not None:
@@ -342,15 +368,17 @@ def _with_obstacle(view: View, member: sets.SetMember, previous: Backup | None) 
 
 
 def _is_obstructed(member: sets.SetMember) -> bool:
-    """Returns whether a volume of the default schedule gets no backup, as it is too large or there is no room."""
+    """Returns whether the volume is on the swarm's default backup schedule but gets no backup, as it is too large
+    or there is no disk space.
+    """
     return member.is_default and member.volume.unprotected not in (Obstacle.NONE, Obstacle.BUSY)
 
 
 def _set_or_single_start(
     view: View, turn: Sequence[_Scheduled], members: list[sets.SetMember]
 ) -> Start | SetStart:
-    """Returns the backup of the whole set, or of its first member alone if the node has no room for the temporary
-    copies of all members.
+    """Returns the backup to start for these volumes: one of all members at one moment, or one of the first member
+    alone if there is no other, or if the node has no disk space for the temporary copies of all members.
     """
     first = members[0]
     copied = [member for member in members if member.unchanged is None and not member.volume.settings.size_bytes]
@@ -364,10 +392,12 @@ def _set_or_single_start(
 
 
 def _max_pause_s(view: View, turn: Sequence[_Scheduled]) -> float:
-    """Returns for how long the backup of a set may pause its tasks.
+    """Returns for how long a backup of several volumes at one moment may pause their tasks: the smallest of the
+    tasks' limits.
 
-    No task is paused for longer than the leading schedules of its own volumes allow: those with the set's shortest
-    interval, and those that need a long pause. If none of these pauses the task, it gets a short pause at most.
+    A task's limit is the longest pause that the schedule of one of its *leading* volumes allows. These are the
+    volumes with the shortest interval in ``turn``, and those for which a pause has proved too short. If none of
+    them allows a pause, the task's limit is at most ``SHORT_PAUSE_S``.
     """
     limits_s = {
         member.volume.id: sets.pause_limit_s(member.volume, is_default=member.is_default) for member in turn
@@ -386,14 +416,16 @@ def _max_pause_s(view: View, turn: Sequence[_Scheduled]) -> float:
 
 
 def _is_recent(found: Surveyed, scheduled: _Scheduled, now: datetime) -> bool:
-    """Returns whether a survey has ended within the volume's interval, and has begun after its latest backup."""
+    """Returns whether a volume's measurement (``found``) is recent enough to decide about its next backup: it has
+    ended less than one backup interval ago, and has begun after the latest backup.
+    """
     is_after_backup = scheduled.latest is None or found.at > scheduled.latest.fresh_at
     return is_after_backup and found.at <= now < found.ended_at + scheduled.every
 
 
 def _is_unchanged(view: View, backup: Backup, survey: Survey) -> bool:
-    """Returns whether a survey shows that the volume still has the data of this backup, and the backup can be
-    reached.
+    """Returns whether the measured fingerprint of a volume's files (in ``survey``) shows that it still has the
+    data of this backup, and the backup can be reached.
     """
     is_up = bool(backup.repository.store) or not is_gone(view, backup.repository.node_id)
     return is_up and bool(survey.fingerprint) and survey.fingerprint == backup.fingerprint
@@ -447,11 +479,12 @@ def _due_at(
 
 
 def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now: datetime) -> Backup | None:
-    """Returns the newest of these backups that has the volume's present data and is kept where it should be, or
-    None.
+    """Returns the newest of these backups that is kept where it should be and is not of data that was replaced in
+    the volume since, or None.
 
-    A backup is out of place if it is not in the volume's S3 store, if it is on the volume's own host although
-    there is another host, or if its node is lost.
+    If the swarm has S3 stores, a backup should be in the one that the volume names, or else in the first.
+    Otherwise it should be on the disk of another node, which was not removed and has not been down for longer than
+    a reboot takes. The volume's own node will do only if no other node can keep backups.
     """
     store = volume.settings.backup_to or next((s3_store.name for s3_store in stores_of(view).stores), "")
 
@@ -476,8 +509,9 @@ def is_holder_lost(view: View, repository: Repository, now: datetime) -> bool:
 
 
 def _needs_another_backup(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
-    """Returns whether a volume without a schedule needs one more backup: its backups are all of replaced data, or
-    all on its own host, as after a move, although there is a better place.
+    """Returns whether a volume without a backup schedule needs one more backup: it has backups, but they are all
+    of data that was replaced since, or all on its own host, as after a move, although there is a better place.
+    False if a user has turned its backups off, or has marked it as a cache.
     """
     if not backups or defaults.has_own_interval(volume):
         return False
@@ -488,8 +522,9 @@ def _needs_another_backup(view: View, volume: Volume, backups: Sequence[Backup])
 
 
 def own_attempt(volume: Volume, attempts: Mapping[str, Operation]) -> Operation | None:
-    """Returns the volume's operation in ``attempts``, or None. An operation from before the volume was created is
-    ignored: it was for a removed volume with the same name, and so the same ID.
+    """Returns the volume's latest backup operation from ``attempts``, which has operations by volume ID, or None.
+    An operation from before the volume was created is ignored: it was for a removed volume with the same name, and
+    so the same ID.
     """
     attempt = attempts.get(volume.id)
     return attempt if attempt is not None and attempt.created_at >= volume.created_at else None

@@ -1,10 +1,12 @@
 """Decides which backups are deleted on a host whose disk fills up, and reports their loss. Pure.
 
 1. A full host first loses the older half of the backups that another host has too.
-2. If it has no such backups, it loses the older half of the default backups that their volumes can do without.
-3. The default backups that belong only to sets which have thus lost a member go too.
-4. Backups share their data, so only pruning shows how much that frees. The host loses nothing more until it has
-   been pruned, and has had time to report its free space.
+2. If it has no such backups, it loses the older half of the *spare* backups: those that the swarm's default
+   schedule has made, and that their volumes can do without.
+3. A *set* is the backups of several volumes from one moment. The spare backups that belong only to sets which have
+   thus lost a member go too.
+4. Backups share their data, so only restic's pruning shows how much that frees. The host loses nothing more until
+   it has been pruned, and has had time to report its free space.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -36,8 +38,10 @@ REPORT_WITHIN = timedelta(minutes=1)
 def evicted_backups(view: View, now: datetime) -> list[Backup]:
     """Returns the backups to delete because their nodes' disks are full.
 
-    On each full node, these are the older half of the backups that another host has too, or else of the default
-    backups that their volumes can do without. The spare default backups of their sets go with them.
+    On each full node, these are the older half of the backups that another host has too, or else of the spare
+    backups: those that the swarm's default schedule has made and their volumes can do without. Spare backups of
+    other volumes go too if they were made at the same moment as a deleted backup, and then belong to no complete
+    set of such backups.
     """
     full_node_ids = [node.id for node in view.nodes.values() if free_bytes(view, node.id) <= FULL_BYTES]
     if not full_node_ids:
@@ -71,8 +75,9 @@ def _awaits_freed_space(backups: Sequence[Backup], prunings: Mapping[str, Operat
 
 
 def evict(tx: Transaction) -> None:
-    """Removes as many of the ``evicted_backups`` as fit into the transaction. For the backups that no host has any
-    more, it stores a completed operation whose warning tells the user.
+    """Removes backups from nodes whose disks are full (those of ``evicted_backups``), as many as fit into the
+    transaction. For the backups that no host has any more, it stores a completed operation whose warning tells the
+    user.
     """
     lost: dict[str, list[Backup]] = {}
     evicted = evicted_backups(tx.view, tx.now)[: MAX_CHANGES // 2]
@@ -107,11 +112,11 @@ def also_elsewhere(view: View, node_id: str, evicted: Sequence[Backup] = ()) -> 
 
 
 def _needed_ids(view: View) -> Iterator[str]:
-    """Yields the IDs of the backups that no eviction may take: each volume's newest backup, its newest backup that
-    would outlast its host, and the backup that it was restored from.
+    """Yields IDs of backups whose last copy must not be deleted to free a full disk: each volume's newest backup,
+    its newest backup that would outlast its host, and the backup that it was restored from.
 
-    The newest backups are chosen for each state separately: a suspect backup must not replace a good one, but may
-    be all that is left.
+    The newest backups are chosen for each ``BackupState`` separately: a backup that may be damaged must not
+    replace a good one, but may be all that is left.
     """
     volumes = {volume.uid: volume for volume in view.volumes.values()}
     alike: dict[tuple[str, BackupState], list[Backup]] = {}

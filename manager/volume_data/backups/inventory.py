@@ -1,5 +1,5 @@
-"""Reads which backups one store has, and writes their records: the sealed files by which a restored swarm finds
-the backups.
+"""Reads which backups one backup store (an S3 bucket or a node's disk) has, and writes their record files there:
+the encrypted and authenticated descriptions by which a restored swarm finds the backups.
 """
 
 import hashlib
@@ -36,7 +36,7 @@ MAX_INVALID_RECORDS = 1000
 
 class StoreInventory:
     """Keeps one S3 store, or one node's disk, in agreement with the managers' list of backups. Its methods raise
-    the store's errors, and may be retried.
+    the errors of that backup store, and may be retried.
     """
 
     def __init__(self, place: Place, store: Store, clock: Clock, send: Send) -> None:
@@ -48,12 +48,14 @@ class StoreInventory:
         self._names: set[str] = set()
 
     def backups(self) -> list[Backup]:
-        """Returns the backups that the managers list for this store, including the removed backups."""
+        """Returns the backups that the managers list for this backup store, including those that are marked as
+        removed.
+        """
         return [b for b in self._store.view.backups.values() if records.place_of(b.repository) == self._place]
 
     async def scan(self) -> None:
-        """Reads the store's records and snapshots, and changes the managers' list of backups to agree with
-        them.
+        """Reads the backup store's record files (one describes each backup) and lists its restic snapshots, and
+        changes the managers' list of backups to agree with them.
         """
         keeps_records = self._keeps_records()
         files = await self._read_records() if keeps_records else {}
@@ -76,8 +78,8 @@ class StoreInventory:
         self._names = {name for name, backup in files.items() if backup.id in own or backup.is_removed}
 
     async def write_records(self) -> None:
-        """Writes the missing record files of this store's backups, and then deletes the outdated files. Call
-        ``scan`` first.
+        """Writes to the backup store the missing record files, each of which describes one of its backups, and
+        then deletes the outdated files. Call ``scan`` first.
         """
         if not self._keeps_records():
             return
@@ -98,7 +100,9 @@ class StoreInventory:
         return {record_name(key, backup): backup for backup in self.backups()}
 
     def _as_here(self, backup: Backup) -> Backup:
-        """Returns the backup with this store as the place of its repository."""
+        """Returns the backup changed to say that its repository is in this backup store (an S3 bucket or a node's
+        disk).
+        """
         return replace(backup, repository=replace(backup.repository, **self._place._asdict()))
 
     async def _ask_records(self, request: StoreRequest, body: bytes = b"") -> bytes:
@@ -106,7 +110,8 @@ class StoreInventory:
         return await self._send(Repository(volume_id=swarm, **self._place._asdict()), request, body)
 
     async def _read_records(self) -> dict[str, Backup]:
-        """Returns the backups in the store's authentic record files, by file name.
+        """Returns the backups that the backup store's record files describe, by file name. Files that were not
+        made with this swarm's recovery key are left out.
 
         A file whose name matches a known backup is downloaded only if that is the newest backup of its repository.
         So a damaged record is noticed, and written again, where it matters most.
@@ -138,8 +143,9 @@ class StoreInventory:
         return found
 
     async def _take_over(self, files: Iterable[Backup]) -> None:
-        """Reassigns to this node the repositories of nodes that are gone, if its disk has their records or their
-        newest snapshots. That happens when a host joins again as a new node.
+        """Reassigns to the node whose disk is scanned the restic repositories of nodes that are down or removed.
+        The node must have joined after a repository's newest backup, and its disk must have that backup's snapshot
+        or a record file for the repository (in ``files``). That happens when a host joins again as a new node.
         """
         node, recorded = self._store.view.nodes.get(self._place.node_id), {b.repository for b in files}
         for backup in rejoin.stranded_backups(self._store.view):
@@ -152,8 +158,8 @@ class StoreInventory:
                 log.info("a host has brought backups back", node=node.id, volume=backup.spec.name)
 
     async def _has_snapshot(self, backup: Backup) -> bool:
-        """Returns whether this store has the backup's authentic snapshot file, whose SHA-256 is the snapshot's ID.
-        That identifies backups of release 0.3, which have no record yet.
+        """Returns whether this backup store has the backup's authentic restic snapshot file, whose SHA-256 is the
+        snapshot's ID. That identifies backups of release 0.3, which wrote no files that describe its backups.
         """
         request = StoreRequest("get", "snapshots", backup.snapshot.id)
         try:

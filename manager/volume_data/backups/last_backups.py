@@ -1,4 +1,6 @@
-"""Keeps the last backups of a volume whose record is deleted although nobody has deleted its data. Pure."""
+"""Keeps the last backups of a volume from expiring when the swarm forgets the volume although nobody has deleted
+its data. Pure.
+"""
 
 from msgspec.structs import replace
 
@@ -9,8 +11,10 @@ from pyswarm.manager.volume_data.backups.sets import SetIndex
 
 
 def keep_last_backups(tx: Transaction, volume_id: str) -> None:
-    """Keeps the volume's newest backup from expiring with the volume, and also its backup in the newest set, which
-    alone fits the backups of the other members."""
+    """Keeps the volume's newest backup from expiring a week after the volume's removal, as automatic backups do.
+    It also keeps the volume's backup in the newest set (backups of several volumes from one moment), which alone
+    fits the backups of the other members.
+    """
     view = tx.view
     volume = view.volumes.get(volume_id)
     if volume is None:

@@ -32,8 +32,8 @@ _RETRY_S = 10.0
 
 
 class BackupLoop(StoreLoop):
-    """Starts the scheduled backups that are due, expires and evicts old backups, and starts the pruning of their
-    data. ``node_id`` is the leader's own node.
+    """Starts the scheduled backups that are due, removes the backups that have expired or whose host's disk is
+    full, and starts restic's pruning of their data. ``node_id`` is the leader's own node.
     """
 
     name = "backups"
@@ -116,8 +116,8 @@ class BackupLoop(StoreLoop):
             self._check_at_s = min(self._check_at_s, due_s)
 
     async def _follow_gaps(self, now: datetime) -> bool:
-        """Suspends the retention of volumes whose backups have a gap, and resumes it when that wait is over.
-        Returns whether any volume has changed.
+        """Suspends for a day the expiry of old backups of each volume whose scheduled backup is long overdue, as
+        the clock may have jumped, and resumes it when that wait is over. Returns whether any volume has changed.
         """
 
         def follow(tx: Transaction) -> None:
@@ -179,7 +179,7 @@ class BackupLoop(StoreLoop):
 
 
 def _matters(event: Event) -> bool:
-    """Returns whether a change of the store may affect which backups are due, expire or are pruned."""
+    """Returns whether a change of a swarm object may affect which backups are due, expire or are pruned."""
     old, new = event.old, event.new
     if isinstance(old, Volume) and isinstance(new, Volume):
         # Each round of a standby changes ``replication``, which is no reason for a check.
@@ -190,7 +190,9 @@ def _matters(event: Event) -> bool:
 
 
 def _end_failed_restores(tx: Transaction) -> None:
-    """Deletes the records of volumes whose restore has failed, or marks them as failed if they must stay."""
+    """Deletes the ``Volume`` objects whose restore from a backup or an archive has failed. An object that has to
+    keep tasks from starting on partial or empty data is marked as failed instead.
+    """
     for volume in schedule.failed_restores(tx.view)[:MAX_CHANGES]:
         if schedule.must_stay(tx.view, volume):
             tx.update(replace(volume, restore=RestoreState.FAILED))

@@ -17,7 +17,7 @@ from pyswarm.manager.volume_data.backups.protection import of_present_data
 
 class BackupMetrics(Collector):
     """The Prometheus collector for the backups of all volumes that have a backup or a schedule. Prometheus may
-    call it on another thread, so it works on copies of the tables' contents.
+    call it on another thread, so it iterates over copies of the swarm's lists of objects.
     """
 
     def __init__(self, store: Store, clock: Clock, collectors: CollectorRegistry) -> None:
@@ -31,8 +31,8 @@ class BackupMetrics(Collector):
 
 
 def backup_metrics(view: View, now_s: float) -> Iterable[GaugeMetricFamily]:
-    """Returns three gauges for the volumes in ``view``: the age of the latest backup, the schedule's interval, and
-    whether the latest attempt failed.
+    """Returns three gauges for the volumes that have a good backup or a backup schedule: the age of the latest
+    backup (or else of the volume), the schedule's interval, and whether the latest attempt failed.
     """
     labels = ("host", "volume")
     age = GaugeMetricFamily(

@@ -27,8 +27,9 @@ OBSTACLES = {
 
 
 def protection_of(view: View, volume: Volume, backups: Sequence[Backup]) -> Protection:
-    """Returns which kinds of copies the volume has outside its host, its backup interval, and why it gets no copy,
-    if so. ``backups`` are the volume's good backups (``records.existing``).
+    """Returns which kinds of copies (``backup``, ``standby``) the volume has outside its host, its backup
+    interval, and the reason, if there is one, why it gets no such copy or no newer one. ``backups`` are the
+    volume's good backups (``records.existing``).
     """
     every_s = defaults.interval_s(view, volume, backups)
     current = of_present_data(volume, backups)
@@ -53,8 +54,9 @@ def protection_of(view: View, volume: Volume, backups: Sequence[Backup]) -> Prot
 
 
 def with_protection(view: View, volumes: list[VolumeInfo]) -> list[VolumeInfo]:
-    """Returns the listed volumes, each with its copies outside its host and the time of the data in its latest
-    backup.
+    """Returns the listed volumes with two fields filled in for those that the managers store: ``protection``,
+    which says what copies exist outside the volume's host, and ``last_backup_at``, the latest time at which its
+    data is known to have been in a backup.
     """
     backups = records.by_volume(records.existing(view, view.backups.values()))
 

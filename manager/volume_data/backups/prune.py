@@ -1,4 +1,6 @@
-"""The operation that deletes the data of removed backups, and then their records. Pure."""
+"""The operation that deletes the data of removed backups from their restic repository, and then their ``Backup``
+objects. Pure.
+"""
 
 from collections.abc import Sequence
 
@@ -39,21 +41,25 @@ def begin(tx: Transaction, backups: Sequence[Backup], manager_id: str) -> Operat
 
 
 def lock_of(backup: Backup) -> str:
-    """Returns the lock name that the pruning of the backup's repository has in ``spec.volumes``, in place of a
-    volume's ID.
+    """Returns the name under which a pruning locks the backup's repository: ``STORE/NODE_ID/DIRECTORY``. The
+    operation lists it in its ``spec.volumes`` in place of a volume's ID, and no two unfinished operations may list
+    the same name there.
     """
     repository = backup.repository
     return f"{repository.store}/{repository.node_id}/{repository.directory}"
 
 
 def node_of(lock: str) -> str:
-    """Returns the ID of the node in a result of ``lock_of``, which is empty for an S3 store."""
+    """Returns the node ID in a repository's lock name, ``STORE/NODE_ID/DIRECTORY``. It is empty for a repository
+    in an S3 store.
+    """
     return lock.split("/")[1]
 
 
 def next_step(view: View, op: Operation) -> Run:
-    """Returns the job that deletes the snapshots, after which their records are deleted. If the repository's store
-    or node was removed, only the records are deleted.
+    """Returns the step of a pruning: a node's job that deletes the restic snapshots of removed backups, after
+    which their ``Backup`` objects are deleted. If the repository's S3 store or node was removed, only the objects
+    are deleted.
     """
     data = steps.data_of(op, _Data)
 
@@ -74,5 +80,5 @@ def next_step(view: View, op: Operation) -> Run:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Returns no orders, as the next pruning removes whatever a failed pruning has left."""
+    """Returns no cleanup jobs, as the next pruning removes whatever a failed pruning has left."""
     return ()

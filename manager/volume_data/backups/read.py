@@ -28,8 +28,8 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
 
 
 def begin(tx: Transaction, backup: Backup, node_id: str, receiver: StreamEnd, path: str = "") -> Operation:
-    """Starts the operation in which a node sends a backup as an archive to the gateway at ``receiver``. With a
-    ``path``, the archive has only that file or directory.
+    """Starts the operation in which a node sends a backup as an archive to the gateway (the process that serves
+    Docker's HTTP API to the client) at ``receiver``. With a ``path``, the archive has only that file or directory.
     """
     if path:
         _require_path(path)
@@ -47,8 +47,8 @@ def _require_path(path: str) -> None:
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
-    """Returns the job that sends the archive, or waits while the volume's backups are pruned. A complete download
-    also counts as a verification of the backup.
+    """Returns the step of a backup's download: a node's job that sends the archive, or a wait while the volume's
+    backups are pruned. A download of the whole backup also counts as its verification.
     """
     data = steps.data_of(op, _Data)
     order = ReadOrder(
@@ -68,5 +68,5 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Returns no orders, as the job cleans up its own node."""
+    """Returns no cleanup jobs for a failed download, as the download's job cleans up its own node."""
     return ()

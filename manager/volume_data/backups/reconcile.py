@@ -1,8 +1,11 @@
 """Decides how the managers' list of backups changes once a backup store has been read. Pure.
 
+The backup store has a restic snapshot for each backup, and a *record*: a file that describes the backup.
+
 1. An unknown backup whose record and snapshot are in the store is added.
 2. A known backup with neither record nor snapshot, in a repository that exists, was removed, and is forgotten.
-3. Any other known backup without its snapshot is missing. If the snapshot returns, the backup is suspect.
+3. Any other known backup without its snapshot is missing. If the snapshot returns, the backup is suspect until it
+   has been verified.
 4. A record that is newer than the managers' entry updates that entry, as the swarm may have been restored.
 """
 
@@ -25,15 +28,15 @@ from pyswarm.manager.volume_data.backups import damage
 class StoreContents:
     """What a scan has found in a backup store.
 
-    ``records`` has the authentic records by the IDs of their backups, and is None for a store that keeps no
-    records. ``snapshots`` has the snapshot IDs of each repository that exists.
+    ``records`` has the backups that the store's authentic record files describe, by ID, and is None for a store
+    that keeps no such files. ``snapshots`` has the snapshot IDs of each restic repository that exists.
     """
 
     records: Mapping[str, Backup] | None
     snapshots: Mapping[Repository, Set[str]]
 
     def has(self, backup: Backup) -> bool:
-        """Returns whether the store has the backup's snapshot."""
+        """Returns whether the scanned backup store has the backup's restic snapshot."""
         return backup.snapshot.id in self.snapshots.get(backup.repository, ())
 
 
@@ -47,10 +50,11 @@ class CatalogChange(NamedTuple):
 
 
 def changes(view: View, known: Sequence[Backup], contents: StoreContents, now: datetime) -> list[CatalogChange]:
-    """Returns the changes that make the managers' list of backups agree with a store's ``contents``.
+    """Returns the changes that make the managers' list of backups agree with the ``contents`` that a scan has
+    found in a backup store.
 
-    ``known`` are the store's backups from before its snapshots were listed, as later backups may be absent from
-    ``contents``.
+    ``known`` are the backups that the managers listed for that store before its snapshots were listed, as later
+    backups may be absent from ``contents``.
     """
     can_mark, known_ids = damage.is_supported(view), {backup.id for backup in known}
     updates = (CatalogChange(backup, _updated(backup, contents, now, can_mark=can_mark)) for backup in known)
@@ -62,7 +66,10 @@ def changes(view: View, known: Sequence[Backup], contents: StoreContents, now: d
 
 
 def _updated(backup: Backup, contents: StoreContents, now: datetime, *, can_mark: bool) -> Backup | None:
-    """Returns a known backup as the store's contents show it to be, or None if it was deleted from the store."""
+    """Returns a known backup as a scan of its backup store (``contents``) shows it to be, or None if it was
+    deleted from that store. A backup whose snapshot is absent for another reason gets the state ``MISSING`` if
+    ``can_mark``.
+    """
     record = (contents.records or {}).get(backup.id)
     if record is not None:
         backup = _merged(backup, record, now)
@@ -79,10 +86,12 @@ def _updated(backup: Backup, contents: StoreContents, now: datetime, *, can_mark
 
 
 def _merged(backup: Backup, record: Backup, now: datetime) -> Backup:
-    """Returns the backup with what its record in the store knows better, as after a restore of the swarm.
+    """Returns the managers' entry for a backup, updated from ``record``, the version in the backup store's record
+    file. That may be newer after a restore of the swarm.
 
-    The record's state is taken only if the record is newer, and not from a clock that was ahead. So an old record
-    that somebody puts back cannot change the state. A removal in either of the two counts.
+    The record's state (such as good or damaged) is taken only if the record is newer, and not from a clock that
+    was ahead. So an old record that somebody puts back cannot change the state. A removal in either of the two
+    counts.
     """
     backup = replace(backup, redated_at=backup.redated_at or record.redated_at)
     if recency(record) <= recency(backup) or (record.checked_at or EPOCH) > now + timedelta(seconds=MAX_SKEW_S):
@@ -97,7 +106,9 @@ def _merged(backup: Backup, record: Backup, now: datetime) -> Backup:
 
 
 def recency(backup: Backup) -> tuple[bool, datetime]:
-    """Returns the key that sorts versions of one backup's record from oldest to newest."""
+    """Returns the key that sorts versions of one ``Backup`` object from oldest to newest: by the time of the last
+    check, with removed versions last.
+    """
     return backup.is_removed, backup.checked_at or EPOCH
 
 

@@ -1,4 +1,4 @@
-"""Finds backups, and the operations that use their repositories. Pure."""
+"""Finds backups among the swarm's stored objects, and the operations that use their restic repositories. Pure."""
 
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
@@ -62,7 +62,9 @@ def existing(view: View, backups: Iterable[Backup]) -> list[Backup]:
 
 
 def by_volume(backups: Iterable[Backup]) -> dict[str, list[Backup]]:
-    """Groups backups by the ``uid`` of their volume, and keeps their order."""
+    """Groups backups by the ``uid`` of their volume (the ID that a volume keeps when it changes its node), and
+    keeps their order.
+    """
     found: dict[str, list[Backup]] = {}
     for backup in backups:
         found.setdefault(backup.repository.volume_id, []).append(backup)
@@ -70,7 +72,9 @@ def by_volume(backups: Iterable[Backup]) -> dict[str, list[Backup]]:
 
 
 def by_original(backups: Iterable[Backup]) -> dict[str, list[Backup]]:
-    """Groups the copies of each backup under the ID that users know, and keeps their order."""
+    """Groups backups by ``original_id``, the ID that users see and that all copies of a backup on different hosts
+    share, and keeps their order.
+    """
     found: dict[str, list[Backup]] = {}
     for backup in backups:
         found.setdefault(backup.original_id, []).append(backup)
@@ -78,7 +82,9 @@ def by_original(backups: Iterable[Backup]) -> dict[str, list[Backup]]:
 
 
 def all_copies(view: View, backup: Backup) -> list[Backup]:
-    """Returns all copies of a backup that were not removed, including the given copy."""
+    """Returns the backup's copies on all hosts, the given one among them, except those that are marked as
+    removed.
+    """
     return [b for b in view.backups.values() if b.original_id == backup.original_id and not b.is_removed]
 
 
@@ -132,8 +138,9 @@ def in_repository(view: View, repository: Repository) -> list[Backup]:
 
 
 def writable(view: View, repository: Repository, backups: Sequence[Backup] = ()) -> Repository:
-    """Returns the repository in the same place that takes the volume's next backup: its latest generation, or a
-    new generation if that is damaged.
+    """Returns the restic repository that takes the volume's next backup, in the same S3 store or on the same node
+    as ``repository``. That is the volume's latest repository there or, if it is damaged, a new one with the next
+    ``generation`` number.
 
     A caller that has all backups of the volume passes them as ``backups``, which saves a search.
     """
@@ -159,8 +166,8 @@ def nearest_manager(view: View, repository: Repository, leader_id: str) -> str:
 
 
 def find_backup(view: View, ref: str) -> Backup:
-    """Returns the best copy of the backup whose ID begins with ``ref``. Raises NotFound, or InvalidArgument if
-    several backups match.
+    """Returns the best copy (intact and reachable, if possible) of the backup whose ID begins with ``ref``, or one
+    of whose copies has the ID ``ref``. Raises NotFound, or InvalidArgument if several backups match.
     """
     known = view.backups.get(ref)
     prefix = known.original_id if known is not None else ref
@@ -184,15 +191,15 @@ def summary(backups: Sequence[Backup]) -> str:
 
 
 def uid_of(op: Operation) -> str:
-    """Returns the ``uid`` of the volume whose backups an unfinished operation uses, or an empty text if it uses
-    none.
+    """Returns the ``uid`` (the ID that lasts across moves) of the volume whose backups an unfinished operation
+    uses, or an empty text if it uses none. For a backup of several volumes, it is that of the first.
     """
     return data_of(op, RepositoryUser).repository.volume_id if op.spec.kind in KINDS else ""
 
 
 def uids_of(operations: Iterable[Operation]) -> set[str]:
-    """Returns the ``uid`` of each volume whose backups these unfinished operations use, including all members of
-    backup sets.
+    """Returns the ``uid`` (the ID that lasts across moves) of each volume whose backups these unfinished
+    operations use, including all volumes of an operation that backs up several.
     """
     return {repository.volume_id for repository in repositories_of(operations)}
 
@@ -204,11 +211,11 @@ def repositories_of(operations: Iterable[Operation]) -> list[Repository]:
 
 
 def wait_for_pruning(view: View, op: Operation) -> WaitForChange | None:
-    """Returns a ``WaitForChange`` if the operation must not use its repositories yet, and else None.
+    """Returns a ``WaitForChange`` if the operation must not use its restic repositories yet, and else None.
 
     Pruning moves data within a repository, so other operations on the volume's backups wait for it. It starts only
-    while none of them runs (``schedule.due_prunings``). A backup also waits while a copy creates a repository, as
-    two restic processes would give that repository two keys.
+    while none of them runs (``schedule.due_prunings``). A backup also waits while an operation that copies the
+    volume's backups creates a repository, as two restic processes would give that repository two keys.
     """
     uids, running = uids_of([op]), unfinished(view)
     if uids & uids_of(other for other in running if other.spec.kind == PRUNE):
@@ -218,8 +225,8 @@ def wait_for_pruning(view: View, op: Operation) -> WaitForChange | None:
 
 
 def awaiting_records(view: View) -> dict[Place, list[str]]:
-    """Returns, by store, the IDs of the backup operations that only wait for their records to be written there.
-    Until then, a restored swarm would not find those backups.
+    """Returns, by backup store, the IDs of the backup operations that only wait for the files that describe their
+    backups to be written there. Until then, a restored swarm would not find those backups.
     """
     waiting: dict[Place, list[str]] = {}
     for op in unfinished(view):
@@ -229,8 +236,8 @@ def awaiting_records(view: View) -> dict[Place, list[str]]:
 
 
 def finish(operation_ids: Sequence[str], error: str, tx: Transaction) -> None:
-    """Completes the backup operations that waited for their records to be written. An ``error`` says why the
-    records could not be written, and becomes a warning.
+    """Completes the backup operations that waited for the files that describe their backups to be written to the
+    backup store. An ``error`` says why the files could not be written, and becomes a warning.
     """
     warnings = (
         (f"a restored swarm will not find this backup until its record is written: {error}",) if error else ()

@@ -1,13 +1,15 @@
-"""Decides which backups on the disks of nodes are copied to a second host, and which copies are dropped. Pure.
+"""Decides which backups on the disks of nodes are copied to a second host, and which copies are deleted. Pure.
 
 1. Each backup that is not in an S3 store is kept on two hosts. A host that only reboots still counts.
-2. The swarm runs one copy at a time. The loop starts none during a drain, or for a volume whose backups an
-   operation uses.
-3. A copy waits a little, so that it takes several backups of a volume together.
-4. A copy leaves the room that backups need (``room.py``), unless it saves backups from a node that is drained.
-5. Once a backup is good on two hosts that are up, its damaged copies and those on further hosts are dropped.
+2. The swarm runs one copy operation at a time. The leader's loop starts none while a node is being drained, or for
+   a volume whose backups an operation uses.
+3. A copy operation waits a little, so that it takes several backups of a volume together.
+4. It leaves the disk space that new backups need (``room.py``), unless it saves backups from a node that is
+   drained.
+5. Once a backup is good on two hosts that are up, its damaged copies and those on further hosts are deleted.
 
-Each copy is a ``Backup`` of its own, so that stores, pruning and verification treat it like any other backup.
+Each copy is a ``Backup`` of its own, so that backup stores, pruning and verification treat it like any other
+backup.
 """
 
 import hashlib
@@ -47,8 +49,9 @@ class Batch(NamedTuple):
 
 
 def lock_of(volume_id: str, node_id: str = "") -> str:
-    """Returns a lock name that an operation which copies a volume's backups has in ``spec.volumes``. The operation
-    has two: one without ``node_id``, and one with its target node.
+    """Returns a name that an operation which copies a volume's backups locks, by listing it in its
+    ``spec.volumes`` in place of a volume's ID. The operation has two: one without ``node_id``, and one with its
+    target node.
     """
     return f"copy/{volume_id}/{node_id}"
 
@@ -56,8 +59,8 @@ def lock_of(volume_id: str, node_id: str = "") -> str:
 def due_batch(view: View, now: datetime, needs: Sequence[room.NeededRoom]) -> Batch | None:
     """Returns the backups to copy to a second host now, or None.
 
-    The swarm runs one copy at a time, and lets drains and other operations on the volume's backups go first. The
-    copy leaves room for the backups in ``needs``.
+    The swarm runs one such copy operation at a time, and lets the drains of nodes and other operations on the
+    volume's backups go first. The copies leave disk space for the coming backups in ``needs``.
     """
     running = unfinished(view)
     if any(op.spec.kind in (records.COPY, DRAIN) for op in running):
@@ -81,7 +84,9 @@ def due_batch(view: View, now: datetime, needs: Sequence[room.NeededRoom]) -> Ba
 
 
 def _copy_due_at(backup: Backup, *, may_wait: bool) -> datetime:
-    """Returns when a backup is to be copied to a second host. Only a scheduled backup uses ``may_wait``."""
+    """Returns when a backup is to be copied to a second host: ``COPY_AFTER`` after it was made, or the longer
+    ``COPY_SCHEDULED_AFTER`` if a schedule made it and it ``may_wait`` to be copied together with later backups.
+    """
     return backup.made_at + (COPY_SCHEDULED_AFTER if may_wait and backup.is_scheduled else COPY_AFTER)
 
 
@@ -100,7 +105,9 @@ def on_one_host(view: View, now: datetime) -> list[Backup]:
 
 
 def only_on(view: View, node_id: str, leaving: Set[str] = frozenset()) -> list[Backup]:
-    """Returns the node's backups that have no good copy on another node that is up and is not ``leaving``."""
+    """Returns the backups on the node's disk that may be intact, and have no good copy on another node that is up.
+    The nodes whose IDs are in ``leaving`` do not count as other nodes.
+    """
     found: list[Backup] = []
     for copies in _on_disks(view):
         if not _good_hosts(view, copies) - {node_id, *leaving}:
@@ -153,10 +160,11 @@ def _batch(
     reserved_bytes: Callable[[str, int], int] | None,
     avoided: Set[str] = frozenset(),
 ) -> Batch | None:
-    """Returns the next backups among ``sources`` to copy, with the best target that has room for them, or None.
+    """Returns the next backups among ``sources`` to copy to another node, with a repository on the best node that
+    has disk space for them and is not in ``avoided``, or None.
 
-    ``reserved_bytes`` tells how much a copy of some size has to leave free on a node. It is None for a drain,
-    whose copies are about to be the only copies.
+    ``reserved_bytes`` tells how much a copy of some size has to leave free on a node. It is None when the source
+    node is being drained, as the new copies are about to be the only copies.
     """
     source, own_backups = sources[0].repository, _of_volume(view, sources[0].repository.volume_id)
     home_ids = {volume.node_id for volume in view.volumes.values() if volume.uid == source.volume_id}
@@ -212,7 +220,9 @@ def _good_hosts(view: View, copies: Sequence[Backup]) -> set[str]:
 
 
 def _leaving(view: View) -> set[str]:
-    """Returns the IDs of the nodes that are drained, or are being drained."""
+    """Returns the IDs of the nodes that are being drained with their data, or are drained for another reason than
+    a reboot.
+    """
     draining = {node_id for op in unfinished(view) if op.spec.kind == DRAIN for node_id in op.spec.volumes}
     return draining | {node.id for node in view.nodes.values() if is_retiring(node)}
 

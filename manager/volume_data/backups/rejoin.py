@@ -17,8 +17,9 @@ def stranded_backups(view: View) -> list[Backup]:
 
 
 def may_have_brought(node: Node, backup: Backup) -> bool:
-    """Returns whether the node joined after the backup was made, so that it may be the backup's host under a new
-    ID. An older node is another host, and may have copied the backup's files while it could read them.
+    """Returns whether the node joined after the backup was made, so that it may be the host that keeps the backup,
+    which has joined again under a new ID. An older node is another host, and may have copied the backup's files
+    while it could read them.
     """
     return node.created_at > backup.created_at
 

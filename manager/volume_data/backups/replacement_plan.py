@@ -1,11 +1,14 @@
-"""Decides whether a volume's data can be replaced, and on which node. ``replacement.py`` has the steps. Pure.
+"""Decides whether a volume's data can be replaced, as by a backup, and on which node. ``replacement.py`` has the
+steps. Pure.
 
 1. The data is replaced on the volume's own node.
-2. If that node is gone, the new data goes to the chosen node, or else to the best node on which the volume's tasks
-   can run. That node must have neither a volume of the same name nor the volume's synchronous standby.
+2. If that node is down or removed, the new data goes to the chosen node, or else to the best node on which the
+   volume's tasks can run. That node must have neither a volume of the same name nor the volume's synchronous
+   standby (its DRBD replica).
 3. A single file is replaced only by a single file. Nothing is replaced while another node has a newer copy.
 4. Another volume is a source only if it can be swapped in: it is on the same node, is unused, has no standby, and
-   has the same kind of file system. A path is swapped only within the directory that keeps its replaced data.
+   has the same kind of file system. A bind-mounted host path is swapped only with a path in the directory where
+   its replaced data would be kept.
 """
 
 import posixpath
@@ -61,8 +64,9 @@ def plan_replacement(
     """Checks that the volume's data can be replaced by that of ``source``, and returns the plan. Raises
     FailedPrecondition if it cannot.
 
-    ``named`` is the node that the user has chosen, and ``shared`` the node that is to get the volume's group.
-    ``reserved_bytes`` is what other paths of the same restore need of the volume's disk.
+    ``named`` is the node that the user has chosen, and ``shared`` the node that is to get the other volumes which
+    must be on one node with this one. For a volume that is a bind-mounted host path, ``reports`` has what nodes
+    have said about the path, and ``reserved_bytes`` is the disk space that other paths of the same restore need.
     """
     name, is_in_place = volume.spec.name, not is_gone(view, volume.node_id)
     size_bytes = room_for(source) + reserved_bytes
@@ -87,9 +91,9 @@ def plan_replacement(
 def _node_for(
     view: View, volume: Volume, named: Node | None, shared: Node | None, reports: PathReports, size_bytes: int
 ) -> Node:
-    """Returns the node that gets the new data, which is the volume's own node. If that is gone, it is the
-    ``named`` or ``shared`` node, or else the best node on which the volume's tasks can run. Raises
-    FailedPrecondition.
+    """Returns the node that gets a volume's new data, which is the volume's own node. If that is down or removed,
+    it is the node that the user has ``named``, or else the ``shared`` node that gets the related volumes, or else
+    the best node on which the volume's tasks can run. Raises FailedPrecondition if that node cannot take the data.
     """
     name, hostname = volume.spec.name, hostname_of(view, volume)
 
@@ -148,8 +152,8 @@ def require_name_free(view: View, name: str, node_id: str) -> None:
 
 
 def _require_swappable(view: View, planned: ReplacementPlan, other: Volume) -> None:
-    """Raises FailedPrecondition unless the volume ``other`` can exchange its data with the planned volume on that
-    node.
+    """Raises FailedPrecondition unless the volume ``other`` can exchange its data with ``planned.volume`` on the
+    node ``planned.node``.
     """
     volume, node = planned.volume, planned.node
     ref, own_settings, other_settings = (

@@ -1,7 +1,7 @@
 """The operation that makes a new volume from a backup or an archive. Pure.
 
-The volume is stored from the start, so that tasks which mount it wait for it. If the restore fails,
-``schedule.failed_restores`` finds the record.
+The ``Volume`` object is stored from the start, so that tasks which mount the volume wait for it. If the restore
+fails, ``schedule.failed_restores`` finds that object.
 """
 
 from collections.abc import Sequence
@@ -56,9 +56,10 @@ def begin(
     replaces: str = "",
 ) -> Operation:
     """Starts the operation that makes a new volume on ``node`` from a backup, or from the archive that the gateway
-    at ``source`` sends.
+    (the API server that the client talks to) at ``source`` sends.
 
-    ``replaces`` is the ID of a lost volume of the same name, whose slots and ``uid`` the new volume gets.
+    ``replaces`` is the ID of a lost volume of the same name. The new volume gets its ``uid``, which backups refer
+    to, and the service replicas that kept data in it.
     """
     steps.require_upgraded(node)
     require_paths(tx.view, node, [spec.name])
@@ -105,8 +106,9 @@ def begin_recovery(tx: Transaction, lost: Volume, backup_id: str, node_id: str) 
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
-    """Returns the job that restores the volume. If the node still has outdated or given-up data of that name, a
-    job that renames this data comes first.
+    """Returns the next step of a restore: a node's job that creates the volume, or a wait while the backup's
+    repository is pruned. If the node still has old data under that name, from before a failover or from a volume
+    that was removed while the node was down, a job that renames this data comes first.
     """
     data = steps.data_of(op, _Data)
     volume = data.volume
@@ -131,8 +133,8 @@ def _set_aside(op: Operation, removed: RemovedVolume) -> Run:
 
 
 def job(view: View, op: Operation, node_id: str, order: RestoreOrder, source: Backup | StreamEnd | None) -> Order:
-    """Returns the job with which a node creates the order's volume from ``source``: a backup, or an archive on a
-    stream.
+    """Returns the job with which a node creates the volume that ``order`` describes from ``source``: a backup, or
+    an archive on a stream.
     """
     if isinstance(source, Backup):
         access = grant(view, source.repository, node_id, RepositoryAccess.READ, op.id)
@@ -143,13 +145,16 @@ def job(view: View, op: Operation, node_id: str, order: RestoreOrder, source: Ba
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
-    """Returns the order that removes the volume from its node, if this operation has made it."""
+    """Returns the job that removes the volume of a failed or cancelled restore from its node, if this operation
+    has made it.
+    """
     volume = steps.data_of(op, _Data).volume
     return [Order.of(volume.node_id, actions.DISCARD_RESTORE, volume.spec.name)]
 
 
 def _passes_over_copy(tx: Transaction, lost: Volume, backup: Backup) -> bool:
-    """Returns whether the lost volume has a newer copy than the restored backup, and the managers can store that.
+    """Returns whether the lost volume has a backup or standby that is newer than the restored ``backup``, and all
+    managers run a release that can store this fact.
 
     Such a copy has writes that the volume will lack. So it has to be kept, but must no longer count as a copy of
     the volume.
@@ -159,8 +164,8 @@ def _passes_over_copy(tx: Transaction, lost: Volume, backup: Backup) -> bool:
 
 
 def _restored(tx: Transaction, op: Operation, data: _Data) -> Operation:
-    """Stores that the volume has its data, and completes the operation. After a recovery, the new volume takes
-    over the identity and the slots of the lost volume.
+    """Stores that the restored volume has its data, and returns the operation as completed. If the new volume
+    replaces a lost one, it takes over that volume's ``uid`` and the service replicas that kept data in it.
     """
     volume, lost = tx.view.volumes.get(data.volume.id), tx.view.volumes.get(data.replaces)
     if volume is None:

@@ -4,11 +4,13 @@
    a schedule.
 2. A worse backup never pushes out a better backup. So the rules also apply to the good backups alone, and the
    newest backup on another host stays.
-3. The rules also apply to the sets that two volumes share, so that backups of one moment stay together.
-4. The backups that a deployment in the history names stay. Other backups from before deployments expire, unless
-   they are a volume's newest.
+3. The rules also apply to the sets (backups of several volumes from one moment) that two volumes share, so that
+   such backups stay together.
+4. The backups that a deployment in a Compose project's history names stay. Other backups from before deployments
+   expire, unless they are a volume's newest, are in its newest set, or it was restored from them.
 5. A gap in a volume's backups may mean that the clock has jumped, so its retention waits for a day.
-6. Backups that nobody has asked for expire a week after their volume was removed.
+6. Backups by the swarm's default schedule, and those from before deployments, expire a week after their volume was
+   removed.
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence
@@ -48,11 +50,12 @@ def _under_retention(view: View) -> Iterator[tuple[Volume, list[Backup], int]]:
 
 
 def after_gaps(view: View, now: datetime) -> Iterator[Volume]:
-    """Yields, with the new ``retention_waits_until``, each volume whose retention has to wait because its backups
-    have a gap, or whose wait is over.
+    """Yields the volumes whose ``retention_waits_until`` has to change, each with the new value. No scheduled
+    backup of a volume expires before that time. It is set to a day ahead if the volume's next backup is more than
+    an hour overdue, and is cleared once it has passed.
 
-    If the clock has jumped, the volume's next backup only seems to be of a new day or week, and must not push out
-    an older backup.
+    Such a gap may mean that the clock has jumped. The volume's next backup then only seems to be of a new day or
+    week, and must not push out an older backup.
     """
     for volume, own, every_s in _under_retention(view):
         has_gap = now > max(backup.fresh_at for backup in own) + timedelta(seconds=every_s) + MISSED_AFTER
@@ -65,8 +68,9 @@ def after_gaps(view: View, now: datetime) -> Iterator[Volume]:
 
 
 def expired_backups(view: View) -> list[Backup]:
-    """Returns the scheduled backups that their volumes' keep rules no longer keep. The backups of a volume that is
-    gone, or has no schedule, stay.
+    """Returns the scheduled backups that their volumes' keep rules (such as ``7d,4w``) no longer keep, except
+    those that a deployment in a project's history names. The backups of a volume that was removed, or has no
+    schedule, stay.
     """
     expired, index = [], SetIndex(records.existing(view, view.backups.values()))
     replaced_at = {}
@@ -83,10 +87,11 @@ def expired_backups(view: View) -> list[Backup]:
 
 
 def past_deployments(view: View, now: datetime) -> list[Backup]:
-    """Returns the backups that were made before deployments and have expired, as no deployment in the history
-    names them.
+    """Returns the backups that were made before deployments of Compose projects and have expired, as no deployment
+    in a project's history names them.
 
-    A volume's newest backup stays, as do the members of its newest set and the backup that it was restored from.
+    A volume's newest backup stays, as do the backup that it was restored from and the members of its newest set
+    (backups of several volumes from one moment).
     """
     made = [backup for backup in records.listed(view) if backup.is_for_deployment]
     if not made:
@@ -100,10 +105,10 @@ def past_deployments(view: View, now: datetime) -> list[Backup]:
 
 
 def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
-    """Returns the IDs of the backups that the volume's keep rules keep.
+    """Returns the IDs of the backups that the volume's keep rules (such as ``7d,4w``) keep.
 
-    A lost or damaged backup does not push out a good backup, and the newest backup on another host always stays.
-    After a restore, the restored backup and the earlier history stay until two newer backups exist.
+    A lost or damaged backup does not push out a good backup, and the newest good backup on another host always
+    stays. After a restore, the restored backup and the earlier history stay until two newer backups exist.
     """
     good, keep = records.existing(view, backups), volume.settings.backup_keep
     kept = _kept_by_rules(backups, keep)
@@ -120,10 +125,11 @@ def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
 
 
 def _kept_at_own_interval(volume: Volume, backups: Sequence[Backup], every_s: int) -> set[str]:
-    """Returns the IDs that the keep rules keep when they see only the last backup of each of the volume's own
-    intervals. Empty unless the volume has backups in sets.
+    """Returns the IDs of the backups that the volume's keep rules (such as ``7d,4w``) keep when they see only the
+    last backup of each period of ``every_s``, the volume's own interval. Empty unless one of the backups was made
+    together with those of other volumes.
 
-    A member of a set may follow a more frequent schedule, which must not shorten its history.
+    Such a volume may follow the more frequent schedule of another volume, which must not shorten its history.
     """
     if not any(backup.backup_set for backup in backups):
         return set()
@@ -132,8 +138,8 @@ def _kept_at_own_interval(volume: Volume, backups: Sequence[Backup], every_s: in
 
 
 def _kept_in_sets(volume: Volume, index: SetIndex, replaced_at: Mapping[str, datetime]) -> set[str]:
-    """Returns the IDs of the volume's backups that the keep rules keep when they are applied to the sets that it
-    shares with each other volume.
+    """Returns the IDs of the volume's backups that its keep rules (such as ``7d,4w``) keep when they are applied
+    to the sets that it shares with each other volume. A set is the backups of several volumes from one moment.
 
     So members with the same rules keep the same sets, however often each has changed or was backed up alone.
     """
@@ -156,8 +162,8 @@ def _kept_in_sets(volume: Volume, index: SetIndex, replaced_at: Mapping[str, dat
 
 
 def _kept_by_rules(backups: Sequence[Backup], keep: str) -> set[str]:
-    """Returns the IDs of the backups that the rules in ``keep`` keep. A backup that was redated, as its time was
-    in the future, counts with both dates, because either may be right.
+    """Returns the IDs of the backups that the retention rules in ``keep`` (such as ``7d,4w``) keep. A backup whose
+    time was corrected, as it was in the future, counts with both dates, because either may be right.
     """
     made = kept_times([backup.made_at for backup in backups], keep)
     is_redated = any(backup.redated_at is not None for backup in backups)
@@ -173,8 +179,9 @@ def after_removals(
     checked_at: datetime = EPOCH,
     has_jumped: bool = False,
 ) -> Iterator[Backup]:
-    """Yields the changed records of backups that expire with their volume, because the volume was removed, is
-    back, or has been gone for a week.
+    """Yields changed versions of the automatic backups that expire a week after their volume's removal: with
+    ``expires_at`` set if the volume was removed, with it cleared if the volume is back, and marked as removed once
+    the week is over.
 
     The week begins again if the clock ``has_jumped`` or evidently was wrong, or if it ended before this leader's
     last check at ``checked_at``. Only the volumes in ``removed_uids`` count as removed, as a restored swarm finds

@@ -1,11 +1,13 @@
-"""Gives backups the room that second copies of other backups take, or would take. Pure.
+"""Gives new backups the disk space that second copies of other backups take, or would take. Pure.
 
-Data that has no backup can be lost with one host. Data whose backup has no second copy needs the loss of two. So:
+Data that has no backup can be lost with one host. Data whose backup has no copy on a second host needs the loss of
+two. So:
 
-1. A backup *needs room* if it is a volume's first, or if the default schedule has found no room for it. It needs
-   the volume's size on another host, and for a plain volume also on the volume's own host, for the temporary copy.
-2. If a host lacks that room, it loses second copies: whole repositories, as the backups in a repository share
-   their data, and only repositories all of whose backups are good on another host.
+1. A backup *needs room* if it is a volume's first, or if the swarm's default schedule has found no room for it. It
+   needs the volume's size on another host. For a *plain* volume, which has no file system of its own, it needs as
+   much on the volume's own host, for the temporary copy.
+2. If a host lacks that room, it loses second copies: whole restic repositories, as the backups in a repository
+   share their data, and only repositories all of whose backups are good on another host.
 3. No copy is dropped unless the backup then fits on both hosts.
 4. A new second copy leaves free what these backups need, what running first backups need, and what the temporary
    copy of the host's largest plain volume needs. So a dropped copy does not return only to be dropped again.
@@ -38,8 +40,8 @@ class NeededRoom(NamedTuple):
 
 
 class _Room(NamedTuple):
-    """The disk space that a backup needs on one node, and the second copies that must be ``dropped`` and pruned to
-    free it.
+    """The disk space that a new backup needs on one node. ``dropped`` are the copies of other backups that must be
+    deleted there to free it, all of which another host has too.
     """
 
     node_id: str
@@ -48,8 +50,9 @@ class _Room(NamedTuple):
 
 
 def copies_to_drop(view: View, needs: Sequence[NeededRoom], now: datetime) -> list[Backup]:
-    """Returns the second copies to delete so that one of the backups in ``needs`` fits. It serves the smallest
-    backup for which deleting copies is needed and helps.
+    """Returns the copies of backups to delete, all of which another host has too, so that one of the coming
+    backups in ``needs`` fits on the nodes' disks. It serves the smallest backup for which deleting copies is
+    needed and helps.
     """
     for need in sorted(needs, key=lambda need: need.size_bytes):
         if dropped := [backup for room in _rooms_for(view, need, now) for backup in room.dropped]:
@@ -58,14 +61,18 @@ def copies_to_drop(view: View, needs: Sequence[NeededRoom], now: datetime) -> li
 
 
 def is_being_made(view: View, need: NeededRoom, now: datetime) -> bool:
-    """Returns whether room is being made for a backup: it does not fit on a node yet, but will once second copies
-    of other backups are deleted there.
+    """Returns whether disk space is being freed for a coming backup: it does not fit on a node yet, but will once
+    that node has deleted backups that another host has too.
     """
     return any(free_bytes(view, room.node_id) <= room.size_bytes for room in _rooms_for(view, need, now))
 
 
 def reserved_bytes(view: View, needs: Sequence[NeededRoom], node_id: str, copy_bytes: int, now: datetime) -> int:
-    """Returns how much of a node's disk a new second copy of ``copy_bytes`` has to leave free."""
+    """Returns how much of a node's disk has to stay free when ``copy_bytes`` of backups are copied to it from
+    another host. That is the space for the coming backups in ``needs``, for running first backups, for the
+    temporary copy that a backup makes of a volume, and for new repositories that the node's free space does not
+    show yet.
+    """
     backups = records.by_volume(records.existing(view, view.backups.values()))
     reserved = _largest_temporary_copy_bytes(view, node_id, backups)
     for need in needs:
@@ -92,7 +99,10 @@ def _unreported_bytes(view: View, node_id: str, now: datetime) -> int:
 
 
 def _largest_temporary_copy_bytes(view: View, node_id: str, backups: Mapping[str, Sequence[Backup]]) -> int:
-    """Returns the size of the node's largest plain volume that has a schedule, and has room for a copy now."""
+    """Returns the disk space that the largest temporary copy takes which a scheduled backup makes on the node.
+    Only volumes without a file system of their own are copied. Each counts with the size of its latest backup, and
+    only if that fits into the node's free space now.
+    """
     largest_bytes = 0
     for volume in view.volumes.values():
         if volume.node_id != node_id or volume.settings.size_bytes:
@@ -108,8 +118,9 @@ def _largest_temporary_copy_bytes(view: View, node_id: str, backups: Mapping[str
 def _rooms_for(
     view: View, need: NeededRoom, now: datetime, extra_bytes: Mapping[str, int] = MappingProxyType({})
 ) -> list[_Room]:
-    """Returns the disk space that a backup needs on each node, with the copies to drop for it. Empty if the backup
-    cannot be made to fit, or needs no space on any node. ``extra_bytes`` count as free on their nodes.
+    """Returns the disk space that a coming backup needs on each node, with the copies of other backups that must
+    be deleted there for it. Empty if the backup cannot be made to fit, or needs no space on any node.
+    ``extra_bytes``, by node ID, count as free.
     """
     volume, rooms = need.volume, []
     if not volume.settings.size_bytes:
@@ -146,8 +157,9 @@ def _room_in_repository(view: View, need: NeededRoom, node_id: str) -> _Room:
 def _cleared(
     view: View, room: _Room, spare: Sequence[Backup], now: datetime, extra_bytes: Mapping[str, int]
 ) -> _Room | None:
-    """Returns ``room`` with the ``spare`` copies that must be dropped to free it, the largest repositories first.
-    Returns None if dropping all of them would not be enough.
+    """Returns ``room``, the disk space that is needed on a node, with those of the ``spare`` backups that must be
+    deleted to free it. Only whole repositories are taken, the largest first, and none while the node may still be
+    freeing space. Returns None if deleting all such repositories would not be enough.
     """
     available_bytes = free_bytes(view, room.node_id) + extra_bytes.get(room.node_id, 0)
     if available_bytes > room.size_bytes or _is_freeing(view, room.node_id, now):
@@ -174,8 +186,8 @@ def _size_bytes(copies: Sequence[Backup]) -> int:
 
 
 def _is_freeing(view: View, node_id: str, now: datetime) -> bool:
-    """Returns whether all backups of a repository on the node were removed so recently that the node cannot have
-    reported the freed space yet.
+    """Returns whether all backups of a repository on the node were removed so recently that the node may not have
+    deleted their data and reported the freed space yet.
     """
     here = [backup for backup in view.backups.values() if backup.repository.node_id == node_id]
     kept = {prune.lock_of(backup) for backup in here if not backup.is_removed}

@@ -1,4 +1,6 @@
-"""Decides when removed backups and the records of failed restores are deleted. Pure."""
+"""Decides when the data of removed backups is deleted, and when the ``Volume`` objects of failed restores are.
+Pure.
+"""
 
 from datetime import datetime, timedelta
 
@@ -17,8 +19,9 @@ RETRY_PRUNING_AFTER = timedelta(minutes=30)
 
 
 def latest_operations(view: View, kind: str) -> dict[str, Operation]:
-    """Returns the latest stored operation of a kind for each volume ID or lock name. Backups before deployments
-    are left out.
+    """Returns the latest stored operation of a kind for each name that such operations lock in their
+    ``spec.volumes``: a volume's ID or, for example, a name for a repository. Backups before deployments are left
+    out.
     """
     of_kind = (op for op in view.operations.values() if op.spec.kind == kind and not op.spec.is_for_deployment)
     return {locked: op for op in sorted(of_kind, key=lambda op: op.created_at) for locked in op.spec.volumes}
@@ -61,7 +64,8 @@ def failed_restores(view: View) -> list[Volume]:
 
 
 def must_stay(view: View, volume: Volume) -> bool:
-    """Returns whether the record of a volume whose restore has failed must be kept.
+    """Returns whether the ``Volume`` object of a failed restore must be kept, so that it keeps tasks from
+    starting.
 
     It must if the cleanup left warnings, as a task could otherwise start on partial data, or if a task waits for
     the volume, which would otherwise get an empty volume.

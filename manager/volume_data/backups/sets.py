@@ -34,7 +34,9 @@ Key = tuple[str, datetime]
 
 
 class SetMember(NamedTuple):
-    """A volume that is about to be backed up as a member of a set, with its survey."""
+    """A volume that is about to be backed up at one moment with others. ``survey`` is its node's measurement of
+    its size and of a fingerprint of its files.
+    """
 
     volume: Volume
     survey: Survey
@@ -45,19 +47,24 @@ class SetMember(NamedTuple):
 
 
 def key_of(backup: Backup) -> Key:
-    """Returns the key by which sets name the backup and all its copies."""
+    """Returns the key by which a backup set (the backups of several volumes from one moment) names the backup and
+    all its copies: its volume's ``uid`` and its start time.
+    """
     return backup.repository.volume_id, backup.started_at
 
 
 def is_one_set(backups: Collection[Backup]) -> bool:
-    """Returns whether all these backups belong to one set, and so show the same moment."""
+    """Returns whether all these backups belong to one backup set, which means that they show their volumes at the
+    same moment.
+    """
     keys = set(map(key_of, backups))
     return any(keys <= backup.backup_set.items() for backup in backups)
 
 
 def can_join(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
-    """Returns whether a volume with these backups can be backed up in a set: it has a schedule that nothing
-    obstructs, and it has snapshots or its schedule allows a pause.
+    """Returns whether a volume with these backups can be backed up at one moment with other volumes. It must have
+    a schedule, and either btrfs snapshots or a schedule that may pause its tasks. On the swarm's default schedule,
+    it must also have no stored obstacle, such as being too large.
     """
     is_default = defaults.applies(view, volume, backups)
     if is_default and defaults.obstacle_of(volume) is not Obstacle.NONE:
@@ -72,11 +79,12 @@ def by_writers(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]:
 
 
 def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
-    """Yields the volumes divided into backup sets: volumes on one node are together if they share a group or a
-    task that writes them.
+    """Yields the volumes divided into backup sets, lists of at most ``MAX_MEMBERS`` volumes that are backed up at
+    one moment. Volumes on one node are together if one task writes them, or if they are in one group (volumes that
+    move and fail over together).
 
-    A task whose volumes need a long pause has its own set, so that the rest of its group is not paused for so
-    long.
+    A task that needs a long pause for its volumes to be copied has its own set, so that the rest of its group is
+    not paused for so long.
     """
     slow_ids: set[str] = set()
     for written in by_writers(view, volumes):
@@ -96,7 +104,9 @@ def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
 
 
 def other_members(view: View, volume: Volume) -> list[Volume]:
-    """Returns the other volumes that are backed up at the same moment as this volume. Caches belong to no set."""
+    """Returns the other volumes on the volume's node that belong with it in one backup set (volumes that are
+    backed up at one moment), whatever their schedules are. Volumes that are marked as caches belong to no set.
+    """
     beside = [other for other in view.volumes.values() if other.node_id == volume.node_id]
     for members in divided(view, [other for other in beside if not other.settings.is_cache]):
         if volume in members:
@@ -105,8 +115,9 @@ def other_members(view: View, volume: Volume) -> list[Volume]:
 
 
 def pause_limit_s(volume: Volume, *, is_default: bool) -> float:
-    """Returns for how long the volume's schedule may pause the tasks that write it. It is also 0 if snapshots make
-    a pause unnecessary.
+    """Returns for how long a scheduled backup may pause the tasks that write the volume, or 0 for no pause, as
+    when btrfs snapshots make it unnecessary. ``is_default`` says that the volume is on the swarm's default
+    schedule.
     """
     if is_default or has_snapshots(volume.settings):
         return defaults.max_pause_s(volume)
@@ -114,17 +125,20 @@ def pause_limit_s(volume: Volume, *, is_default: bool) -> float:
 
 
 def is_slow(volume: Volume) -> bool:
-    """Returns whether a pause has proved too short to copy the volume. Such a volume does not follow the more
-    frequent schedule of another member of its set.
+    """Returns whether a pause of its tasks has proved too short to copy the volume for a backup, and it has no
+    btrfs snapshots. Such a volume does not follow the more frequent schedule of the volumes that it is backed up
+    with.
     """
     return bool(volume.exceeded_pause.pause_s) and not has_snapshots(volume.settings)
 
 
 def after_pause(member: SetMember, limit_s: float, result: BackupResult) -> Volume:
-    """Returns the member's volume as it is stored after a set's backup that paused for at most ``limit_s``.
+    """Returns the member's volume as it is to be stored after a backup of several volumes that paused their tasks
+    for at most ``limit_s``.
 
-    A pause that was too short is noted, and may mark the volume as busy. That note is cleared once a much shorter
-    pause was enough.
+    A pause that was too short to copy the volume is noted in ``exceeded_pause``. If the swarm's default schedule
+    has no longer pause left to try, the volume also gets the obstacle ``BUSY``. ``exceeded_pause`` is cleared once
+    a pause of less than half its length was enough.
     """
     volume = member.volume
     if result.snapshot is not None:
@@ -138,8 +152,8 @@ def after_pause(member: SetMember, limit_s: float, result: BackupResult) -> Volu
 
 
 class SetIndex:
-    """An index of the backup sets to which some backups belong. A set is known as long as any backup that was made
-    for it exists.
+    """An index of the backup sets to which some backups belong. A set is the backups of several volumes from one
+    moment, and is known as long as any backup that was made for it exists.
     """
 
     def __init__(self, backups: Iterable[Backup]) -> None:
@@ -153,8 +167,9 @@ class SetIndex:
                 self._sets.setdefault(uid, {})[members] = backup.made_at
 
     def of_volume(self, uid: str) -> list[tuple[datetime, dict[str, list[Backup]]]]:
-        """Returns the sets that have a backup of the volume, oldest first. Each is a pair: when it was made, and
-        the copies of its remaining backups by the ``uid`` of their volume.
+        """Returns the backup sets (backups of several volumes from one moment) that have a backup of the volume,
+        oldest first. Each is a pair: when it was made, and the copies of its remaining backups by the ``uid`` of
+        their volume.
         """
         found = []
         for keys, at in sorted(self._sets.get(uid, {}).items(), key=lambda item: item[1]):
@@ -164,7 +179,9 @@ class SetIndex:
         return found
 
     def newest(self) -> Iterator[Backup]:
-        """Yields the backups of each volume's newest set that still has at least two members."""
+        """Yields the backups of each volume's newest backup set (backups of several volumes from one moment) that
+        still has at least two members.
+        """
         for uid in self._sets:
             shared = [members for _, members in self.of_volume(uid) if len(members) > 1]
             if shared:
@@ -172,8 +189,8 @@ class SetIndex:
                     yield from copies
 
     def left_over(self, removed: Collection[Backup]) -> Iterator[Backup]:
-        """Yields the remaining backups that would belong to no complete set any more once the ``removed`` backups
-        are gone.
+        """Yields the remaining backups that belong to a complete backup set (backups of several volumes from one
+        moment) now, but would belong to none once the ``removed`` backups are gone.
         """
         ids = {backup.id for backup in removed}
         gone = {key for key, copies in self._backups.items() if all(copy.id in ids for copy in copies)}

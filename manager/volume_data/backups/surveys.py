@@ -1,7 +1,8 @@
-"""Has nodes survey their volumes, so that the size of the data is known before a backup starts.
+"""Has nodes survey their volumes (measure the size and a fingerprint of the files), so that the size of the data
+is known before a backup starts.
 
-- Each volume has a job of its own, so that its result waits for no other volume. The job belongs to no operation,
-  so that an unchanged volume costs no entry in any list.
+- Each volume has a job of its own on the node, so that its result waits for no other volume. The job belongs to no
+  stored operation, so that an unchanged volume adds nothing to the list of operations.
 - A node begins a few surveys at a time. A survey that takes long, as that of a media library does, counts as slow.
   It goes on, but nothing waits for it any more.
 - Nothing is stored. A new leader asks again.
@@ -39,8 +40,8 @@ _REUSE_FOR = timedelta(seconds=10)
 
 
 class Surveys:
-    """Orders surveys of volumes (their size and fingerprint) from nodes, and keeps the results in the leader's
-    memory. All keys are the IDs of volumes, unless their name says otherwise.
+    """Has nodes survey volumes (measure the size and a fingerprint of their files), and keeps the results in the
+    leader's memory. Its dicts and sets are keyed by volume ID, unless their name says otherwise.
     """
 
     def __init__(self, jobs: JobRunner, clock: Clock) -> None:
@@ -59,15 +60,19 @@ class Surveys:
         self.on_news: Callable[[], None] = lambda: None
 
     def order(self, volumes: Iterable[Volume]) -> None:
-        """Starts a survey of each volume, unless that volume's survey is running already."""
+        """Has the node of each volume begin to measure its size and fingerprint in the background, unless that is
+        under way already.
+        """
         for volume in volumes:
             if volume.id not in self._awaited and volume.id not in self.slow:
                 self._awaited[volume.id] = volume.node_id
                 self._tasks.spawn(self._survey(volume), "survey")
 
     async def measure(self, volumes: Sequence[Volume]) -> dict[str, int]:
-        """Returns the present size of each volume in bytes. It waits a few seconds at most, and leaves out the
-        volumes whose surveys have not ended by then."""
+        """Returns the size of each volume in bytes, by volume ID, as its node has measured it now or in the last
+        few seconds. It waits a few seconds at most, and leaves out the volumes whose measurement has failed or has
+        not ended by then.
+        """
         now = timestamp(self._clock.now())
 
         def present_sizes() -> dict[str, int]:
@@ -86,18 +91,18 @@ class Surveys:
         return measured | present_sizes()
 
     def forget_removed(self, view: View) -> None:
-        """Forgets the results for removed volumes, as a new volume of the same name has the same ID."""
+        """Forgets the measurements of removed volumes, as a new volume of the same name has the same ID."""
         self.found = {volume_id: found for volume_id, found in self.found.items() if volume_id in view.volumes}
 
     async def stop(self) -> None:
-        """Cancels all surveys, and forgets all results."""
+        """Cancels all running measurements of volumes, and forgets all results."""
         await self._tasks.stop()
         self._tasks = TaskGroupOwner("surveys")
         self._slots_by_node, self._awaited, self.found, self.slow = {}, {}, {}, set()
 
     async def _survey(self, volume: Volume) -> None:
-        """Runs a volume's survey once its node runs fewer surveys than the limit. A survey that becomes slow
-        continues, but no longer counts toward that limit.
+        """Has a volume's size and fingerprint measured, once its node runs fewer such surveys than the limit. A
+        survey that takes longer than ``SLOW_AFTER_S`` continues, but no longer counts toward that limit.
         """
         ended = asyncio.Event()
         async with self._slots_by_node.setdefault(volume.node_id, asyncio.Semaphore(_MAX_AT_ONCE_PER_NODE)):
@@ -112,15 +117,17 @@ class Surveys:
         self._announce(volume.node_id)
 
     def _announce(self, node_id: str) -> None:
-        """Wakes the callers of ``measure``, and calls ``on_news`` if no survey of the node is awaited any more."""
+        """Wakes the callers of ``measure`` after a volume's measurement has ended or has become slow. Calls the
+        callback ``on_news`` if that holds for all measurements of the node.
+        """
         self._changed.set()
         self._changed = asyncio.Event()
         if node_id not in self._awaited.values():
             self.on_news()
 
     async def _ask(self, volume: Volume) -> None:
-        """Has the volume's node survey it, and keeps the result in ``found``. After a failure it sleeps, which
-        delays the next attempt.
+        """Has the volume's node measure its size and fingerprint, and keeps the result in ``found``. After a
+        failure it sleeps, which delays the next attempt.
         """
         name, began_at = volume.spec.name, timestamp(self._clock.now())
         try:

@@ -67,8 +67,8 @@ def begin_in_background(tx: Transaction, check: damage.BackupCheck, leader_id: s
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
-    """Returns the job that reads the next copy of the backup, or a part of its repository, and stores what it
-    finds. Waits while the volume's backups are pruned.
+    """Returns the next step of a verification: a node's job that reads the next copy of the backup, or a part of
+    its restic repository, after which the finding is stored. Returns a wait while the volume's backups are pruned.
     """
     data = steps.data_of(op, _Data)
     access = grant(view, data.repository, data.node_id, RepositoryAccess.READ, op.id)
@@ -108,7 +108,7 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Returns no orders, as the job cleans up its own node."""
+    """Returns no cleanup jobs for a failed verification, as the verification's job cleans up its own node."""
     return ()
 
 
@@ -127,8 +127,9 @@ def _note_backup(tx: Transaction, data: _Data, finding: str) -> None:
 
 
 def _note_part(tx: Transaction, data: _Data, finding: str) -> None:
-    """Stores the result of reading a part of a repository. Damage makes the newest good backup suspect, which
-    marks the repository as damaged.
+    """Stores the result of verifying a part of a restic repository. ``finding`` describes the damage, and is empty
+    if there is none. Damage makes the newest good backup suspect (to be read in full), and marks the repository as
+    damaged.
     """
     earlier = [b for b in records.in_repository(tx.view, data.repository) if b.state is BackupState.GOOD]
     if finding:

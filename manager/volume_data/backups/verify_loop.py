@@ -15,8 +15,8 @@ CHECK_INTERVAL_S = 60.0
 
 
 class VerificationLoop(StoreLoop):
-    """Starts the background verifications that are due, and marks the backups in damaged repositories as suspect.
-    ``node_id`` is the leader's own node.
+    """Starts the background verifications of backups that are due, and marks the backups in damaged repositories
+    as suspect, so that each is read in full. ``node_id`` is the leader's own node.
     """
 
     name = "backup-verification"

@@ -1,4 +1,4 @@
-"""This manager's connections to S3 stores."""
+"""This manager's connections to the S3 buckets that hold backups."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeVar
@@ -19,8 +19,8 @@ _KEEPS_VERSIONS = (
 
 
 class Buckets:
-    """Runs requests to S3 stores in threads. It keeps a client for each store, until the store's URL or key
-    changes or a request is refused.
+    """Runs requests to the S3 buckets that hold backups, in threads. It keeps a client for each bucket, until the
+    bucket's URL or credentials change or a request fails with FailedPrecondition.
     """
 
     def __init__(self) -> None:
@@ -29,8 +29,8 @@ class Buckets:
         self._warnings: dict[str, str] = {}
 
     async def run(self, store: BackupStore, work: Callable[["S3Store"], T]) -> T:
-        """Calls ``work`` with the store's client and returns its result. It runs in a thread of its own, as it
-        blocks and may hang.
+        """Calls ``work`` with the S3 client for the backup store, and returns its result. It runs in a thread of
+        its own, as it blocks and may hang.
         """
 
         def call() -> T:
@@ -44,8 +44,8 @@ class Buckets:
         return await run_in_own_thread(call, "s3")
 
     async def check_versioning(self, store: BackupStore) -> None:
-        """Checks whether the bucket has kept the object that this manager deleted last as an old version, and
-        updates the store's ``warning``.
+        """Checks whether the bucket has kept the object that this manager deleted last as an old version, and sets
+        or clears the text that ``warning`` returns for this backup store.
         """
         keeps = await self.run(store, lambda bucket: bucket.keeps_deleted_objects())
         self._warnings[store.url] = _KEEPS_VERSIONS if keeps else ""

@@ -1,4 +1,4 @@
-"""Chooses the store for a volume's backup. Pure."""
+"""Chooses where a volume's backup goes: to an S3 bucket, or to the disk of a node. Pure."""
 
 import hashlib
 import math
@@ -17,12 +17,12 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 
 
 def stores_of(view: View) -> BackupStores:
-    """Returns the swarm's S3 backup stores and its recovery key."""
+    """Returns the swarm's S3 backup stores and its recovery key, the secret that opens all its backups."""
     return view.cluster.backup_stores if view.cluster is not None else BackupStores()
 
 
 def require_store(view: View, name: str) -> BackupStore:
-    """Returns the S3 store of that name. Raises NotFound."""
+    """Returns the S3 backup store of that name. Raises NotFound."""
     for store in stores_of(view).stores:
         if store.name == name:
             return store
@@ -30,8 +30,9 @@ def require_store(view: View, name: str) -> BackupStore:
 
 
 class StoreChoice(NamedTuple):
-    """The repository that was chosen for a backup. If ``has_room`` is false it is still the best place, as a
-    backup may be smaller than its files.
+    """The restic repository that was chosen for a backup, with a ``warning`` for the user or an empty text.
+    ``has_room`` says whether the place has as much free space as the files need. If not, it is still the best
+    place, as a backup may be smaller than its files.
     """
 
     repository: Repository

@@ -30,8 +30,8 @@ async def ensure_recovery_key(store: Store) -> str:
 
 
 def recovery_key_of(view: View) -> str:
-    """Returns the swarm's recovery key. Raises Unavailable before ``ensure_recovery_key`` has created it, and on a
-    manager that has not received it yet.
+    """Returns the swarm's recovery key, the secret that opens all its backups. Raises Unavailable before
+    ``ensure_recovery_key`` has created it, and on a manager that has not received it yet.
     """
     if key := stores_of(view).recovery_key:
         return key
@@ -41,8 +41,8 @@ def recovery_key_of(view: View) -> str:
 def grant(
     view: View, repository: Repository, node_id: str, access: RepositoryAccess, operation_id: str = ""
 ) -> RepositoryGrant:
-    """Returns the signed grant, with restic's password, that lets a node use a repository. A worker's grant is
-    valid only while the operation runs, and never for deleting.
+    """Returns the signed grant, with restic's password, that lets a node use a repository of backups. A worker's
+    grant is valid only while the operation ``operation_id`` runs, and never for deleting.
     """
     key = recovery_key_of(view)
     # Nodes know no generations: to them, each generation is a repository of its own.
@@ -53,8 +53,8 @@ def grant(
 
 
 def check_grant(view: View, given: RepositoryGrant, node_id: str) -> None:
-    """Raises PermissionDenied unless the node may use the grant now, and Unavailable if this manager cannot tell
-    yet. ``node_id`` is from the caller's certificate.
+    """Raises PermissionDenied unless the node may now use ``given``, a signed permission for a repository of
+    backups. Raises Unavailable if this manager cannot tell yet. ``node_id`` is from the caller's certificate.
     """
     expected = _signature(recovery_key_of(view), given)
     if given.node_id != node_id or not hmac.compare_digest(given.signature.encode(), expected.encode()):

@@ -1,6 +1,7 @@
-"""Relays restic's requests to the store that has the repository, and authorizes each one.
+"""Relays restic's requests to the backup store (an S3 bucket or a node's disk) that has the repository, and
+authorizes each one.
 
-Any manager relays to S3. Only the leader relays to a node's disk, as only it can ask nodes.
+Any manager relays to S3. Only the leader relays to a node's disk, as only it can send queries to nodes.
 """
 
 import asyncio
@@ -53,7 +54,9 @@ STALL_TIMEOUT_S = 120.0
 
 
 class _DiskCall:
-    """A request that a node was asked to carry out on its disk."""
+    """A request to a backup repository, such as to read or write a file, that a node was asked to carry out on its
+    disk. ``result`` gets the response or the error.
+    """
 
     def __init__(self, node_id: str, body: bytes) -> None:
         self.node_id = node_id
@@ -122,15 +125,15 @@ class RepositoryRelay:
         return serve_repository(send, password, self._clock)
 
     async def send(self, repository: Repository, request: StoreRequest, body: bytes) -> bytes:
-        """Carries out one of this manager's own requests in a repository, with all rights, and returns the
-        response. Unlike restic's requests, it may use the record files of backups.
+        """Carries out one of this manager's own requests in a restic repository, with all rights, and returns the
+        response. Unlike restic's requests, it may use the files in which the managers describe each backup.
         """
         repository = replace(repository, volume_id=repository.directory, generation=0)
         return await self._execute(repository, RepositoryAccess.DELETE, request, body)
 
     async def _serve_node(self, node_id: str, encoded: bytes, stream: ByteStream) -> None:
-        """Checks a node's grant for one of restic's requests, carries the request out, and writes the response to
-        the stream.
+        """Serves a request of a restic process on a node: checks the node's signed permission for the repository,
+        carries the request out, and writes the response to the stream.
         """
         try:
             asked = msgspec.msgpack.decode(encoded, type=RelayRequest)

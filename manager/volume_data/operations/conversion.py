@@ -1,4 +1,5 @@
-"""Gives a plain volume a size: copies its files into a new file system, which then takes its place. Pure.
+"""Gives an ordinary Docker volume a fixed size: copies its files into a new file system of that size, which then
+takes its place. Pure.
 
 The tasks are stopped only once the node has found that the files fit, and has made the file system.
 """
@@ -32,8 +33,8 @@ def _order(data: ConversionData, action: actions.JobKind[VolumeConversion, None]
 
 
 def begin(tx: Transaction, volume: Volume) -> Operation:
-    """Starts the conversion of a plain volume into a volume with a size. At its end, the stored volume has the
-    settings of ``volume``.
+    """Starts the conversion of an ordinary Docker volume into a volume with a file system of its own, of a fixed
+    size. At its end, the stored volume has the settings of ``volume``.
     """
     steps.require_upgraded(tx.view.nodes.find(volume.node_id))
     name = f"{hostname_of(tx.view, volume)}/{volume.spec.name}"
@@ -43,8 +44,8 @@ def begin(tx: Transaction, volume: Volume) -> Operation:
 
 
 def next_step(_view: View, op: Operation) -> Run:
-    """Returns the node's job for the present step of a conversion: to prepare the file system, to copy the files,
-    or to switch to the copy.
+    """Returns the node's job for the present step of converting a volume to a file system of its own: to prepare
+    the file system, to copy the files, or to switch to the copy.
     """
     data = steps.data_of(op, ConversionData)
 
@@ -65,5 +66,5 @@ def next_step(_view: View, op: Operation) -> Run:
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
-    """Returns the order that removes the new file system of a failed conversion."""
+    """Returns the node's job that removes the new file system after a volume's conversion to it has failed."""
     return [_order(steps.data_of(op, ConversionData), actions.ABORT_CONVERSION)]

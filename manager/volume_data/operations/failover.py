@@ -1,14 +1,14 @@
-"""The failover that a user asks for: promotes the standbys of a group's volumes, and gives the group to their
-node. Pure.
+"""The failover that a user asks for: turns the standbys (replicas on another node) of a group's volumes into the
+volumes, and gives the group to their node. Pure.
 
-A *group* is the volumes and slots that must be on one node. The rules:
+A *group* is the volumes and the service replicas that must be on one node. The rules:
 
 1. The volumes of a group fail over together, so all their standbys must be on one node that is up.
-2. Synchronous standbys go first, and ``manager.volume_data.synchronous`` hands their volumes over. The other
-   copies are promoted one by one, and their volumes change their node in one transaction.
-3. The former node is not asked, as it is usually gone. ``manager.volume_data.standby`` sets its data aside once it
+2. Synchronous (DRBD) standbys go first, and ``manager.volume_data.synchronous`` hands their volumes over. The
+   other copies are promoted one by one, and their volumes change their node in one transaction.
+3. The former node is not asked, as it is usually down. ``manager.volume_data.standby`` sets its data aside once it
    answers.
-4. If the former node works and all standbys are current, the group is moved instead, which loses no write.
+4. If the former node works and all standbys have every write, the group is moved instead, which loses no write.
 5. If a volume's own host is up and waits in vain for its synchronous standby, the failover lets that host
    continue.
 6. A failover interrupts other operations on its volumes, and cannot be cancelled.
@@ -56,8 +56,8 @@ class _Failover(msgspec.Struct, frozen=True):
 
 
 def plan(view: View, volume: Volume, now: datetime) -> FailoverPlan:
-    """Returns what a failover of the volume and its group would do, for the user to confirm. Raises
-    FailedPrecondition if no failover is possible.
+    """Returns what a failover of the volume and its group (the volumes that must be on one node with it) would do,
+    for the user to confirm. Raises FailedPrecondition if no failover is possible.
     """
     if waiting := _waiting_for_standby(view, volume, now):
         return FailoverPlan(
@@ -90,23 +90,27 @@ def _described(volume: Volume, now: datetime) -> FailoverVolume:
 
 
 def _waiting_for_standby(view: View, volume: Volume, now: datetime) -> list[Volume]:
-    """Returns the volumes of the group that wait in vain on their own host for their synchronous standby. Empty
-    unless ``volume`` is one of them.
+    """Returns the volumes whose own host is up but waits in vain for their synchronous standby (their DRBD peer),
+    among ``volume`` and those that must be on one node with it. Empty unless ``volume`` is one of them.
     """
     together = group_of(view, volume).beside_first if switchover.waits_for_standby(view, volume, now) else ()
     return [member for member in together if switchover.waits_for_standby(view, member, now)]
 
 
 def token_of(volume: Volume, target_id: str, current_ids: Iterable[str] = ()) -> str:
-    """Returns the token by which a user's confirmation names one failover: the volume, its epoch, the target node,
-    and the volumes that lose no write (``current_ids``).
+    """Returns the token by which a user's confirmation names one failover. It consists of the volume's ``uid``,
+    its epoch (a counter of its failovers), the target node, and the volumes that lose no write (``current_ids``).
     """
     return "/".join((volume.uid, str(volume.replication.epoch), target_id, *sorted(current_ids)))
 
 
 def begin(tx: Transaction, object_id: str, token: str) -> Operation:
-    """Starts the failover of a volume and its group, which fails other operations on these volumes. With a
-    ``token``, it raises FailedPrecondition unless the failover is still the one that ``plan`` has described.
+    """Starts the failover of the volume ``object_id`` and of those that must be on one node with it, which fails
+    other operations on these volumes. If their node works and their standbys have every write, it starts an
+    ordinary move instead.
+
+    With a ``token``, it raises FailedPrecondition unless the failover is still the one that ``plan`` has
+    described.
     """
     volume = _volume(tx.view, object_id)
     found = plan(tx.view, volume, tx.now)
@@ -160,8 +164,9 @@ def _begin_on_own_host(tx: Transaction, volume: Volume) -> Operation:
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
-    """Returns the job that promotes the next standby, once the synchronous standbys have taken over. After the
-    last promotion, all promoted volumes change their node together.
+    """Returns the next step of a failover. It waits until the synchronous (DRBD) standbys have taken over, and
+    then has the target node turn its copies of the other volumes into the volumes, one job each. After the last
+    job, these volumes change their node together.
     """
     state = steps.data_of(op, _Failover)
     if (wait := switchover.wait_until_switched(view, state.synchronous_ids)) is not None:
@@ -186,8 +191,8 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Returns no orders, as nothing is undone: a copy that was promoted is reported as newer, and the next
-    failover uses it.
+    """Returns no cleanup jobs for a failed failover, as nothing is undone: a node reports a copy that it has
+    already turned into the volume as newer, and the next failover uses it.
     """
     return ()
 
@@ -199,8 +204,8 @@ def _volume(view: View, object_id: str) -> Volume:
 
 
 def _group_and_target(view: View, volume: Volume) -> tuple[Group, Node]:
-    """Returns the group that fails over with the volume, and the node that gets it. Raises FailedPrecondition if
-    the failover is not possible.
+    """Returns the group that fails over with the volume (the volumes and service replicas that must be on one
+    node), and the node that gets it. Raises FailedPrecondition if the failover is not possible.
     """
     group, name = group_of(view, volume), volume.spec.name
     target_id = _target_id_of(volume)
@@ -226,10 +231,11 @@ def _group_and_target(view: View, volume: Volume) -> tuple[Group, Node]:
 
 
 def _volumes_to_promote(view: View, group: Group, volume: Volume) -> Sequence[Volume]:
-    """Returns the volumes that fail over, which usually are all that the group has on the volume's node.
+    """Returns the volumes that fail over with ``volume``. Usually these are all that its ``group`` (what must be
+    on one node) has on the volume's node.
 
-    If that node is up, but has lost this volume or has an earlier epoch of it, the volumes without a copy on the
-    same target stay. They cannot be moved together with this volume, but can be moved afterwards.
+    If that node is up, but has lost this volume or another node has a newer version of it, the volumes without a
+    copy on the same target stay. They cannot be moved together with this volume, but can be moved afterwards.
     """
     if is_gone(view, volume.node_id) or not (volume.is_missing or volume.replication.newer_node_id):
         return group.beside_first
@@ -260,8 +266,8 @@ def _require_movable(view: View, volume: Volume, target_id: str) -> None:
 
 
 def _target_id_of(volume: Volume) -> str:
-    """Returns the ID of the node that a failover would give the volume to: the node with a later epoch, or else
-    the standby's node. Empty if there is neither.
+    """Returns the ID of the node that a failover would give the volume to: the node that has a newer version of it
+    from another failover, or else the node of its standby. Empty if there is neither.
     """
     return volume.replication.newer_node_id or volume.replication.any_standby_id
 

@@ -1,4 +1,6 @@
-"""Waits until both hosts of a volume with a synchronous standby have grown it to its stored size. Pure."""
+"""The operation that waits until both hosts of a volume with a synchronous standby (a DRBD replica) have grown it
+to the size in its settings. Pure.
+"""
 
 from collections.abc import Sequence
 
@@ -22,8 +24,8 @@ class _Growth(msgspec.Struct, frozen=True):
 
 
 def begin(tx: Transaction, volume: Volume) -> Operation:
-    """Starts the operation that waits for a synchronous volume to grow. It cannot be cancelled, as the hosts
-    follow the volume's settings in any case.
+    """Starts the operation that waits for a volume that DRBD replicates to grow to its new size. It cannot be
+    cancelled, as the two hosts follow the volume's settings in any case.
     """
     name = f"{hostname_of(tx.view, volume)}/{volume.spec.name}"
     spec = OperationSpec(kind=KIND, name=name, labels=volume.spec.labels)
@@ -33,8 +35,8 @@ def begin(tx: Transaction, volume: Volume) -> Operation:
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
-    """Completes the operation once the primary has reported the new size, and waits until then. Raises
-    FailedPrecondition if the volume cannot grow now.
+    """Returns the step that completes the growth of a DRBD volume once its primary host has reported the new size,
+    and a wait until then. Raises FailedPrecondition if the volume cannot grow now.
     """
     volume = view.volumes.get(steps.data_of(op, _Growth).volume_id)
     if volume is None or not volume.is_on_drbd:
@@ -49,5 +51,5 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Returns no orders, as a growth is never undone."""
+    """Returns no cleanup jobs, as the growth of a volume is never undone."""
     return ()

@@ -1,4 +1,6 @@
-"""Has nodes do jobs (``agent.volumes.jobs``), and waits for their results."""
+"""Has nodes do jobs on volumes, such as a copy or a backup (``agent.volumes.jobs``), and waits for their
+results.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -31,8 +33,8 @@ OnStatus = Callable[[int, NodeJobStatus, str], None]
 
 
 class JobRunner:
-    """Gives jobs to nodes, and polls them until they end. It runs on the leader, whose node is ``node_id``, and
-    every method may raise NotLeader.
+    """Gives nodes jobs on volumes, such as a copy or a backup, and polls them until they end. It runs on the
+    leader, whose node is ``node_id``, and raises NotLeader once this manager no longer leads.
     """
 
     def __init__(self, store: Store, queries: QueryBroker, clock: Clock, node_id: str) -> None:
@@ -45,8 +47,9 @@ class JobRunner:
         self._sequence_at_skip = 0
 
     def next_sequence(self) -> int:
-        """Returns a sequence number for orders that belong to no stored operation. It is above this manager's
-        earlier numbers, and above those of earlier leaders (``numbering.py``).
+        """Returns a sequence number for jobs that belong to no stored operation, by which a node tells a new job
+        from an older one. It is above this manager's earlier numbers, and above those of earlier leaders
+        (``numbering.py``).
         """
         if self._skipped_eras or self._store.can_store(features.COUNTED_ORDERS):
             counted = counted_number(self._queries.term, self._store.view.index)
@@ -57,9 +60,9 @@ class JobRunner:
         return self._sequence
 
     def skip_ahead(self, refused_sequence: int) -> None:
-        """Makes the numbers of ``next_sequence`` much higher. Call it when a node refuses an order because it has
-        a later order that nothing accounts for: from a clock that was ahead, or from an earlier restore of the
-        same backup of the swarm.
+        """Makes the sequence numbers of future jobs for nodes (``next_sequence``) much higher. Call it when a node
+        refuses a job because it has seen a higher number that nothing accounts for: from a clock that was ahead,
+        or from an earlier restore of the same backup of the swarm.
         """
         # Several orders may be refused at once, and one skip answers them all.
         if refused_sequence > self._sequence_at_skip and self._skipped_eras < _MAX_SKIPPED_ERAS:
@@ -75,11 +78,12 @@ class JobRunner:
         on_status: OnStatus = lambda _position, _status, _waits_for: None,
         unreachable_s: float = UNREACHABLE_S,
     ) -> list[bytes]:
-        """Runs the jobs on their nodes at the same time, and returns their results in the same order.
+        """Runs the jobs in ``orders`` on their nodes at the same time, and returns their results in the same
+        order. ``key`` names the work that they belong to, such as an operation.
 
         If a job fails, its error is raised with the name of its host. After a retryable error, the orders may be
         given again with a higher ``sequence``. When this call is cancelled or fails, the jobs continue until they
-        are replaced or their lease ends.
+        are replaced, or their lease ends because nobody polls them.
         """
         pollers = [
             asyncio.ensure_future(self._follow(order, key, sequence, position, on_status, unreachable_s))

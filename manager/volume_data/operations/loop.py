@@ -1,4 +1,4 @@
-"""The leader's loop that takes each operation from step to step."""
+"""The leader's loop that takes each long operation on volumes, such as a backup or a move, from step to step."""
 
 import asyncio
 from collections import deque
@@ -169,7 +169,9 @@ class OperationLoop(StoreLoop):
         return self._kinds[op.spec.kind]
 
     async def _step(self, op: Operation, busy: set[str]) -> None:
-        """Runs one step of the operation and stores its outcome: the next step, a retry, or the failure."""
+        """Runs one step of the operation and stores its outcome: the next step, a retry, or the failure. It keeps
+        in ``busy`` the IDs of the nodes that may still have a job of the operation.
+        """
         on_error: Callable[[str], Operation] = partial(steps.aborted, op)
         try:
             await self._stop_tasks(op)
@@ -242,8 +244,8 @@ class OperationLoop(StoreLoop):
         await self._save(op, lambda tx: _cleaned_up(tx, op, warnings))
 
     async def _run_cleanup_order(self, op: Operation, order: Order) -> str:
-        """Runs one order of the cleanup. Returns a warning if that may have left data behind, and else an empty
-        text.
+        """Runs one node's job that cleans up after a failed or cancelled operation. Returns a warning if its
+        failure may have left data behind, and else an empty text.
         """
         try:
             await self._jobs.run(op.id, op.sequence, [order], unreachable_s=SHORT_WAIT_S)

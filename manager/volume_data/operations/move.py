@@ -1,10 +1,10 @@
-"""The operation that moves a group's volumes to another node. Pure.
+"""The operation that moves a volume to another node, with the volumes that must be on one node with it. Pure.
 
 1. The volumes are copied in rounds while their tasks run, and once more while the tasks are stopped.
-2. Until the records change their node, the source is the volume. The source is removed last, and a path is never
-   removed.
-3. A volume with a synchronous standby is not copied. The target is made its standby, and the two hosts then
-   exchange their roles.
+2. Until the ``Volume`` objects name the new node, the data on the source node is the valid one. It is removed
+   last, and a bind-mounted host path is never removed.
+3. A volume with a synchronous standby (a DRBD replica) is not copied. The target is made its standby, and the two
+   hosts then exchange their roles.
 """
 
 from collections.abc import Sequence
@@ -84,8 +84,9 @@ class VolumeMove(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Operation:
-    """Starts the move of a volume to ``target``, with the other volumes that its group has on the same node.
-    Raises FailedPrecondition.
+    """Starts the move of a volume to ``target``, with the other volumes on its node that must stay together with
+    it. Raises an error if the move is not possible: usually FailedPrecondition, or AlreadyExists if the target has
+    a volume with one of their names.
     """
     group = group_of(tx.view, volume)
     volumes = group.beside_first
@@ -140,8 +141,8 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
 
 
 def cleanup(view: View, op: Operation) -> Sequence[Order]:
-    """Returns the order that removes the target's copies which no task can mount yet. Unused btrfs copies are
-    removed later, by the loop that looks after standbys.
+    """Returns the job, if one is needed, that removes from a move's target node the copies which no task can mount
+    yet. Unused btrfs copies are removed later, by the loop that looks after standbys.
     """
     move = steps.data_of(op, VolumeMove)
     has_copies = move.volumes and op.step not in (CATCHING_UP, MEASURING)
@@ -178,8 +179,8 @@ def _catch_up(view: View, op: Operation, move: VolumeMove) -> Run | WaitForChang
 
 
 def _demote(_view: View, op: Operation, move: VolumeMove) -> Run:
-    """Returns the step that asks the source to unmount its synchronous volumes, so that their standbys can take
-    over.
+    """Returns the step of a move that asks the source node to unmount the volumes which DRBD replicates, so that
+    their standbys on the target can take over.
     """
 
     def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
@@ -229,16 +230,17 @@ def _measure(_view: View, op: Operation, move: VolumeMove) -> Run:
 
 
 def _with_trusted_fields(moved: MovedVolume, record: Volume) -> MovedVolume:
-    """Returns the source node's description of a volume with the record's labels and mount point, and with no
-    option but a quota. That node is not trusted with what decides about access: labels name the stack, and options
-    may name a device."""
+    """Returns the source node's description of a volume to move, with the labels and mount point that the managers
+    have stored (``record``), and with no driver option but a quota. That node is not trusted with what decides
+    about access: labels name the stack, and options may name a device.
+    """
     options = {} if moved.size_bytes else _quota(moved)
     return replace(moved, labels=record.spec.labels, options=options, mount_point=record.mount_point)
 
 
 def _quota(moved: MovedVolume) -> dict[str, str]:
-    """Returns only the ``size`` option of a moved volume, the one option that is passed on for a plain volume
-    whose files the engine keeps.
+    """Returns a moved volume's driver options reduced to ``size``, the one option that is passed on to the target
+    for an ordinary Docker volume.
     """
     return {key: value for key, value in moved.options.items() if key == "size"}
 
@@ -303,8 +305,8 @@ def _checked_sources(view: View, move: VolumeMove) -> list[Volume]:
 
 
 def _install(view: View, op: Operation, move: VolumeMove) -> Run:
-    """Returns the job that makes the next copy on the target a volume that tasks can mount. After the last copy,
-    the records of all volumes change their node.
+    """Returns the job that turns the next copy on a move's target node into a volume that tasks can mount. After
+    the last copy, the ``Volume`` objects of all copied volumes change their node.
     """
     moved = move.volumes[move.position]
     if moved.file_system == BTRFS:
@@ -329,8 +331,9 @@ def _install(view: View, op: Operation, move: VolumeMove) -> Run:
 
 
 def _switch(tx: Transaction, volume: Volume, target_id: str, epoch: int) -> None:
-    """Moves a volume's record to the target. Raises FailedPrecondition if a task has started on the volume since
-    its last copy.
+    """Stores that a moved volume is now on the node ``target_id``. ``epoch`` is the new value of its counter of
+    failovers if a btrfs copy has taken over, and else 0. Raises FailedPrecondition if a task has started on the
+    volume since its last copy.
     """
     if tasks_using(tx.view, volume):
         raise FailedPrecondition(f"a task has started on volume {volume.spec.name} after the last copy")
@@ -343,8 +346,9 @@ def _switch(tx: Transaction, volume: Volume, target_id: str, epoch: int) -> None
 
 
 def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | WaitForChange:
-    """Waits until the group's tasks have started on the target, after which the source may be removed. A task that
-    cannot start only causes a warning.
+    """Returns a wait until the tasks of the moved volumes have started on the target, and then the step that leads
+    to the removal of the source. A task that cannot start only causes a warning. If no task has started, the
+    target first checks that it has the copies, and the move fails if it does not.
     """
     copies = (view.volumes.get(volume_id(move.target_id, name)) for name in move.names)
     warnings, has_started = [], False
@@ -388,7 +392,9 @@ _STARTED = (TaskState.RUNNING, TaskState.COMPLETE)
 
 
 def _why_not_started(task: Task) -> str:
-    """Returns what keeps a task from starting, or an empty text if nothing does or only an operation holds it."""
+    """Returns what keeps a task from starting. It is an empty text if nothing does, or if the task only waits for
+    an operation on its volume, such as this move.
+    """
     if task.waiting_for:
         return task.waiting_for
     return "" if HELD in task.status.err else task.status.err

@@ -1,4 +1,5 @@
-"""Makes room at a path of a node for a recovery or a move, by renaming the outdated copy that is there. Pure.
+"""Frees a host path on a node for a recovery or a move, by renaming the outdated copy there: the data that was
+left behind when the path last went to another node. Pure.
 
 The directory is the user's. So an outdated copy stays where it is until its place is needed, and is only renamed.
 """
@@ -38,8 +39,8 @@ def making_room(
     names: Iterable[str],
     on_error: Callable[[str], Operation] | None = None,
 ) -> Run | None:
-    """Returns the step that renames the node's outdated copy of one of the paths in ``names``, or None once no
-    such copy is left.
+    """Returns the step that frees one of the host paths in ``names`` on the node, by renaming the outdated data
+    that was left there when the path went to another node. Returns None once no such data is left.
     """
     path = next((name for name in names if is_path(name) and outdated_on(view, node_id, name)), "")
     if not path:
@@ -61,15 +62,18 @@ def making_room(
 
 
 def _record_unsent(tx: Transaction, node_id: str, spec: VolumeSpec) -> None:
-    """Stores a record of renamed unsent data. Nodes list no paths, so the swarm would otherwise forget it."""
+    """Stores a ``Volume`` object for a renamed host path that has writes which never reached the node that took
+    the path over. Nodes list no paths, so the swarm would otherwise forget it.
+    """
     put_volume(
         tx, Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id, uid=new_id(), has_data=True)
     )
 
 
 def note_inner_copies(tx: Transaction, former: Volume, node_id: str) -> None:
-    """Records an outdated copy on the node for each recorded path that lies inside the path ``former``. Call it
-    when ``former`` gets to that node, as it takes their files along.
+    """Records that the node has an outdated copy of each host path that lies inside the path ``former`` and has a
+    ``Volume`` object of its own. Call it when ``former`` is moved to or restored on that node, as it takes their
+    files along.
     """
     if not is_path(former.spec.name):
         return

@@ -21,8 +21,9 @@ from pyswarm.manager.volume_data.operations.targets import TargetCapacity, requi
 
 
 def labelled_groups(view: View, groups: Groups, node_id: str) -> list[Group]:
-    """Returns the groups of the services whose port host label names the node, whether they have volumes or
-    not.
+    """Returns the groups (volumes and service replicas that must be on one node) of the services whose label names
+    this node as their *port host*, the node on which they stay because clients expect their ports there. Groups
+    with and without volumes count.
     """
     labelled = [service for service in view.services.values() if _port_host_id(service) == node_id]
     found: list[Group] = []
@@ -35,7 +36,9 @@ def labelled_groups(view: View, groups: Groups, node_id: str) -> list[Group]:
 
 
 def is_held_on(view: View, group: Group, node_id: str) -> bool:
-    """Returns whether the group stays on the node because that is its port host, and not for any data."""
+    """Returns whether the group of service replicas stays on the node because clients expect its published ports
+    there, and not for any data.
+    """
     node = port_host_of(group, view.nodes.get)
     return node is not None and node.id == node_id
 
@@ -48,7 +51,8 @@ def new_port_host(
     placed: Collection[tuple[Group, str]],
     check: Callable[[Group, Node], LossObstacle | None] = lambda _group, _node: None,
 ) -> Node | LossObstacle:
-    """Returns the new port host for a group without volumes, or why no node can take the group.
+    """Returns the new *port host* (the node on which services stay because clients expect their ports there) for a
+    group of service replicas without volumes, or why no node can take the group.
 
     ``placed`` are the other groups that leave the old node, each with the ID of its new node. ``check`` returns a
     further reason against a node.
@@ -76,8 +80,8 @@ def new_port_host(
 
 
 def set_port_host(tx: Transaction, service_ids: Iterable[str], node_id: str) -> None:
-    """Makes the node the port host of those of the services that have a port host. Only a label changes, so no
-    task restarts.
+    """Makes the node the *port host* of those of the services that have one. That is the node on which a service
+    stays because clients expect its ports there. Only a label changes, so no task restarts.
     """
 
     def relabelled(spec: ServiceSpec) -> ServiceSpec:
@@ -93,8 +97,9 @@ def set_port_host(tx: Transaction, service_ids: Iterable[str], node_id: str) -> 
 
 
 def move_port_hosts(tx: Transaction, node_id: str) -> list[str]:
-    """Gives the services whose port host is this node another port host, once its volumes have moved. Returns
-    notes for the user.
+    """Assigns another node to the services that stay on this node because clients expect their ports there. Call
+    it once the node's volumes have moved. Returns notes for the user: where the ports of services without volumes
+    answer now, or why they cannot leave.
     """
     view, hostname = tx.view, tx.view.nodes.display_name(node_id)
     groups = labelled_groups(view, Groups(view.services.values(), view.volumes.values()), node_id)

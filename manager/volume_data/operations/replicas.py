@@ -1,4 +1,6 @@
-"""The orders for nodes that copy a volume (``agent.volumes.replication``), for standbys and moves. Pure."""
+"""Builds the jobs with which nodes replicate a btrfs volume to another node (``agent.volumes.replication``), for
+standbys and moves. Pure.
+"""
 
 import math
 from collections.abc import Sequence
@@ -13,7 +15,9 @@ from pyswarm.proto import jobs as actions
 
 
 def replica_order(volume: Volume, target_id: str, began_at_s: int = 0) -> ReplicaOrder:
-    """Returns the body of a job about the volume's copy on the node ``target_id``."""
+    """Returns the request for a node's job about the volume's btrfs replica on the node ``target_id``, such as to
+    send, receive or delete it.
+    """
     return ReplicaOrder(
         uid=volume.uid,
         name=volume.spec.name,
@@ -26,16 +30,16 @@ def replica_order(volume: Volume, target_id: str, began_at_s: int = 0) -> Replic
 
 
 def round_orders(volume: Volume, target_id: str, began_at_s: int = 0) -> tuple[Order, Order]:
-    """Returns the orders to send and to receive, which bring the target's copy of a volume up to date. The result
-    of the first order is the number of bytes sent.
+    """Returns the two jobs, to send and to receive, which bring the btrfs replica of a volume on the node
+    ``target_id`` up to date. The result of the first job is the number of bytes sent.
     """
     return _transfer(volume.node_id, replica_order(volume, target_id, began_at_s))
 
 
 def set_orders(volumes: Sequence[Volume], target_id: str, began_at_s: int, set_id: str) -> list[tuple[Order, ...]]:
-    """Returns the steps of one replication round for several volumes of one node: the order that snapshots them at
-    one moment, and then the orders to send and to receive each volume. The target's copies change only with the
-    last step.
+    """Returns the steps that bring the btrfs replicas of several volumes of one node up to date together: a job
+    that snapshots them at one moment, and then the jobs to send and to receive each volume. The copies on the node
+    ``target_id`` change only with the last step.
     """
     uids, node_id = tuple(volume.uid for volume in volumes), volumes[0].node_id
     bodies = [
@@ -54,15 +58,16 @@ def _transfer(node_id: str, body: ReplicaOrder) -> tuple[Order, Order]:
 
 
 def promote_order(volume: Volume, target_id: str) -> Order:
-    """Returns the order that makes the target's copy the volume that tasks mount. The job's result is the new
-    epoch.
+    """Returns the job that turns the volume's replica on the node ``target_id`` into the volume that tasks mount.
+    The job's result is the volume's new epoch, a counter that tells which copy is the valid one.
     """
     return Order.of(target_id, actions.PROMOTE_REPLICA, replica_order(volume, target_id))
 
 
 def promoted(state: Replication, target_id: str, epoch: int) -> Replication:
-    """Returns a volume's replication state after its copy on the node ``target_id`` was promoted. A standby on a
-    third node is kept, unless the promoted copy was of a later epoch.
+    """Returns a volume's replication state after its replica on the node ``target_id`` has become the volume.
+    ``epoch`` is the new value of the counter that tells which copy is the valid one. A standby on a third node is
+    kept, unless the promoted replica was already newer than the volume.
     """
     new = Replication(epoch=max(epoch, state.epoch + 1), synchronous=state.synchronous)
     if state.standby_node_id == target_id or state.newer_node_id:
@@ -71,6 +76,8 @@ def promoted(state: Replication, target_id: str, epoch: int) -> Replication:
 
 
 def age_s(volume: Volume, now: datetime) -> int | None:
-    """Returns the age of the volume's asynchronous standby in seconds, rounded up, or None if it has none."""
+    """Returns the age in seconds, rounded up, of the data in the volume's asynchronous standby (a replica that
+    gets btrfs snapshots at intervals), or None if it has none.
+    """
     copied_at = volume.replication.copied_at
     return None if copied_at is None else max(math.ceil((now - copied_at).total_seconds()), 0)

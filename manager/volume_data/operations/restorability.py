@@ -1,13 +1,15 @@
-"""Answers "can this backup be restored there?" for a path of a node. Pure.
+"""Answers "can this backup be restored there?" for a host path of a node. Pure.
 
 ``compose up``, ``status``, the plans of restores and failovers, and the commands that carry them out all ask
-``why_not_restorable``, so none of them promises what another refuses. The rules:
+``why_not_restorable``, so none of them promises what another refuses. A path is *recorded* on a node if the swarm
+stores a ``Volume`` object for it there. The rules:
 
 1. A node that has not answered is unknown, and never counts as able.
-2. The policy has to allow bind mounts on the node, and the path must not contain another recorded one.
-3. Where the path is recorded, it is restored in place. Its links have to lead where the swarm has recorded, and no
-   link may make it contain the data of another path.
-4. On any other node it must have no links, and no data except for an outdated copy.
+2. The swarm's policy has to allow bind mounts on the node, and the path must not contain another recorded one.
+3. Where the path is recorded, it is restored in place. Its symbolic links have to lead where the swarm has
+   recorded, and no link may make it contain the data of another path.
+4. On any other node it must have no links. It may have data only if that was left behind when the path went to
+   another node, or if the user has asked to replace it.
 5. The disk needs room for the backup beside the present data.
 
 The node checks the path again before it writes, as the answer may be outdated by then.
@@ -60,8 +62,10 @@ class RestoreRefusal(NamedTuple):
 def why_not_restorable(
     view: View, node: Node, path: str, reports: PathReports, *, size_bytes: int = 0, replaces: bool = False
 ) -> RestoreRefusal | None:
-    """Returns why the node cannot take ``size_bytes`` of data at the path, or None if it can. ``replaces`` says
-    that the user has asked for present data to be replaced."""
+    """Returns why a backup of ``size_bytes`` cannot be restored to the host path on the node, or None if it can.
+    ``reports`` has what nodes have said about their paths. ``replaces`` says that the user has asked for present
+    data to be replaced.
+    """
     hostname = node.display_name
     ref, info = on_host(hostname, path), reports.get(volume_id(node.id, path))
     record = view.volumes.get(volume_id(node.id, path)) if replaces else None
@@ -93,7 +97,10 @@ def why_not_restorable(
 
 
 def _why_not_elsewhere(ref: str, info: PathInfo, *, may_have_data: bool) -> RestoreRefusal | None:
-    """Returns why a path cannot be restored at a place where no record of it is replaced, or None if it can."""
+    """Returns why a backup cannot be restored to the host path ``ref``, judged by its node's report ``info``, or
+    None if it can. It is for a restore that does not replace a path which the swarm already tracks there. Present
+    data is an obstacle unless ``may_have_data``.
+    """
     if reason := info.left_out or info.refusal or (info.share and "is on a network file system"):
         return RestoreRefusal(f"{ref} {one_line(reason, _MAX_REASON_CHARS)}", "change that, or add a node")
     if info.state is PathState.DATA and not may_have_data:
@@ -102,7 +109,9 @@ def _why_not_elsewhere(ref: str, info: PathInfo, *, may_have_data: bool) -> Rest
 
 
 def _why_not_in_place(record: Volume, info: PathInfo, hostname: str) -> RestoreRefusal | None:
-    """Returns why a recorded path cannot be restored in place, judged by its node's report, or None if it can."""
+    """Returns why a backup cannot replace the data of a host path that the swarm tracks (``record``), judged by
+    its node's report ``info``, or None if it can.
+    """
     path = record.spec.name
     ref = on_host(hostname, path)
     adopt = quoted_command("pyswarm volume adopt", ref)
@@ -148,8 +157,9 @@ def _why_others_are_replaced(view: View, record: Volume, reports: PathReports) -
 
 
 def why_backups_are_not_restorable(view: View, record: Volume, reports: PathReports) -> RestoreRefusal | None:
-    """Returns why the newest backup of a recorded path could not be restored in place, or None if it could. A path
-    without a backup is judged only if it is going to get backups.
+    """Returns why the newest backup of a host path that the swarm tracks (``record``) could not be restored in
+    place, or None if it could or its node was removed. A path without a backup is judged only if it is going to
+    get backups.
     """
     node = view.nodes.get(record.node_id)
     newest = next((copy.backup for copy in copies_of(view, record) if copy.backup is not None), None)
@@ -171,18 +181,22 @@ def _gets_backups(view: View, record: Volume) -> bool:
 
 
 def room_for(source: object, *, has_other_places: bool = False) -> int:
-    """Returns the bytes that a restore from this source needs; 0 unless it is a backup.
+    """Returns the bytes of disk space that a restore from this source needs; 0 unless it is a backup.
 
-    A backup of release 0.5 has only the length of its files, which is far more than sparse files need. That makes
-    a failover prefer another node, but it must not rule out the only place of a restore."""
+    A backup of release 0.5 knows only the length of its files, which is far more than sparse files need. That
+    length counts if ``has_other_places``, so that a failover prefers another node. Otherwise the result is 0, as
+    it must not rule out the only place of a restore.
+    """
     if not isinstance(source, Backup):
         return 0
     return source.snapshot.disk_bytes or (source.snapshot.size_bytes if has_other_places else 0)
 
 
 def require_paths(view: View, node: Node, names: Iterable[str]) -> None:
-    """Raises FailedPrecondition if the swarm must not have the node write to the paths among ``names``. This is
-    the part of ``why_not_restorable`` that needs no answer of the node."""
+    """Raises FailedPrecondition if the swarm must not have the node write to the host paths among ``names``: the
+    node's release is too old, the swarm's policy allows no bind mount there, or a path contains another one that
+    the swarm tracks. This is the part of ``why_not_restorable`` that needs no answer of the node.
+    """
     hostname, policy = node.display_name, policy_of(view.cluster)
     for path in filter(is_path, names):
         steps.require_upgraded(node, features.HOST_PATHS)
@@ -199,8 +213,8 @@ def require_paths(view: View, node: Node, names: Iterable[str]) -> None:
 
 
 def recorded_inside(view: View, node_id: str, path: str) -> list[Volume]:
-    """Returns the node's other recorded paths that lie inside ``path``. Replaced data that a mount point keeps
-    inside itself is left out.
+    """Returns the ``Volume`` objects of the node's other host paths that lie inside ``path``. The former data that
+    a restore has set aside inside a mount point is left out.
     """
     inner = []
     for name, record in sorted(paths_on(view, node_id).items()):

@@ -1,4 +1,5 @@
-"""The operation that waits until a volume has got a synchronous standby, or has given it up. Pure.
+"""The operation that waits until a volume has got a synchronous standby (a DRBD replica on another node), or has
+given it up. Pure.
 
 ``manager.volume_data.synchronous`` does the work, even after this operation has failed. So the operation locks no
 volume.
@@ -32,7 +33,9 @@ class _Change(msgspec.Struct, frozen=True):
 
 
 def begin(tx: Transaction, volume: Volume, former: VolumeSettings) -> Operation:
-    """Starts the operation that waits for the standby of a volume whose settings were changed from ``former``."""
+    """Starts the operation that waits until a volume's synchronous standby (a DRBD replica) is set up or removed,
+    after its settings were changed from ``former``.
+    """
     name = f"{hostname_of(tx.view, volume)}/{volume.spec.name}"
     spec = OperationSpec(kind=KIND, name=name, labels=volume.spec.labels)
     stored = tx.view.volumes.find(volume.id)
@@ -44,15 +47,18 @@ def begin(tx: Transaction, volume: Volume, former: VolumeSettings) -> Operation:
 
 
 def continued(op: Operation, volume: Volume, former: VolumeSettings) -> Operation:
-    """Returns another operation, such as a conversion, turned into a standby change, so that its user waits for
-    the standby too.
+    """Returns ``op``, such as the conversion of a volume to a file system of its own, turned into an operation
+    that waits for the volume's DRBD standby to be set up or removed. So its user waits for that too.
     """
     spec = replace(op.spec, kind=KIND, volumes=())
     return steps.advanced(op, _step(volume), _change(volume, former), spec=spec, stops=(), is_committed=False)
 
 
 def undo(tx: Transaction, op: Operation) -> None:
-    """Gives the volume its former kind of standby again, for an operation that is being cancelled."""
+    """Gives the volume its former standby settings (none, asynchronous or synchronous) again when the operation
+    ``op``, which waits for their change, is cancelled. Does nothing if the volume was removed or switched back
+    meanwhile.
+    """
     change = steps.data_of(op, _Change)
     volume, former = _volume(tx.view, change), change.former
     if volume is not None and volume.settings.is_synchronous == change.is_synchronous:
@@ -61,8 +67,9 @@ def undo(tx: Transaction, op: Operation) -> None:
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
-    """Completes the operation once the standby is current, or once the volume has given it up, and waits until
-    then. Raises FailedPrecondition if the hosts are stuck.
+    """Returns the step that completes the operation once the volume's new DRBD standby has all its data, or once
+    the volume has given it up, and a wait until then. Raises FailedPrecondition if the hosts are stuck or the
+    setting was changed again, and NotFound if the volume was removed.
     """
     change = steps.data_of(op, _Change)
     if (volume := _volume(view, change)) is None:
@@ -88,7 +95,9 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Returns no orders, as the hosts follow the volume's settings by themselves."""
+    """Returns no cleanup jobs for a failed change of a volume's standby, as the hosts follow the volume's settings
+    by themselves.
+    """
     return ()
 
 

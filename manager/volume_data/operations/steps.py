@@ -36,8 +36,9 @@ EVICTION = "eviction"
 
 
 class Order(NamedTuple):
-    """A job for a node (``agent.volumes.jobs``). Two orders that name each other's node as ``peer`` get a
-    stream."""
+    """A job on volumes for a node (``agent.volumes.jobs``): the name of the ``action``, and its encoded request.
+    Two orders that name each other's node as ``peer`` get a byte stream between them.
+    """
 
     node_id: str
     action: str
@@ -97,10 +98,12 @@ def begin(
     stops: tuple[str, ...] = (),
     preempt: bool = False,
 ) -> Operation:
-    """Stores a new operation, and returns it.
+    """Stores a new operation, and returns it. The tasks of the volumes in ``stops`` are stopped before its first
+    step.
 
-    Raises FailedPrecondition if another operation uses one of its volumes. With ``preempt``, that operation fails
-    instead. A preemptible operation always gives way.
+    Raises FailedPrecondition if another operation uses one of the volumes in ``spec``. With ``preempt``, that
+    operation fails instead. A preemptible operation, such as an automatic backup, always gives way. Raises
+    LimitReached if ``MAX_RUNNING`` operations are unfinished.
     """
     for volume_id in spec.volumes:
         while preempt and (other := running_on(tx.view, volume_id)) is not None:
@@ -123,8 +126,8 @@ def unfinished(view: View) -> list[Operation]:
 
 
 def running_on(view: View, volume_id: str) -> Operation | None:
-    """Returns the unfinished operation that has locked the volume, or None. Preemptible operations do not
-    count.
+    """Returns the unfinished operation that has locked the volume, or None. Preemptible operations, such as
+    automatic backups, do not count.
     """
     return next(
         (op for op in unfinished(view) if volume_id in op.spec.volumes and not op.spec.is_preemptible), None
@@ -139,7 +142,9 @@ def preemptible_on(view: View, volume_id: str) -> Operation | None:
 
 
 def require_idle(view: View, volume_id: str) -> None:
-    """Raises FailedPrecondition while an operation uses the volume."""
+    """Raises FailedPrecondition while an operation uses the volume, unless that operation is preemptible, as an
+    automatic backup is.
+    """
     if (op := running_on(view, volume_id)) is not None:
         raise FailedPrecondition(
             f"the {title(op)} is in progress: wait for it, or run "
@@ -148,8 +153,8 @@ def require_idle(view: View, volume_id: str) -> None:
 
 
 def require_upgraded(node: Node, needed_format: int = features.VOLUME_JOBS) -> None:
-    """Raises FailedPrecondition if the node's release is too old for ``needed_format``, by default for any jobs on
-    volumes.
+    """Raises FailedPrecondition if the node's release does not know the data format ``needed_format`` (format N
+    came with release 0.N). The default is the first format with jobs on volumes.
     """
     if read_by(node.description) < needed_format:
         name = node.display_name
@@ -224,8 +229,8 @@ def cancelled(op: Operation) -> Operation:
 
 
 def expired(operations: Iterable[Operation], now: datetime) -> list[Operation]:
-    """Returns the ended operations to delete: those older than a day, and those beyond the latest ``MAX_KEPT``,
-    except reports of evictions.
+    """Returns the ended operations to delete: those older than a day, and those beyond the latest ``MAX_KEPT``.
+    The limit on their number spares the operations that report backups deleted from a full disk.
     """
     ended = sorted((op for op in operations if op.state.ended), key=lambda op: op.updated_at, reverse=True)
     return [

@@ -1,6 +1,8 @@
-"""The part of moves and failovers that concerns volumes with a synchronous standby. Pure.
+"""The part of moves and failovers that concerns volumes with a synchronous standby (a DRBD replica on another
+node). Pure.
 
-It only stores what a user asks for, and waits. ``manager.volume_data.synchronous`` changes the roles.
+It only stores what a user asks for, and waits. ``manager.volume_data.synchronous`` changes which host is the
+primary.
 """
 
 from collections.abc import Iterable, Sequence
@@ -37,8 +39,8 @@ _WITHOUT_PRIMARY = (
 
 
 def state_of(volume: Volume) -> Synchronous:
-    """Returns the record of the volume's synchronous standby, or an empty record, whose stage is off, if it has
-    none.
+    """Returns what the managers store about the volume's synchronous standby (its DRBD replica), such as the roles
+    of the two hosts. For a volume without one, it is an empty ``Synchronous``, whose stage is ``OFF``.
     """
     return volume.replication.synchronous or Synchronous()
 
@@ -53,8 +55,8 @@ def _store(tx: Transaction, volume: Volume, state: Synchronous) -> None:
 
 
 def require_movable(view: View, volumes: Sequence[Volume], target: Node) -> None:
-    """Raises FailedPrecondition if the state of a synchronous volume allows no move, or if ``target`` neither is
-    nor can become the volume's standby.
+    """Raises FailedPrecondition if the state of a volume's DRBD replication allows no move, or if ``target``
+    neither has a working standby of such a volume nor can get one.
     """
     for volume in volumes:
         condition = status_of(volume).condition
@@ -88,8 +90,9 @@ def aim_at(tx: Transaction, volumes: Iterable[Volume], target_id: str) -> None:
 def wait_until_current(
     view: View, volumes: Iterable[Volume], target_id: str, since: datetime
 ) -> WaitForChange | None:
-    """Returns what to wait for until the node ``target_id`` has a current standby of each volume, and None once it
-    has. Raises FailedPrecondition if it will not get them. A standby's error from before ``since`` is ignored.
+    """Returns what to wait for until the node ``target_id`` has a synchronous standby with every write of each
+    volume, and None once it has. Raises FailedPrecondition if it will not get them. A standby's error from before
+    ``since`` is ignored.
     """
     for volume in volumes:
         for node_id in (volume.node_id, target_id):
@@ -111,7 +114,9 @@ def wait_until_current(
 
 
 def request(tx: Transaction, volume: Volume, intent: Intent) -> None:
-    """Stores the intent that the volume's synchronous standby becomes its primary."""
+    """Stores in the volume what a user wants of its two DRBD hosts, for example that the primary unmounts it
+    (``DEMOTE``) or that the standby takes over (``TAKE_OVER``).
+    """
     _store(tx, volume, decisions.requested(state_of(volume), intent))
 
 
@@ -139,8 +144,8 @@ def wait_until_switched(view: View, volume_ids: Iterable[str]) -> WaitForChange 
 
 
 def release(tx: Transaction, op: Operation) -> None:
-    """Withdraws what a failed or cancelled move has asked of synchronous volumes: its target node, and the
-    demotion of their primary.
+    """Withdraws what the failed or cancelled move ``op`` has asked of volumes that DRBD replicates: that its
+    target node becomes their standby, and that their primary unmounts them.
     """
     for volume in list(tx.view.volumes.values()):
         state = state_of(volume)
@@ -161,7 +166,7 @@ def waits_for_standby(view: View, volume: Volume, now: datetime) -> bool:
 
 def keep(tx: Transaction, volume: Volume) -> None:
     """Stores that a user has accepted the data on the volume's own host, which then continues without waiting for
-    its standby.
+    its DRBD standby.
     """
     _store(tx, volume, decisions.kept(state_of(volume)))
 
@@ -175,7 +180,9 @@ def is_working(view: View, volume: Volume) -> bool:
 
 
 def require_promotable(view: View, volume: Volume) -> None:
-    """Raises FailedPrecondition unless a user may have the volume's standby promoted."""
+    """Raises FailedPrecondition unless a user may have the volume's DRBD standby take over: it has every write, or
+    the volume does not work on its own host and the standby has a complete copy.
+    """
     state, name = state_of(volume), volume.spec.name
     if has_current_standby(volume):
         return

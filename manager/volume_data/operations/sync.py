@@ -31,8 +31,8 @@ class _Data(msgspec.Struct, frozen=True):
 
 
 def begin(tx: Transaction, volume: Volume, sender: StreamEnd) -> Operation:
-    """Starts the operation that writes a client's files into the volume. The gateway at ``sender`` sends their
-    archive.
+    """Starts the operation that writes a client's files into the volume. The gateway (the API server that the
+    client talks to) at ``sender`` sends their archive.
     """
     name = on_host(hostname_of(tx.view, volume), volume.spec.name)
     spec = OperationSpec(kind=KIND, name=name, labels=volume.spec.labels, volumes=(volume.id,))
@@ -40,8 +40,9 @@ def begin(tx: Transaction, volume: Volume, sender: StreamEnd) -> Operation:
 
 
 def next_step(_view: View, op: Operation) -> Run:
-    """Returns the node's job for the present step: to receive the files, or to write them. The operation gets a
-    result only if nothing was written.
+    """Returns the node's job for the present step of writing a client's files into a volume: to receive the files,
+    or to write them. The operation's ``result`` stays empty, unless nothing was written because the volume has
+    changed.
     """
 
     def then(_tx: Transaction, results: Sequence[bytes]) -> Operation:
@@ -54,7 +55,9 @@ def next_step(_view: View, op: Operation) -> Run:
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
-    """Returns the order that removes the files which the node has received."""
+    """Returns the job that removes the client's files which the node has received for a failed or cancelled
+    operation.
+    """
     return [_order(op, actions.DISCARD_EDITS)]
 
 

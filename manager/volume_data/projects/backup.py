@@ -1,12 +1,13 @@
-"""Starts the backups of all data of a project: one operation for each set. Pure.
+"""Starts the backups of all data of a Compose project: one operation for each set of volumes that are backed up at
+one moment. Pure.
 
 A backup that the user has asked for takes all data, whatever its size. These rules are for an *automatic* backup,
-which ``up`` takes before a deployment or after a move from Docker Compose:
+which ``compose up`` takes before a deployment or after taking a project over from Docker Compose:
 
-1. It takes only data whose size is known: from a survey that has just ended, from the volume's size limit, or, if
-   the survey is slow, from the latest backup.
-2. It leaves out data above the limit of the default schedule. The exception is data with a schedule of its own
-   that has had its first backup, which may take hours.
+1. It takes only data whose size is known: from a *survey* (a node's measurement of the volume) that has just
+   ended, from the volume's size limit, or, if the survey is slow, from the latest backup.
+2. It leaves out data above the size limit of the swarm's default backup schedule. The exception is data with a
+   schedule of its own that has had its first backup, which may take hours.
 3. The other data does not wait for a slow survey. If there is no other data, the client is told to ask again.
 """
 
@@ -42,7 +43,9 @@ _MAX_NAMED = 3
 
 
 class Measurements(NamedTuple):
-    """The sizes that the surveys of a project's volumes have found so far, by the volumes' IDs."""
+    """The sizes that nodes have measured so far for a project's volumes, by volume ID, and the IDs of the volumes
+    whose measurement is too ``slow`` to wait for.
+    """
 
     sizes_bytes: Mapping[str, int]
     #: The volumes whose survey takes too long to be waited for.
@@ -59,7 +62,9 @@ class _Candidate(NamedTuple):
 
 
 def to_measure(view: View, volumes: Sequence[Volume], request: ProjectBackupRequest) -> list[Volume]:
-    """Returns those of a project's volumes whose present size decides whether the request takes them."""
+    """Returns those of a project's volumes whose size has to be measured to decide whether the requested backup
+    takes them. Empty unless the backup is automatic, as before a deployment.
+    """
     if not request.is_automatic:
         return []
     candidates = _candidates(view, volumes, request)
@@ -76,7 +81,8 @@ def begin(
     """Starts the backups of a project's volumes, and returns which volumes are taken or left out, each with its
     newest backup so far.
 
-    If another backup or a survey has to end first, nothing starts, and the result's ``waits_for`` says why.
+    If another backup or the measurement of a volume has to end first, nothing starts, and the result's
+    ``waits_for`` says why.
     """
     view, candidates = tx.view, _candidates(tx.view, volumes, request)
     reasons = {
@@ -107,7 +113,9 @@ def begin(
 
 
 def _candidates(view: View, volumes: Sequence[Volume], request: ProjectBackupRequest) -> list[_Candidate]:
-    """Returns the volumes that a request covers: before a deployment, only those that have a schedule."""
+    """Returns those of a project's volumes that a request for its backup covers: all of them or, before a
+    deployment, only those that have a backup schedule.
+    """
     backups = records.by_volume(records.existing(view, view.backups.values()))
     candidates = []
     for volume in volumes:
@@ -127,7 +135,9 @@ def _host_obstacle(view: View, volume: Volume) -> str:
 
 
 def _stored_obstacle(candidate: _Candidate) -> str:
-    """Returns why the default schedule cannot back up a volume that it covers, or an empty text."""
+    """Returns, as a phrase for the user, the stored reason why the swarm's default schedule cannot back up a
+    volume that it covers, or an empty text.
+    """
     return _OBSTACLES.get(defaults.obstacle_of(candidate.volume), "") if candidate.is_default else ""
 
 
@@ -139,14 +149,18 @@ def _has_no_size_limit(candidate: _Candidate) -> bool:
 
 
 def _needs_survey(view: View, candidate: _Candidate) -> bool:
-    """Returns whether only a survey can tell if an automatic backup may take a volume."""
+    """Returns whether a volume's size has to be measured to tell if an automatic backup of its project may take
+    it.
+    """
     if _host_obstacle(view, candidate.volume) or _stored_obstacle(candidate) or _has_no_size_limit(candidate):
         return False
     return not 0 < candidate.volume.settings.size_bytes <= MAX_DEFAULT_BACKUP_BYTES
 
 
 def _size_bytes(candidate: _Candidate, measurements: Measurements) -> int | None:
-    """Returns the size of a volume's data, or None if neither a survey nor a backup tells it."""
+    """Returns the size of a volume's data as its node has just measured it, or else as its latest backup has it.
+    None if neither tells it.
+    """
     if candidate.volume.id in measurements.sizes_bytes:
         return measurements.sizes_bytes[candidate.volume.id]
     if backups := of_present_data(candidate.volume, candidate.backups):
@@ -157,7 +171,7 @@ def _size_bytes(candidate: _Candidate, measurements: Measurements) -> int | None
 def _why_left_out(
     view: View, candidate: _Candidate, request: ProjectBackupRequest, measurements: Measurements
 ) -> str:
-    """Returns why a request does not take a volume, or an empty text."""
+    """Returns why the requested backup of a project does not take this volume, or an empty text if it does."""
     volume = candidate.volume
     if (reason := _host_obstacle(view, volume)) or not request.is_automatic:
         return reason
@@ -175,7 +189,9 @@ def _why_left_out(
 def _awaited(
     view: View, candidates: Sequence[_Candidate], reasons: Mapping[str, str], measurements: Measurements
 ) -> str:
-    """Returns the title of the backup or of the surveys that have to end first, or an empty text."""
+    """Returns words for what has to end before a project's backup can start: a running backup, or the measuring of
+    some volumes. Empty if nothing does. ``reasons`` says by volume ID why a volume is left out.
+    """
     taken = [candidate.volume for candidate in candidates if not reasons[candidate.volume.id]]
     if running := data.running_backup(view, taken):
         return running
@@ -190,7 +206,7 @@ def _awaited(
 def _sets_of(
     view: View, candidates: Sequence[_Candidate], request: ProjectBackupRequest
 ) -> list[list[_Candidate]]:
-    """Divides the volumes into the sets that one operation each backs up."""
+    """Divides a project's volumes into lists, each of which one operation backs up at one moment."""
     joining, alone = {}, []
     for candidate in candidates:
         # A schedule that allows no pause cannot be part of a set.
@@ -205,8 +221,9 @@ def _sets_of(
 def _member(
     view: View, candidate: _Candidate, request: ProjectBackupRequest, measurements: Measurements
 ) -> sets.SetMember:
-    """Returns a volume as the member of a backup set. Before a deployment, the member has the volume's latest
-    comparable backup, which is reused if the volume has not changed.
+    """Returns the ``SetMember`` that describes a volume for the operation that backs it up. Before a deployment,
+    it names the volume's latest reachable backup that has a fingerprint of the files, which is reused if the
+    volume has not changed.
     """
     volume, latest = candidate.volume, None
     # A user's backup never expires, so no scheduled backup can stand for it.
@@ -220,10 +237,11 @@ def _member(
 
 
 def _scheduled_pause_s(members: Sequence[sets.SetMember]) -> float:
-    """Returns the shortest of the pause limits in the members' schedules.
+    """Returns for how long a backup of these volumes may pause their tasks: the shortest time that one of their
+    backup schedules allows.
 
-    Volumes with snapshots have no such limit. If all members have snapshots, the result is a short pause, which
-    lets their snapshots show one moment.
+    Volumes with btrfs snapshots have no such limit. If all members have snapshots, the result is a short pause,
+    which lets their snapshots show one moment.
     """
     plain = [member for member in members if not has_snapshots(member.volume.settings)]
     limits_s = (sets.pause_limit_s(member.volume, is_default=member.is_default) for member in plain)

@@ -1,4 +1,6 @@
-"""Chooses what each volume of a project gets in a restore. Pure."""
+"""Chooses which backup, or which data that an earlier restore has set aside, each volume of a Compose project gets
+in a restore. Pure.
+"""
 
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -26,8 +28,8 @@ OF_OTHER_STACKS = "services of other stacks keep data in it too"
 
 
 class RestoreChoice(NamedTuple):
-    """What a project's restore would do: the ``plan`` that the user sees, and in ``sources`` each volume with the
-    backup or the replaced data that it gets.
+    """What a project's restore would do: the ``plan`` that the user sees, and in ``sources`` each volume with what
+    it gets. That is a backup, or the volume in which an earlier restore has kept the data that it replaced.
     """
 
     plan: ProjectData
@@ -37,8 +39,9 @@ class RestoreChoice(NamedTuple):
 def choose(
     view: View, project: str, request: ProjectRestoreRequest, withheld_ids: Container[str] = ()
 ) -> RestoreChoice:
-    """Chooses the backup or the replaced data that each volume of a project gets in a restore. Volumes whose data
-    the caller may not touch (``withheld_ids``) are left out.
+    """Chooses what each volume of a project gets in a restore: a backup or, with ``request.replaced``, the data
+    that an earlier restore has set aside. Volumes whose data the caller may not touch (``withheld_ids``) are left
+    out. If a running backup has to end first, nothing is chosen, and the plan's ``waits_for`` names it.
 
     Raises NotFound if a backup that was asked for cannot be used, as the other volumes' data would not fit
     together without it.
@@ -81,8 +84,8 @@ def choose(
 def plan_replacements(
     view: View, sources: Iterable[tuple[Volume, Backup | StreamEnd | Volume]], reports: PathReports
 ) -> list[ReplacementPlan]:
-    """Returns a plan for replacing each volume's data by its source. The volumes of a group whose node is gone all
-    get the same new node.
+    """Returns a plan for replacing each volume's data by its source. Volumes that must be on one node, and whose
+    node is down or removed, all get the same new node.
 
     Raises the error of the first volume that cannot get its data, as the data of the other volumes would not fit
     together without it.
@@ -108,7 +111,9 @@ def plan_replacements(
 def _on_one_node(
     view: View, plans: Sequence[ReplacementPlan], reports: PathReports, reserved_for: Mapping[str, int]
 ) -> list[ReplacementPlan]:
-    """Returns the plans for the best node that can take all of their volumes, or raises the best node's error."""
+    """Returns the ``plans`` for replacing volumes' data, made again for the best node that can take all of these
+    volumes. If no node can, raises the best node's error.
+    """
     errors = []
     for node in candidate_nodes(view, plans[0].volume):
         try:
@@ -124,8 +129,8 @@ def _on_one_node(
 
 
 def _copies(volume: Volume, backups: Iterable[Backup], request: ProjectRestoreRequest) -> list[RecoveryCopy]:
-    """Returns the volume's backups from which the request may choose. Backups of data that was replaced since
-    count only if the request names them, or a time.
+    """Returns the volume's backups from which the requested restore of its project may choose. Backups of data
+    that was replaced since count only if the request names them, or names a time.
     """
     if request.backups:
         backups = (backup for backup in backups if backup.original_id in request.backups)

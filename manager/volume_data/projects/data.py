@@ -1,4 +1,4 @@
-"""Finds the services and the data of a project. Pure."""
+"""Finds the services of a Compose project, and the volumes and host paths with its data. Pure."""
 
 from collections.abc import Iterable
 
@@ -22,8 +22,11 @@ def services_of(view: View, project: str) -> list[Service]:
 
 
 def volumes_of(view: View, project: str) -> list[Volume]:
-    """Returns the volumes and paths in which the project's services keep data, and the project's unused volumes.
-    Caches, and data that a restore or a failover has set aside, are left out.
+    """Returns the volumes and host paths in which the project's services keep data, and the project's unused
+    volumes.
+
+    Left out are volumes that are marked as caches, that have no data yet or only part of it, and unused data that
+    a restore or a failover has set aside.
     """
     # The name shop_old_db fits the projects shop and shop_old, so the history decides if there is one.
     deployed: set[str] = set()
@@ -80,10 +83,11 @@ def with_newest_backup(view: View, volume: Volume, reason: str = "") -> Part:
 
 
 def running_backup(view: View, volumes: Iterable[Volume]) -> str:
-    """Returns the title of a running backup of one of these volumes that has to end first, or an empty text.
+    """Returns the title of a running backup of one of these volumes that has to end before their project is backed
+    up or restored, or an empty text.
 
-    A preemptible backup, as of the default schedule, gives way and does not count. The backup before a deployment
-    does count, as a rollback needs it.
+    A backup that gives way to other operations, such as one by the swarm's default schedule, does not count. The
+    backup before a deployment does count, as a rollback needs it.
     """
     ids = {volume.id for volume in volumes}
     backups = (op for op in steps.unfinished(view) if op.spec.kind == records.BACKUP)

@@ -1,10 +1,9 @@
-"""The operation that restores all data of a project. Pure.
+"""The operation that restores all data of a Compose project. Pure.
 
-Its *parts* are replacements of one volume each (``backups/replacement.py``), which it keeps in step: all restore
-beside their data, the services stop, all swap, and the services start. A mount point is restored after the stop.
-
-A failure before the first swap starts the services on their old data. A later failure leaves them stopped, as some
-volumes may have been swapped and others not.
+Its *parts* are operations that each replace one volume's data (``backups/replacement.py``), and it keeps them in
+step: all restore their new data beside the old, the services stop, all swap old and new, and the services start. A
+host path that is a mount point is restored after the stop. A failure before the first swap starts the services on
+their old data. A later failure leaves them stopped, as some volumes may have been swapped and others not.
 
 The operation also restores volumes together that belong to no single project. It then stops no services, but only
 keeps the volumes' tasks from running during the swap.
@@ -59,10 +58,12 @@ def begin(
     *,
     stays_stopped: bool,
 ) -> Operation:
-    """Starts the restore of a project, with a replacement for each of the ``plans``.
+    """Starts the restore of a project, with an operation that replaces one volume's data for each of the
+    ``plans``.
 
-    The operation's result is the timestamp in the names of the replaced data. If the plans bring replaced data
-    back, ``replaced`` is that data's timestamp, and else empty.
+    The former data is kept under names that end in a timestamp, which is the operation's result. If the plans
+    bring such data back, ``replaced`` is its timestamp, and else empty. With ``stays_stopped``, the services are
+    not started after a successful restore.
     """
     # This name locks the project as a volume's ID does the volume.
     spec = OperationSpec(kind=KIND, name=project, labels={STACK_LABEL: project}, volumes=(f"project {project}",))
@@ -87,8 +88,9 @@ def _begin(
     replaced: str,
     failed: Sequence[Operation],
 ) -> Operation:
-    """Stores the restore and a replacement operation for each plan. A volume is skipped if one of the ``failed``
-    earlier restores has already given it the planned data.
+    """Stores the operation that restores several volumes together, and for each plan an operation that replaces
+    one volume's data. Returns the former. A volume is skipped if one of the ``failed`` earlier restores has
+    already given it the planned data.
     """
     op, part_ids = steps.begin(tx, spec, state, _RESTORING), []
     for planned in plans:
@@ -118,8 +120,9 @@ def _ended_restores(view: View, project: str) -> list[Operation]:
 
 
 def _failed_swaps(view: View, project: str) -> list[Operation]:
-    """Returns the project's restores since the last completed one that failed while swapping, and so may have left
-    only some volumes swapped. A restore after which a service has run does not count.
+    """Returns the project's restores that failed while swapping the volumes' old data for the new, and so may have
+    left only some volumes swapped. Only restores after the last completed one count, and only if the services have
+    been stopped ever since.
     """
     stops = [service.stopped for service in data.services_of(view, project) if _is_restarted(service)]
     failed = takewhile(lambda op: op.state is not OperationState.COMPLETED, _ended_restores(view, project))
@@ -145,8 +148,9 @@ def _has_planned_data(view: View, planned: ReplacementPlan, op: Operation, repla
 
 
 def done_since(view: View, project: str, since: datetime, backup_ids: Collection[str]) -> str:
-    """Returns the result of the project's last restore if it began at or after ``since``, has completed, and has
-    put only backups from ``backup_ids`` in place. Otherwise returns an empty text.
+    """Returns the timestamp in the names of the data that the project's last restore has set aside, if that
+    restore began at or after ``since``, has completed, and has put only backups from ``backup_ids`` in place.
+    Otherwise returns an empty text.
     """
     ended = _ended_restores(view, project)
     if not ended:
@@ -164,8 +168,8 @@ def running_for(view: View, project: str) -> Operation | None:
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
-    """Returns the next step of a project's restore, or what it waits for. Each step only changes the store, as the
-    replacements of the volumes give nodes their jobs.
+    """Returns the next step of a project's restore, or what it waits for. Each step only changes the swarm's
+    stored objects, as a separate operation for each volume gives nodes their jobs.
     """
     state = steps.data_of(op, _State)
     if op.step == _STARTING:
@@ -190,7 +194,9 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Returns no orders, as the replacement of each volume cleans up after itself."""
+    """Returns no cleanup jobs for a project's failed restore, as the operation that replaces each volume's data
+    cleans up after itself.
+    """
     return ()
 
 
@@ -208,8 +214,9 @@ def _running_parts(view: View, state: _State) -> Iterator[Operation]:
 
 
 def _stop(view: View, op: Operation, state: _State) -> Run | WaitForChange:
-    """Returns the step that stops the next services, or waits for their tasks to end. As in ``compose stop``, a
-    service stops once the services that depend on it have ended. When all have stopped, the replacements continue.
+    """Returns the step of a project's restore that stops the next services, or a wait for their tasks to end. As
+    in ``compose stop``, a service stops once the services that depend on it have ended. When all have stopped, the
+    operations that replace the volumes' data continue.
     """
     services = data.services_of(view, op.spec.name)
     for service in services:
@@ -233,8 +240,8 @@ def _stop(view: View, op: Operation, state: _State) -> Run | WaitForChange:
 
 
 def _is_restarted(service: Service) -> bool:
-    """Returns whether a service is started again after the restore: any service but a job without a schedule. Such
-    a job, like a migration, must not run again on the restored data.
+    """Returns whether a service is started again after its project's restore: any service but a job service
+    without a schedule. Such a job, like a migration, must not run again on the restored data.
     """
     return not service.spec.mode.is_job or service.schedule is not None
 
@@ -245,10 +252,12 @@ def _has_tasks(view: View, service: Service) -> bool:
 
 
 def _continue_parts(tx: Transaction, op: Operation, state: _State, step: str) -> Operation:
-    """Advances all waiting replacements to their next step, and returns the restore at ``step``. If a replacement
-    is no longer running, none is advanced.
+    """Advances the parts of a project's restore (the waiting operations that each replace one volume's data) to
+    their next step, and returns the restore at ``step``. If a part is no longer running, none is advanced, and the
+    restore stays at its present step.
 
-    The restore holds the tasks of all volumes too, so that not even ``compose start`` runs a task meanwhile.
+    The restore keeps the tasks of all volumes stopped too, so that not even ``compose start`` runs a task
+    meanwhile.
     """
     parts = [replacement.continued(part) for part in _running_parts(tx.view, state)]
     if len(parts) < len(state.part_ids):
@@ -259,8 +268,8 @@ def _continue_parts(tx: Transaction, op: Operation, state: _State, step: str) ->
 
 
 def _give_up(tx: Transaction, op: Operation, state: _State, error: str) -> Operation:
-    """Cancels the replacements that still run, and returns the restore at the step that starts the services on
-    their old data.
+    """Cancels the still running operations that replace the data of a project's volumes, and returns the project's
+    restore at the step that starts the services on their old data.
     """
     for part in list(_running_parts(tx.view, state)):
         tx.update(steps.aborted(part, ""))
@@ -268,8 +277,9 @@ def _give_up(tx: Transaction, op: Operation, state: _State, error: str) -> Opera
 
 
 def _swapped(tx: Transaction, op: Operation, state: _State, parts: Sequence[Operation]) -> Operation:
-    """Completes the replacements that have swapped, and returns the restore at its next step. If any replacement
-    has failed, the restore fails, and the services stay stopped.
+    """Completes the ``parts`` of a project's restore (one operation for each volume) that have swapped the old
+    data for the new, and returns the restore at its next step or as completed. If any part has failed, the restore
+    fails, and the services stay stopped.
     """
     op = replace(op, warnings=(*op.warnings, *(warning for part in parts for warning in part.warnings)))
     for part in list(_running_parts(tx.view, state)):
@@ -288,8 +298,9 @@ def _swapped(tx: Transaction, op: Operation, state: _State, parts: Sequence[Oper
 
 
 def _start(tx: Transaction, op: Operation, state: _State) -> Operation:
-    """Starts as many of the stopped services as fit into the transaction, and ends the operation after the last
-    service. Dependencies start first, or the services that need them would not wait for them.
+    """Starts as many of the services that a project's restore has stopped as fit into the transaction, and returns
+    the operation, which ends after the last service. Dependencies start first, or the services that need them
+    would not wait for them.
     """
     left = list(state.stopped_ids)
     for _ in range(min(len(left), MAX_CHANGES - 1)):

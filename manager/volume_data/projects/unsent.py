@@ -1,11 +1,11 @@
-"""Finds the data that failovers have left on a node, and says which of it returns together. Pure.
+"""Finds the data that failovers have left on a node, and says which of it can be brought back together. Pure.
 
-1. Unsent data is what a node had of a volume or a path when that continued elsewhere from an older copy. The node
-   renames a volume to ``NAME-unsent``. A path keeps its name until the swarm needs its place.
+1. Unsent data is what a node had of a volume or a host path when that continued elsewhere from an older copy. The
+   node renames a volume to ``NAME-unsent``. A path keeps its name until the swarm needs its place.
 2. The volumes that one task writes return all or not at all, as a database does not start from different moments.
 3. If a node has copies from several failovers, only those that are known to be the latest are suggested.
-4. Unsent data returns by way of a backup, and stays on its node. That backup is not one of the volume that has
-   continued, so no failover chooses it.
+4. Unsent data returns by being backed up and restored into the volume, and stays on its node. That backup does not
+   count as one of the volume that has continued, so no failover chooses it.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -26,8 +26,8 @@ from pyswarm.manager.volume_data.operations.restorability import PathReports, re
 
 
 class UnsentCopy(NamedTuple):
-    """The data of ``volume`` that a failover has left behind on the former node, with the writes that were never
-    sent.
+    """The data of ``volume`` that a failover has left behind on the former node (``source``), with the writes that
+    never reached the copy which took over.
     """
 
     #: The volume that has continued.
@@ -67,10 +67,11 @@ def unsent_sets(view: View, node_id: str, listed_names: Iterable[str], reports: 
 
 
 def paths_in_place(view: View, node_id: str) -> Iterator[UnsentCopy]:
-    """Yields the paths with unsent writes that the swarm remembers a node to have under their own names. The
-    node's user may have deleted them since.
+    """Yields the host paths that a failover has left on the node under their own names, with writes that never
+    reached the copy which took over. The swarm only remembers them, and the node's user may have deleted them
+    since.
 
-    They have no record, because a record would let tasks start on them.
+    Their ``source`` is a ``Volume`` object that is not stored, because a stored one would let tasks start on them.
     """
     for volume in view.volumes.values():
         source_id = volume_id(node_id, volume.spec.name) if volume.outdated else ""
@@ -107,7 +108,9 @@ def _renamed_copies(view: View, node_id: str, listed_names: Iterable[str]) -> It
 
 
 def has_returned(view: View, copy: UnsentCopy) -> bool:
-    """Returns whether the volume's data was last replaced by a backup of the unsent data."""
+    """Returns whether the data that a failover left behind (``copy.source``) has been brought back: the volume's
+    data was last replaced by a backup of it.
+    """
     replacement = copy.volume.replacement
     if replacement is None or not copy.source.uid:
         return False
@@ -116,14 +119,16 @@ def has_returned(view: View, copy: UnsentCopy) -> bool:
 
 
 def spared_paths(view: View, copy: UnsentCopy) -> tuple[str, ...]:
-    """Returns the recorded paths that lie in an unsent path. The advice to delete that path must exclude them."""
+    """Returns the host paths that the swarm tracks as volumes inside a path that a failover has left behind
+    (``copy.source``). The advice to delete that path must exclude them.
+    """
     inner = recorded_inside(view, copy.source.node_id, copy.source.spec.name)
     return tuple(record.spec.name for record in inner)
 
 
 def why_not_returnable(view: View, unsent: UnsentSet) -> str:
-    """Returns why a set of unsent data cannot be brought back together, whichever of its copies are chosen, or an
-    empty text.
+    """Returns why the data that failovers have left on a node cannot be brought back into all the volumes that one
+    task writes, whichever of its copies are chosen. Returns an empty text if it can.
     """
     node_id = unsent.copies[0].source.node_id
     hostname = view.nodes.display_name(node_id)
@@ -144,8 +149,9 @@ def why_not_returnable(view: View, unsent: UnsentSet) -> str:
 
 
 def latest_copies(unsent: UnsentSet) -> list[UnsentCopy]:
-    """Returns for each volume of the set the copy that its latest failover has left. Empty unless that copy is
-    known for every volume.
+    """Returns one left-behind copy for each of the volumes that one task writes. If each volume has exactly one
+    copy on the node, it returns those. Otherwise it returns the copies that are known to be from each volume's
+    latest failover, or an empty list if a volume lacks one.
     """
     if is_whole(unsent, unsent.copies):
         return unsent.copies
@@ -154,7 +160,9 @@ def latest_copies(unsent: UnsentSet) -> list[UnsentCopy]:
 
 
 def is_whole(unsent: UnsentSet, chosen: Sequence[UnsentCopy]) -> bool:
-    """Returns whether the chosen copies are exactly one for each volume of the set."""
+    """Returns whether ``chosen`` has exactly one left-behind copy for each of the volumes in ``unsent``, which one
+    task writes.
+    """
     return sorted(copy.volume.id for copy in chosen) == sorted(volume.id for volume in unsent.volumes)
 
 

@@ -21,8 +21,9 @@ from pyswarm.manager.volume_data.operations.handover import hand_over
 
 
 def may_be_cache(volume: Volume, group: Group) -> bool:
-    """Returns whether a plan may suggest marking the volume as a cache: the user has turned its backups off, it
-    has no standby, and no database seems to keep its data there.
+    """Returns whether the plan for a host's loss may suggest marking the volume as a cache, whose data can be
+    discarded: the user has turned its backups off, it has no standby, and no database among the ``group``'s
+    services seems to keep its data there.
     """
     if not has_own_interval(volume) or volume.settings.backup_every_s or volume.settings.standby:
         return False
@@ -36,11 +37,11 @@ def may_be_cache(volume: Volume, group: Group) -> bool:
 
 
 def start_empty(tx: Transaction, lost: Volume, node_id: str) -> None:
-    """Hands a lost cache volume over to another node without its data. The next task there creates the volume
-    empty.
+    """Hands a lost cache volume (one whose data may be discarded) over to another node without its data. The next
+    task there creates the volume empty.
 
     If the former node returns, it sets its data aside as after any failover. Raises FailedPrecondition if the
-    volume is no longer a cache, or the node is gone or has a volume of that name.
+    volume is no longer a cache, or the new node was removed or has a volume of that name.
     """
     name = lost.spec.name
     if not lost.settings.is_cache:

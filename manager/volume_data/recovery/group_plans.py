@@ -1,11 +1,13 @@
 """Decides from which copies, and on which node, the volumes of a lost node continue. Pure.
 
-A group is the volumes and slots that must be on one node, because they share a task, a volume or a network
-namespace. The rules:
+A group is the volumes and slots (numbered replicas of services) that must be on one node, because they share a
+task, a volume or a network namespace. The rules:
 
-- A group continues on one node, and only if each of its lost volumes has a usable copy or is a cache.
-- ``moments.py`` chooses each volume's copy. A standby can only be promoted where it is, so it decides the group's
-  node. So does a restore that has begun, and a volume of the group that is not lost.
+- A group continues on one node, and only if each of its lost volumes has a usable copy or is a cache, which may
+  start empty.
+- ``moments.py`` chooses each volume's copy: a backup, or a standby (a replica on another node). A standby can only
+  take over where it is, so it decides the group's node. So does a restore that has begun, and a volume of the
+  group that is not lost.
 - If the standby's node is full or unfit, the plan names that obstacle. It does not fall back to an older backup.
 - A node is refused if it takes no new tasks, lacks room, or has other data under the name of one of the volumes.
 - Among the remaining nodes, the plan avoids a node on which a restore of these volumes has failed. It then prefers
@@ -65,11 +67,12 @@ Check = Callable[[Group, Node], LossObstacle | None]
 
 
 class GroupPlanner:
-    """Chooses a copy for each lost volume, and one of the ``targets`` as the new node for each group of volumes.
+    """Chooses a backup or standby for each lost volume, and one of the ``targets`` as the new node for each group
+    of volumes that must be on one node.
 
     It remembers what it has placed, so that later groups get only the room that is left. ``stray_ids`` are the IDs
     of the volumes that exist on nodes without the swarm using them. ``path_infos`` is what the nodes have reported
-    about recorded host paths.
+    about the host paths that the swarm tracks as volumes.
     """
 
     def __init__(
@@ -119,8 +122,9 @@ class GroupPlanner:
             self.chooser.forget()
 
     def groups_on(self, node_id: str) -> list[Group]:
-        """Returns the groups of the node's volumes. A volume counts only if its group has a slot that mounts it,
-        if it has a backup or standby, or if it is a cache.
+        """Returns the groups (volumes and service replicas that must be on one node) of the node's volumes. A
+        volume counts only if its group has a replica that mounts it, if it has a backup or standby, or if it is
+        marked as a cache.
         """
         found: list[Group] = []
         seen: set[str] = set()
@@ -137,11 +141,15 @@ class GroupPlanner:
         return volume.uid in self._backups or bool(volume.replication.any_standby_id)
 
     def lost_of(self, group: Group) -> list[Volume]:
-        """Returns the group's volumes whose node is down, removed or treated as lost."""
+        """Returns the volumes of a group (what must be on one node) whose node is down, removed or treated as lost
+        by this planner.
+        """
         return [volume for volume in group.volumes if volume.node_id not in self._present_ids]
 
     def copies(self, volume: Volume) -> list[RecoveryCopy]:
-        """Returns the copy from which the volume would continue, followed by its older copies that can be read."""
+        """Returns the backup or standby from which the lost volume would continue, followed by its older copies
+        that can be read.
+        """
         return self.chooser.copies(volume)
 
     def _readable_copies(self, volume: Volume) -> list[RecoveryCopy]:
@@ -163,8 +171,9 @@ class GroupPlanner:
         return f"it has no {'good ' if volume.uid in self._backups else ''}backup"
 
     def plan(self, group: Group, seen_at: datetime) -> GroupPlan:
-        """Returns the plan for a group: the copy of each lost volume, and either the new node or the obstacle.
-        Room on the new node is reserved for the group.
+        """Returns the plan for a group of volumes and service replicas that must be on one node: the backup or
+        standby of each lost volume, and either the new node or the obstacle. Room on the new node is reserved for
+        the group.
 
         ``seen_at`` is when the lost node was last known to run. The loss of writes is counted until then.
         """
@@ -196,7 +205,9 @@ class GroupPlanner:
         )
 
     def _fails_over_by_itself(self, group: Group) -> bool:
-        """Returns whether the leader would promote the group's current standbys without a command."""
+        """Returns whether the leader would let the synchronous standbys of a group's volumes (which must be on one
+        node) take over without a user's command, provided that they have every write.
+        """
         is_held = any(status_of(volume).condition is Condition.PRIMARY_CONNECTED for volume in group.volumes)
         return not is_held and not failover_obstacle(self._view, group)
 
@@ -261,8 +272,8 @@ class GroupPlanner:
         return ""
 
     def _no_copy_obstacle(self, volume: Volume, group: Group, target_id: str) -> LossObstacle:
-        """Returns the obstacle for a volume that has no usable copy, with a remedy that depends on whether its
-        host is already gone.
+        """Returns the cause and the remedy to show for a lost volume that has no usable backup or standby. The
+        remedy depends on whether its host is already down or removed.
         """
         view, name = self._view, volume.spec.name
         if copies := self.copies(volume):
@@ -305,12 +316,12 @@ class GroupPlanner:
     def target(
         self, group: Group, lost: Sequence[Volume], *, only: str = "", may_wait: bool = False
     ) -> Node | LossObstacle:
-        """Returns the node on which a group's ``lost`` volumes should continue, or the obstacle if no node can
-        take them.
+        """Returns the node on which the ``lost`` volumes of a group (what must be on one node) should continue, or
+        the obstacle if no node can take them.
 
-        The node must be that of the group's other volumes, and ``only`` if that is given. Otherwise a node with
-        the lost host's name, or with the fewest volumes, is preferred. With ``may_wait``, a node without room for
-        the tasks is returned if no other node can take the volumes.
+        The node must be that of the group's other volumes, and have the ID ``only`` if that is given. Otherwise a
+        node with the lost host's name, or with the fewest volumes, is preferred. With ``may_wait``, a node without
+        room for the tasks is returned if no other node can take the volumes.
         """
         required = ({volume.node_id for volume in group.volumes} & self._present_ids) | ({only} - {""})
         if len(required) > 1:
@@ -365,13 +376,15 @@ class GroupPlanner:
         )
 
     def take(self, group: Group, lost: Sequence[Volume], node: Node) -> None:
-        """Records that a group's lost volumes go to a node, and reserves room there for the group's tasks."""
+        """Notes in this planner that the ``lost`` volumes go to a node, and reserves room there for the tasks of
+        their ``group``, which must run beside them.
+        """
         self.capacity.take(group, node.id)
         self._placed.setdefault(node.id, []).extend(lost)
 
     def _refusal(self, node: Node, group: Group, lost: Sequence[Volume]) -> LossObstacle | None:
-        """Returns why a node cannot take a group's lost volumes, or None if it can. Room for the tasks is not
-        checked here.
+        """Returns why a node cannot take the ``lost`` volumes of a group (what must be on one node), or None if it
+        can. Room for the group's tasks is not checked here.
         """
         hostname = node.description.hostname
         if node.spec.availability is not NodeAvailability.ACTIVE:
@@ -429,7 +442,9 @@ class GroupPlanner:
         return next((copy.backup for copy in self.copies(volume) if copy.backup), None)
 
     def _disk_on(self, node: Node, volume: Volume) -> str:
-        """Returns the mount point below which the node would have a path; empty for a named volume."""
+        """Returns the mount point of the file system on which the node would have ``volume``, a host path. Empty
+        for a named volume, or if the node has not reported on the path.
+        """
         info = self._path_infos.get(volume_id(node.id, volume.spec.name))
         return info.mount_point if info is not None else ""
 
@@ -445,8 +460,8 @@ class GroupPlanner:
         """Returns whether the node has a volume of the same name that the swarm does not use, and that is in the
         way.
 
-        A newer copy of the volume itself is not in the way. Nor is data that a user has given up, if the volume is
-        restored from a backup, because the restore renames that data.
+        A newer copy of the volume itself is not in the way. Nor is the data of a volume that a user removed while
+        the node was down, if ``volume`` is restored from a backup, because the restore renames that data.
         """
         name = volume.spec.name
         if volume_id(node.id, name) not in self._stray_ids or volume.replication.newer_node_id == node.id:
@@ -471,9 +486,10 @@ class GroupPlanner:
 
     def _lack_of_space(self, node: Node, lost: Sequence[Volume]) -> LossObstacle | None:
         """Returns the obstacle if a node lacks the disk space or the file system for the lost volumes and the
-        volumes already placed on it, and None otherwise.
+        volumes already planned for it, and None otherwise.
 
-        Only volumes with a size are counted. A volume whose standby is on the node has its space already.
+        Only volumes with a file system of their own, of a fixed size, are counted. A volume whose standby is on
+        the node has its space already.
         """
         space, hostname = node.description.volume_space, node.description.hostname
         new = Counter[str]()

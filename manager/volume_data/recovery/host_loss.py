@@ -1,15 +1,16 @@
-"""Plans the loss of a host: what continues by itself, what continues from a copy, and what cannot. Pure.
+"""Plans the loss of a host: what continues by itself, what continues from a backup or a standby (a volume's
+replica on another node), and what cannot. Pure.
 
 The rules:
 
 - Each host is planned by itself, as if no other host were lost after it.
 - The plan follows the order of a real loss. The scheduler first places the tasks without data. The groups of
-  volumes then get the room that is left (``group_plans.py``), beginning with groups that have a standby. Services
-  that stay on the host only for their ports come last.
-- A service with volumes continues by itself only if they all fail over automatically, to current synchronous
-  standbys. Otherwise it needs ``node failover``.
-- A service cannot continue if a volume has no usable copy, or if no other host has room and the image, paths and
-  devices that the service needs.
+  volumes that must be on one node then get the room that is left (``group_plans.py``), beginning with groups that
+  have a standby. Services that stay on the host only for their ports come last.
+- A service with volumes continues by itself only if they all fail over automatically, to synchronous standbys that
+  have every write. Otherwise it needs ``node failover``.
+- A service cannot continue if a volume that is not a cache has no usable copy, or if no other host has room and
+  the image, paths and devices that the service needs.
 - Global services, and services with ``--volume-placement free``, do not take their data along.
 - If the loss costs the managers' quorum, nothing moves. Only the tasks on other hosts go on.
 """
@@ -46,9 +47,11 @@ from pyswarm.manager.volume_data.recovery.group_plans import GroupPlanner
 
 
 class HostLossFacts(NamedTuple):
-    """The inputs of a plan for the loss of a host that are not in the store, gathered from the nodes and DNS.
+    """The inputs of a plan for the loss of a host that are not in the swarm's stored state, gathered from the
+    nodes and DNS.
 
-    Whatever is not mentioned is taken to be in order, except in ``path_infos``.
+    Whatever is not mentioned is taken to be in order, except that a host path without a report in ``path_infos``
+    cannot be restored on that node.
     """
 
     #: By a node's id, the sources of bind mounts and the devices that it lacks.
@@ -178,8 +181,9 @@ class LossPlanner:
         )
 
     def _plan_port_host(self, group: Group, others: Sequence[Group], plans: Sequence[GroupPlan]) -> GroupPlan:
-        """Returns the plan for a group that has no volumes, and that stays on the lost host only for its ports.
-        ``plans`` are the plans that were already made for the ``others``.
+        """Returns the plan for a group of service replicas that has no volumes, and that stays on the lost host
+        only because clients expect its ports there: its new node, or the obstacle. ``plans`` are the plans that
+        were already made for the ``others``.
         """
         placed = [(other, plan.node_id) for other, plan in zip(others, plans, strict=True)]
         capacity, service_ids = self._planner.capacity, tuple(group.services)
@@ -190,7 +194,8 @@ class LossPlanner:
         return GroupPlan(service_ids=service_ids, node_id=target.id, hostname=target.description.hostname)
 
     def _must_move(self, group: Group) -> bool:
-        """Returns whether a failover has to move the group.
+        """Returns whether a failover has to move a group of volumes (those that must be on one node) off the lost
+        host.
 
         Global services and services with ``--volume-placement free`` do not take their data along, and no service
         needs the data that an earlier failover has left behind.
@@ -255,7 +260,9 @@ class LossPlanner:
         )
 
     def _other_serving_nodes(self, service_id: str) -> list[str]:
-        """Returns the node ID of each serving task of the service on a node that would remain."""
+        """Returns the node ID of each task of the service that may get traffic (it is running and healthy), and is
+        on a node that is up and is not the lost one.
+        """
         tasks = (task for task in self._view.tasks.by_service(service_id) if task.is_serving)
         return [task.node_id for task in tasks if self._remains(task.node_id)]
 
@@ -264,7 +271,7 @@ class LossPlanner:
 
     def _stateless_plans(self, with_data: set[tuple[str, int]]) -> list[ServicePlan]:
         """Returns the plans for the services whose tasks would leave the lost host without taking data along. The
-        slots in ``with_data`` are left out.
+        replicas in ``with_data``, given as (service ID, slot number), are left out.
         """
         slots = {
             (task.service_id, task.slot)
@@ -292,8 +299,8 @@ class LossPlanner:
         ]
 
     def _wanted_tasks(self, service_id: str, slot: int) -> list[Task]:
-        """Returns the slot's tasks that should run and have not completed. Only such a task is replaced when its
-        host is lost, and that happens whatever the restart policy says.
+        """Returns the tasks of the service's replica number ``slot`` that should run and have not completed. Only
+        such a task is replaced when its host is lost, and that happens whatever the restart policy says.
         """
         tasks = self._view.tasks.by_slot(service_id, slot)
         return [task for task in tasks if task.is_wanted and task.status.state is not TaskState.COMPLETE]
@@ -402,7 +409,7 @@ class LossPlanner:
         return None
 
     def _is_image_stored(self, service: Service) -> bool:
-        """Returns whether the plan may count on an S3 store for the service's image.
+        """Returns whether the plan for a host's loss may count on an S3 backup store for the service's image.
 
         While the host is up, the image must have been seen in a store. After the host is lost, any store counts,
         because a new leader may not have seen the image yet.
@@ -428,8 +435,9 @@ class LossPlanner:
         return not any(self._wanted_tasks(*slot) for slot in group.slots if slot.service_id == service.id)
 
     def _stateful_plans(self, groups: Sequence[Group], planned: Sequence[GroupPlan]) -> Iterator[ServicePlan]:
-        """Yields a plan for each service of the groups, derived from the groups' plans. A service with a volume
-        for each slot is in several groups.
+        """Yields a plan for each service of the ``groups`` (volumes and service replicas that must be on one
+        node), derived from the groups' plans in ``planned``. A service with a volume for each replica is in
+        several groups.
         """
         parts: dict[str, list[tuple[Group, GroupPlan]]] = {}
         for group, plan in zip(groups, planned, strict=True):
@@ -453,8 +461,8 @@ class LossPlanner:
             )
 
     def _notes(self, plan: ServicePlan, outcomes: Mapping[str, LossOutcome]) -> Iterator[str]:
-        """Yields the remarks for a service's plan, such as data that stays behind, ports that move, or the
-        services that need a blocked service.
+        """Yields the remarks for a service in the plan for a host's loss, such as data that stays behind, ports
+        that move, or, if it cannot continue, the services that depend on it.
         """
         service = self._view.services.find(plan.service_id)
         template = service.spec.task_template

@@ -1,7 +1,8 @@
-"""Saves the images that no registry has to S3 stores, and loads them back when no node has them any more.
+"""Saves the container images that no registry has to S3 backup stores, and loads them back when no node has them
+any more.
 
 The images of a store share one restic repository, which only managers use. Each snapshot is tagged with the key of
-its image, and has the files that ``docker load`` reads.
+its image (a hash of its content), and has the files that ``docker load`` reads.
 """
 
 import json
@@ -67,15 +68,15 @@ class StoredImages:
         self._known_until_s: dict[tuple[BackupStore, str], float] = {}
 
     def known_keys(self) -> frozenset[str]:
-        """Returns the keys of the images that this manager has seen in one of the swarm's present backup
-        stores.
+        """Returns the keys (content hashes) of the container images that this manager has seen in one of the
+        swarm's present backup stores.
         """
         stores = stores_of(self._store.view).stores
         return frozenset(key for store, key in self._known_until_s if store in stores)
 
     async def save(self, store: BackupStore) -> None:
-        """Saves the services' images that come from no registry and that the store lacks, and removes old images
-        that no service needs.
+        """Saves the services' container images that come from no registry and that the S3 backup store lacks, and
+        removes old images that no service needs.
 
         Does nothing if the store was lately seen to have all these images. If an image cannot be saved, the other
         images are still saved, and FailedPrecondition is raised afterwards.
@@ -124,8 +125,8 @@ class StoredImages:
             await _run(repository, "backup", "--host=pyswarm", f"--tag={key}", f"--tag={name}", ".", cwd=directory)
 
     async def load(self, key: str) -> CachedImage | None:
-        """Loads an image into the layer cache from the first backup store that has it, and returns the cached
-        image.
+        """Loads the container image with the content hash ``key`` from the first backup store that has it into
+        this manager's cache of image layers, and returns the cached image.
 
         Returns None if no store has the image. If the image was not found and a store could not be read, raises
         that store's error.
@@ -168,7 +169,9 @@ class StoredImages:
 
 
 def local_images(specs: Collection[ServiceSpec]) -> dict[str, str]:
-    """Returns the names of the specs' images that came from a node and not from a registry, by image key."""
+    """Returns the names of the service specs' images that came from a node and not from a registry, by image key
+    (a hash of the image's content).
+    """
     return {spec.pyswarm.image_key: with_tag(spec.image) for spec in filter(is_local, specs)}
 
 
@@ -177,7 +180,9 @@ def _file_name(digest: str) -> str:
 
 
 async def _snapshots(repository: ServedRepository) -> dict[str, _Snapshot]:
-    """Returns the repository's snapshots, by the keys of their images."""
+    """Returns the snapshots in a restic repository of container images, by the key (content hash) of the image
+    that each has.
+    """
     listed = await _run(repository, "snapshots", "--no-lock", "--json")
     return {found.tags[0]: found for found in msgspec.json.decode(listed, type=list[_Snapshot]) if found.tags}
 

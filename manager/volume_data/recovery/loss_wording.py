@@ -46,8 +46,8 @@ class Advice(NamedTuple):
 
 
 def visible_part(plan: HostLossPlan, view: View) -> HostLossPlan:
-    """Returns the plan without the services, volumes and domains that ``view`` does not have, for a user who is
-    limited to some stacks.
+    """Returns the plan for a host's loss without the services, volumes and domains that ``view`` does not have,
+    for a user who is limited to some stacks.
     """
     groups, shared = [], set[str]()
     for group in plan.groups:
@@ -76,14 +76,16 @@ def _visible_domains(plan: HostLossPlan, view: View) -> tuple[str, ...]:
 
 
 def with_texts(view: View, plan: HostLossPlan) -> HostLossPlan:
-    """Returns the plan with its ``summary``, its ``token`` and the ``text`` of each service filled in."""
+    """Returns the plan for a host's loss with three things filled in: its ``summary`` for the user, its ``token``
+    (a hash by which the user confirms exactly this plan), and the ``text`` that tells each service's fate.
+    """
     services = tuple(replace(service, text=_service_text(plan, service)) for service in plan.services)
     return replace(plan, services=services, summary=_host_summary(view, plan), token=token_of(plan))
 
 
 def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
-    """Returns the text that follows a service's name in the plan: where the service continues and what it loses,
-    or why it cannot continue.
+    """Returns the text that follows a service's name in the plan for a host's loss: where the service continues
+    and what it loses, or why it cannot continue.
     """
     problem, hosts = service.problem, abridged(service.hostnames, _MAX_NAMED)
     groups = [group for group in plan.groups if service.service_id in group.service_ids]
@@ -104,8 +106,9 @@ def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
 
 
 def _data_phrase(volumes: Sequence[VolumePlan]) -> str:
-    """Returns the end of a service's text in a failover: from which copies its volumes continue, which writes are
-    lost, and which caches start empty."""
+    """Returns the end of the sentence that tells what a failover does to a service with these volumes: whether
+    they continue from backups or standbys, which writes are lost, and which cache volumes start empty.
+    """
     text = ""
     if copied := [volume for volume in volumes if not volume.is_cache]:
         sources = " and ".join(f"a {source}" for source in sorted({volume.source for volume in copied}))
@@ -117,7 +120,9 @@ def _data_phrase(volumes: Sequence[VolumePlan]) -> str:
 
 
 def _continuing_volumes(groups: Iterable[GroupPlan]) -> list[VolumePlan]:
-    """Returns the volumes of the groups that can continue on another host."""
+    """Returns the plans of the volumes that can continue on another host, from the plans for groups of volumes
+    that move together.
+    """
     return [volume for group in groups if group.problem is None for volume in group.volumes]
 
 
@@ -126,8 +131,9 @@ def _cache_names(volumes: Iterable[VolumePlan]) -> str:
 
 
 def _mixed_copy_phrases(groups: Iterable[GroupPlan]) -> list[str]:
-    """Returns phrases that name the volumes whose copies are from different moments, and say what ``--consistent``
-    would lose instead. Returns an empty list if all copies fit together.
+    """Returns phrases that name the volumes that one task writes but that would continue from backups or standbys
+    of different moments, and say what the failover's option ``--consistent`` would lose instead. Returns an empty
+    list if all copies fit together.
     """
     volumes = _continuing_volumes(groups)
     if not (mixed := abridged([volume.name for volume in volumes if volume.is_mixed], _MAX_NAMED)):
@@ -147,16 +153,16 @@ def _mixed_copy_phrases(groups: Iterable[GroupPlan]) -> list[str]:
 
 
 def _mixed_copy_sentence(plans: Sequence[HostLossPlan]) -> str:
-    """Returns a sentence, with a leading space, about the copies in these plans that are from different moments.
-    Returns an empty string if there are none.
+    """Returns a sentence, with a leading space, that warns of volumes which would continue from backups or
+    standbys of different moments in these plans for the loss of hosts. Returns an empty string if there are none.
     """
     text = "; ".join(_mixed_copy_phrases(group for plan in plans for group in plan.groups))
     return f" {text[0].upper()}{text[1:]}." if text else ""
 
 
 def _newer_copy_phrases(groups: Iterable[GroupPlan]) -> list[str]:
-    """Returns a phrase for each volume of which a host that is down has a newer copy. Waiting for that host would
-    lose fewer writes.
+    """Returns a phrase for each volume, up to ``_MAX_NAMED``, of which a host that is down has a newer backup or
+    standby than the planned one. Waiting for that host would lose fewer writes.
     """
     volumes = [volume for volume in _continuing_volumes(groups) if volume.newer_hostname]
     return [
@@ -197,8 +203,8 @@ def _if_cut_off(volume: VolumePlan) -> str:
 
 
 def oldest_copy(groups: Iterable[GroupPlan]) -> VolumePlan | None:
-    """Returns the plan of the volume that would lose the longest span of writes, among the groups that can
-    continue. Returns None if all these volumes have current standbys or are caches.
+    """Returns the plan of the volume that would lose the longest span of writes in a failover, among the groups of
+    volumes that can continue. Returns None if all these volumes have standbys with every write, or are caches.
     """
     older = (volume for volume in _continuing_volumes(groups) if not (volume.is_current or volume.is_cache))
     return max(older, key=lambda volume: volume.loss_s, default=None)
@@ -210,7 +216,9 @@ def _lost_writes_phrase(plans: Sequence[HostLossPlan]) -> str:
 
 
 def _at_stake(plans: Sequence[HostLossPlan]) -> str:
-    """Returns a list in words of what would not continue in these plans: the quorum, services and domains."""
+    """Returns a list in words of what would not survive in these plans for the loss of hosts: the managers'
+    quorum, services, and domains whose DNS points only to the host.
+    """
     quorum = ["the managers' quorum"] if any(plan.quorum for plan in plans) else []
     names = sorted({service.name for plan in plans for service in plan.blocked})
     domains = sorted(name for plan in plans for name in plan.domains)
@@ -218,8 +226,8 @@ def _at_stake(plans: Sequence[HostLossPlan]) -> str:
 
 
 def _shortfall(plan: HostLossPlan) -> str:
-    """Returns a phrase for what would still be lacking although every service continues: services with fewer
-    tasks, and volumes that stay behind. Returns an empty string if nothing would.
+    """Returns a phrase for what would still be lacking after a host's loss although every service continues:
+    services with fewer tasks, and volumes that stay behind. Returns an empty string if nothing would.
     """
     fewer = [service.name for service in plan.services if service.problem is not None]
     unused = [volume.name for group in plan.groups if group.problem is not None for volume in group.volumes]
@@ -246,7 +254,8 @@ def _waiting_services_sentence(plans: Sequence[HostLossPlan]) -> str:
     """Returns a sentence that names the services that wait for data on hosts that are down, or an empty string if
     no service does.
 
-    The summary must not promise anything then, as the next host to fail may have the last copy of that data.
+    It replaces the promise that the swarm can lose another host, as the next host to fail may have the last copy
+    of that data.
     """
     names = set()
     for plan in plans:
@@ -263,7 +272,8 @@ def _waiting_services_sentence(plans: Sequence[HostLossPlan]) -> str:
 
 def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
     """Returns one line that says whether the swarm could lose any one of the hosts that are up, and at what cost.
-    Returns an empty string if there are no plans.
+    While services wait for data on a host that is down, the line says that instead of promising anything. Returns
+    an empty string if there are no plans.
     """
     up = [plan for plan in plans if not plan.is_down]
     fatal = sorted((plan for plan in up if not plan.is_survivable), key=lambda plan: plan.hostname)
@@ -301,8 +311,9 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
 
 
 def _caveats(plan: HostLossPlan) -> list[str]:
-    """Returns phrases for what a failover does not solve or makes worse: blocked services, domains that point only
-    to the host, copies from different moments, and newer copies that are out of reach."""
+    """Returns phrases for what a failover does not solve or makes worse: services that cannot continue, domains
+    that point only to the host, backups or standbys from different moments, and newer ones that are out of reach.
+    """
     caveats = []
     if plan.blocked:
         caveats.append(f"{abridged([service.name for service in plan.blocked], _MAX_NAMED)} cannot continue")
@@ -312,7 +323,9 @@ def _caveats(plan: HostLossPlan) -> list[str]:
 
 
 def _failover_phrase(plan: HostLossPlan, movable: Sequence[GroupPlan]) -> str:
-    """Returns a text that advises a failover of the ``movable`` groups, and says which writes it loses."""
+    """Returns the part of an advice that says what a failover would do with the ``movable`` groups of volumes and
+    which writes it loses, such as "continue db elsewhere from backups. That loses up to ...".
+    """
     names = [service.name for service in plan.services if service.outcome is LossOutcome.FAILOVER]
     volumes = [volume for group in movable for volume in group.volumes]
     text = f"continue {abridged(names, _MAX_NAMED) or 'its volumes'} elsewhere"
@@ -341,10 +354,11 @@ def service_advice(view: View, plan: HostLossPlan, service_id: str) -> str:
 
 
 def _commands_before_upgrade(ref: str, groups: Sequence[GroupPlan]) -> tuple[str, ...]:
-    """Returns the commands that replace ``node failover`` while a manager still runs release 0.3.
+    """Returns the commands that replace ``node failover`` for the node ``ref`` while a manager still runs release
+    0.3.
 
-    These are ``volume failover`` for the groups that have standbys, or else ``backup recover``, which is refused
-    while a standby is left.
+    These are ``volume failover`` for the groups of volumes that all have standbys (``_MAX_NAMED`` at most), or
+    else ``backup recover``, which is refused while a standby is left.
     """
     standbys = [group.volumes[0] for group in groups if {volume.source for volume in group.volumes} == {"standby"}]
     failovers = tuple(

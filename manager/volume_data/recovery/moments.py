@@ -1,10 +1,11 @@
-"""Chooses the copies from which the volumes that one task writes continue together. Pure.
+"""Chooses the copies (backups or standbys) from which the volumes that one task writes continue together after
+their host is lost. Pure.
 
 A database does not start from a data directory and a log of different moments. The rules for such volumes:
 
 - If their newest copies show one moment, the volumes continue from those copies.
-- Otherwise they continue from a common backup set, or from standbys that were copied together. The choice that
-  covers the most volumes wins, and then the newest.
+- Otherwise they continue from backups that were made together, or from standbys that were copied together. The
+  choice that covers the most volumes wins, and then the newest.
 - That choice must not discard a newer standby, unless the user asks for it with ``--consistent``.
 """
 
@@ -24,7 +25,7 @@ Copies = dict[str, RecoveryCopy]
 
 
 class CopyChoice(NamedTuple):
-    """The copies chosen for volumes that one task writes together.
+    """The copies (backups or standbys) from which lost volumes that one task writes are to continue, by volume ID.
 
     A volume that is not in ``copies`` continues from its newest copy. ``consistent`` has the copies of one moment
     that were passed over for a newer standby.
@@ -35,8 +36,8 @@ class CopyChoice(NamedTuple):
 
 
 def is_one_moment(copies: Collection[RecoveryCopy]) -> bool:
-    """Returns whether copies of different volumes show the same moment: they are backups of one set, or standbys
-    with the same time.
+    """Returns whether copies of different volumes show the same moment: they are backups that were made together,
+    or standbys with the same time. It is also true of a single copy.
     """
     if backups := [copy.backup for copy in copies if copy.backup is not None]:
         return len(copies) == 1 or (len(backups) == len(copies) and sets.is_one_set(backups))
@@ -44,8 +45,8 @@ def is_one_moment(copies: Collection[RecoveryCopy]) -> bool:
 
 
 class CopyChooser:
-    """Chooses the copy from which each lost volume continues, so that volumes that one task writes continue from
-    the same moment where possible.
+    """Chooses the copy (a backup or a standby) from which each lost volume continues, so that volumes that one
+    task writes continue from the same moment where possible.
 
     ``readable`` returns the good copies of a volume that can be read, newest first. With ``is_consistent``, copies
     of one moment are preferred even to newer standbys.
@@ -60,17 +61,22 @@ class CopyChooser:
         self._choices: dict[str, CopyChoice] = {}
 
     def forget(self) -> None:
-        """Forgets the cached choices. Call it when the set of readable copies has changed."""
+        """Forgets which backups or standbys were chosen for volumes. Call it when the set of readable copies has
+        changed.
+        """
         self._choices = {}
 
     def copies(self, volume: Volume) -> list[RecoveryCopy]:
-        """Returns the copy from which the volume would continue, followed by its older readable copies."""
+        """Returns the backup or standby from which the lost volume would continue, followed by its older readable
+        copies.
+        """
         copies, chosen = self._readable(volume), self._choice(volume).copies.get(volume.id)
         return copies if chosen is None else copies[copies.index(chosen) :]
 
     def consistent_copy(self, volume: Volume) -> RecoveryCopy | None:
-        """Returns the copy of the volume that ``is_consistent`` would choose, or None if that option would change
-        nothing for the volumes of its task.
+        """Returns the copy from which the volume would continue if the user asked for copies of one moment
+        (``--consistent``) in place of a newer standby. Returns None if that option would change nothing for the
+        volumes that its task writes, or if this volume has no copy of that moment.
         """
         return self._choice(volume).consistent.get(volume.id)
 
@@ -120,8 +126,8 @@ class CopyChooser:
         return CopyChoice({}, best) if discards_standby and not self._is_consistent else CopyChoice(best, {})
 
     def _joins_backup_sets(self, volume: Volume, copies: Sequence[RecoveryCopy]) -> bool:
-        """Returns whether the volume still takes part in backup sets. If it does not, its last set is ignored, so
-        that this old set does not hold the other volumes back.
+        """Returns whether the volume's schedule still lets it be backed up at one moment with other volumes. If it
+        does not, its last such backup is ignored, so that the other volumes are not taken back to that old moment.
         """
         return sets.can_join(self._view, volume, [copy.backup for copy in copies if copy.backup is not None])
 
@@ -143,8 +149,8 @@ def _standby_moments(copies: Mapping[str, Sequence[RecoveryCopy]]) -> list[Copie
 
 
 def _backup_sets(members: Sequence[Volume], copies: Mapping[str, Sequence[RecoveryCopy]]) -> Iterator[Copies]:
-    """Yields each backup set that has readable backups of two or more of the ``members``, as copies by volume
-    ID.
+    """Yields each backup set (backups of several volumes from one moment) that has readable backups of two or more
+    of the ``members``, as copies by volume ID.
     """
     backups = [(volume.id, copy, copy.backup) for volume in members for copy in copies[volume.id] if copy.backup]
     # Of two copies of one backup, the first counts.

@@ -1,9 +1,10 @@
 """Carries out the confirmed plan for a lost node as an operation, whose parts are restores and failovers of
 volumes. Pure.
 
-- Groups of volumes do not wait for each other, except that only ``MAX_RESTORES`` restores run at once.
-- Within a group, the backups are restored first, one after the other. Then the caches start empty, and the
-  standbys are promoted together.
+- Groups of volumes that must be on one node do not wait for each other, except that only ``MAX_RESTORES`` restores
+  run at once.
+- Within a group, the backups are restored first, one after the other. Then the cache volumes start empty, and the
+  standbys take over together.
 - If the lost node returns before any volume of a group has moved, the group stays on that node.
 - If a group's new node is lost too, the group is given up, because the user must confirm another copy.
 - A part that has completed is never undone. Running the failover again does the rest.
@@ -59,7 +60,8 @@ class _State(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def token_of(plan: HostLossPlan) -> str:
-    """Returns a short hash of what a user confirms in a plan: which copy replaces each volume, and on which node.
+    """Returns a short hash of what a user confirms in the plan for a lost node: which backup or standby replaces
+    each volume, and on which node.
 
     The hash needs no amount of lost writes. The volumes of a node that is down do not change, so the copy decides
     how much is lost.
@@ -85,10 +87,10 @@ def running_for(view: View, node_id: str) -> Operation | None:
 
 def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
     """Stores and returns the operation that fails a node over by ``plan``. If a failover of the node is in
-    progress, returns that operation instead, unless the confirmed plan does more.
+    progress, returns that operation instead, unless the confirmed plan moves something that it does not.
 
-    Raises FailedPrecondition if the node is up or a manager is too old, and UpdateOutOfSequence if ``token``
-    belongs to another plan.
+    ``token`` is the hash of the plan that the user has confirmed, or empty. Raises UpdateOutOfSequence if it
+    belongs to another plan, and FailedPrecondition if the node is up or a manager's release is too old.
     """
     running = running_for(tx.view, plan.node_id)
     if running is not None and not (token == token_of(plan) and _does_more(tx.view, plan, running)):
@@ -157,8 +159,9 @@ def _service_names(view: View, plan: HostLossPlan) -> list[str]:
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
-    """Returns the next step of a node's failover: giving up the node's tasks without data, a change for the first
-    group that needs one, waiting for a running part, or ending the operation.
+    """Returns the next step of a node's failover. In this order, it marks the node's tasks without data as
+    orphaned, advances the first group of volumes that can go on, waits for a running restore or failover of a
+    volume, or ends the operation.
     """
     state = steps.data_of(op, _State)
     if _lost_tasks(view, state):
@@ -179,13 +182,16 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Returns no orders, because each part of a node's failover cleans up after itself."""
+    """Returns no cleanup jobs, because each restore or failover of a volume that a node's failover has begun
+    cleans up after itself.
+    """
     return ()
 
 
 def _lost_tasks(view: View, state: _State) -> list[Task]:
-    """Returns the lost node's unfinished tasks without volumes, which the failover gives up so that nothing waits
-    for them, such as the next run of a job. Returns none if the node is back.
+    """Returns the lost node's unfinished tasks that the failover marks as orphaned, so that nothing waits for
+    them, such as the next run of a job. These are the tasks without named volumes of the replicated services that
+    continue without the node's data. Returns none if the node is back.
 
     Tasks with volumes end only when their volumes are handed over. If the node returned before that, their
     successors would start beside them.
@@ -207,7 +213,9 @@ def _give_up_tasks(tx: Transaction, op: Operation, state: _State) -> Operation:
 
 
 def _step_of(view: View, op: Operation, state: _State, group: _Group, *, may_restore: bool) -> Run | None:
-    """Returns the next step for one group of a node's failover, or None while the group has to wait."""
+    """Returns the next step of a node's failover for one group of volumes (which go to the same node), or None
+    while the group has to wait. ``may_restore`` says whether another restore may begin now.
+    """
     part = view.operations.get(group.part_id)
     left = [volume for volume in group.plan.volumes if volume.volume_id in view.volumes]
     # A node that is back has newer data than any copy. But once a volume has moved, the rest of its group must
@@ -240,8 +248,8 @@ def _end_group(without: Callable[[str], Operation], error: str) -> Run:
 
 
 def _without_group(op: Operation, state: _State, group: _Group, error: str) -> Operation:
-    """Returns the operation with a group removed from its remaining work, and with the group's ``error`` recorded
-    if there is one.
+    """Returns a node's failover operation with a group of volumes removed from its remaining work, and with the
+    group's ``error`` recorded if there is one.
     """
     errors = (*state.errors, f"{_volume_names(group.plan)}: {error}") if error else state.errors
     groups = tuple(other for other in state.groups if other != group)
@@ -254,9 +262,9 @@ def _cancel(tx: Transaction, op: Operation, group: _Group) -> Operation:
 
 
 def _abandon(tx: Transaction, op: Operation, state: _State, group: _Group) -> Operation:
-    """Aborts the running part of a group whose new node is lost too, and returns the operation without that group.
-
-    Another copy may lose more writes, so the user has to run and confirm the failover again.
+    """Aborts the running restore or failover for a group of volumes whose new node is lost too, and returns the
+    node's failover operation without that group. Another copy may lose more writes, so the user has to run and
+    confirm the failover again.
     """
     failover = quoted_command("pyswarm node failover", tx.view.nodes.ref_of(state.node_id))
     error = f"{group.plan.hostname} is down too; run {failover} again"
@@ -271,10 +279,11 @@ def _abandon(tx: Transaction, op: Operation, state: _State, group: _Group) -> Op
 
 
 def _start_empty(tx: Transaction, op: Operation, group: _Group, planned: VolumePlan) -> Operation:
-    """Hands a cache volume over to the group's new node without its data, and returns the advanced operation.
+    """Hands a cache volume (whose data may be discarded) over to its new node without its data, and returns the
+    node's failover operation at its next step.
 
-    The handover is stored as a completed part. It needs no job on a node, but interrupts other operations on the
-    volume.
+    The handover is stored as a completed operation of its own. It needs no job on a node, but interrupts other
+    operations on the volume.
     """
     name = on_host(op.spec.name, planned.name)
     spec = OperationSpec(kind=failover.KIND, name=name, volumes=(planned.volume_id,), parent=op.id)
@@ -284,8 +293,9 @@ def _start_empty(tx: Transaction, op: Operation, group: _Group, planned: VolumeP
 
 
 def _begin_part(tx: Transaction, op: Operation, state: _State, group: _Group, planned: VolumePlan) -> Operation:
-    """Begins the restore or the standby's promotion for one volume as a part of the node's failover, and returns
-    the advanced operation.
+    """Begins the operation that brings one volume back as a part of its node's failover, from a backup or from its
+    standby, and returns the node's failover at its next step. An operation that does this already is adopted
+    instead.
     """
     lost, node_id = tx.view.volumes.find(planned.volume_id), group.plan.node_id
     # If an earlier command has begun the same work on the same node, the failover adopts that operation.

@@ -34,12 +34,13 @@ def plan_recovery(
     """Returns the plan for ``backup recover``: from which backup, and on which node, each volume of the lost nodes
     is restored.
 
-    ``refs`` name lost nodes by ID or host name, and no ``refs`` mean all lost nodes. The volumes of a group go to
-    one node: ``target_ref`` if it is given, or else a node with room, preferably with the lost host's name or the
-    fewest volumes. A volume whose standby is newer than its backups is left to a failover, and the rest of its
-    group goes to the standby's node.
+    ``refs`` name lost nodes by ID or host name, and no ``refs`` mean all lost nodes. The volumes of a group (which
+    must be on one node) go to ``target_ref`` if it is given, or else to a node with room, preferably with the lost
+    host's name or the fewest volumes. A volume whose standby is newer than its backups is left to a failover, and
+    the rest of its group goes to the standby's node.
 
-    Raises NotFound if a ref names no lost node.
+    Raises NotFound if a ref names no lost node or ``target_ref`` no ready node, and InvalidArgument if
+    ``target_ref`` is ambiguous.
     """
     lost = _lost_nodes(view)
     chosen = [node for node in lost if not refs or node.id in refs or node.hostname in refs]
@@ -97,10 +98,11 @@ def _described(view: View, planner: GroupPlanner, volume: Volume) -> PlannedRest
 
 
 def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[PlannedRestore]:
-    """Yields the planned restore of each lost volume of a group, or the reason why the volume is not restored.
+    """Yields the planned restore of each lost volume of a group (volumes that must be on one node), or the reason
+    why the volume is not restored.
 
-    Unlike a failover, a recovery restores each volume that it can, even if the group's tasks then still have to
-    wait.
+    Unlike a failover, ``backup recover`` restores each volume that it can, even if the group's tasks then still
+    have to wait.
     """
     backups: dict[str, Backup] = {}
     standby_node_id = ""

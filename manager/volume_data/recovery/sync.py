@@ -1,4 +1,6 @@
-"""Keeps in each S3 store what new hosts need besides the volumes: the swarm's own backup, and its images."""
+"""Keeps in each S3 backup store what a swarm on new hosts needs besides the volumes: the backup of the swarm's own
+state, and the container images that no registry has.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -30,8 +32,8 @@ INTERVAL_S = 30.0
 
 @dataclass
 class _Part:
-    """One of the two things that are kept current in a backup store, the swarm's own backup or the images, with
-    the state of its saving.
+    """One of the two things that are kept current in a backup store, the backup of the swarm's own state or its
+    container images, with the state of its saving.
     """
 
     save: Callable[[], Awaitable[None]]
@@ -46,8 +48,8 @@ class _Part:
 
 
 class _Target:
-    """A backup store with its two parts, the swarm's backup and the images. Each part has its own task, so that a
-    large image does not delay the swarm's backup.
+    """A backup store with the two things that are saved to it: the backup of the swarm's own state, and the
+    container images. Each has its own asyncio task, so that a large image does not delay the swarm's backup.
     """
 
     def __init__(self, store: BackupStore, swarm: _Part, images: _Part) -> None:
@@ -157,10 +159,10 @@ class StoreSync(StoreLoop):
 
 
 def is_worth_saving(event: Event) -> bool:
-    """Returns whether a change of the store calls for a new backup of the swarm.
+    """Returns whether a change of a stored object calls for a new backup of the swarm's state.
 
-    Changes of tasks, operations, and the states of nodes and backups do not, because a restored swarm finds these
-    out by itself.
+    Changes of tasks and operations do not, because a restored swarm finds these out by itself. Nor does an update
+    of a node that leaves its spec as it is, or of a backup that leaves its repository as it is.
     """
     if isinstance(event.old, Node) and isinstance(event.new, Node):
         return event.old.spec != event.new.spec

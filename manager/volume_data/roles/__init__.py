@@ -1,1 +1,3 @@
-"""Decides which host of a synchronous volume is its primary, for the leader's loop and for users' operations."""
+"""Decides which of the two hosts of a volume that DRBD replicates is its primary, for the leader's loop and for
+users' operations.
+"""

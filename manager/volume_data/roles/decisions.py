@@ -1,4 +1,8 @@
-"""Decides every change of the record of a synchronous standby. Pure.
+"""Decides every change of a volume's ``Synchronous`` record. Pure.
+
+DRBD replicates such a volume from its *primary* host to a *standby* host. The managers' record says which host has
+which role, whether the standby is *current* (has every write), and which change of roles is being prepared (the
+*intent*).
 
 There are never two writers, and no acknowledged write is lost unless a user has accepted that. The rules:
 
@@ -10,9 +14,9 @@ There are never two writers, and no acknowledged write is lost unless a user has
    the promotion of any whole copy while the primary is lost.
 4. A failover begins by itself if a primary has lost its disk, or if its node is down and no standby is still
    connected to it.
-5. All volumes of a group change their primary together, or none does.
+5. All volumes of a group, which must be on one node, change their primary together, or none does.
 6. A standby is given up only after the primary has disconnected with every write.
-7. A restored swarm grants nothing until the hosts have confirmed their roles.
+7. A swarm that was restored from a backup grants nothing until the hosts have confirmed their roles.
 
 The caller reads the records and stores the results in one transaction. If a result names another primary, the
 volume changes its node in that transaction. See docs/design/failover.md.
@@ -45,8 +49,9 @@ COUNTER_GAP = 2**32
 
 
 class GroupMember(NamedTuple):
-    """The facts from which the next record of one synchronous volume of a group is decided: its record, its hosts'
-    reports, and which standby it should have.
+    """The facts from which the managers decide the next DRBD roles of one volume, among volumes that fail over
+    together: its stored roles (``state``), its two hosts' reports, whether these hosts are down, and which standby
+    it should have.
     """
 
     state: Synchronous
@@ -63,8 +68,8 @@ class GroupMember(NamedTuple):
 
 
 class Doubt(StrEnum):
-    """The reason why a synchronous volume has no primary that writes, and gets none without its other host or a
-    user.
+    """The reason why a volume that DRBD replicates has no primary that writes, and gets none without its other
+    host or a user.
     """
 
     NONE = ""
@@ -83,10 +88,12 @@ class Doubt(StrEnum):
 
 
 def adopted(former: Synchronous | None, node_id: str, resource: int) -> Synchronous:
-    """Returns the record in which the node is the primary of a volume that is to get a synchronous standby.
+    """Returns the managers' record of DRBD roles for a volume that is to get a synchronous standby: the node is
+    its primary, and has no standby yet. ``resource`` is the number of its DRBD resource.
 
-    Unless ``former`` shows that the volume has given up its standby in an orderly way, the data may have come from
-    elsewhere, as from a backup. All other copies then count as diverged.
+    Unless the ``former`` record shows that the volume has given up its standby in an orderly way, the data may
+    have come from elsewhere, as from a backup. All other copies then count as diverged: they may have writes that
+    the volume lacks.
     """
     state = former or Synchronous()
     roles = replace(state.roles, stage=Stage.ALONE, resource=resource, primary_id=node_id, standby_id="")
@@ -97,11 +104,11 @@ def adopted(former: Synchronous | None, node_id: str, resource: int) -> Synchron
 def fence(
     state: Synchronous | None, node_id: str, request: FenceRequest
 ) -> tuple[Synchronous | None, FenceVerdict]:
-    """Decides on a host's request to write without its peer, or to connect to it, and returns the new record and
-    the verdict.
+    """Decides on a DRBD host's request to write to a volume without its peer, or to connect to the peer. Returns
+    the managers' new record of the volume's roles, and the verdict: granted, refused, or to retry.
 
-    A granted request records the standby as not current. The caller sends the verdict only once that record is
-    committed.
+    A granted request records that the standby may lack writes. The caller sends the verdict only once that record
+    is committed.
     """
     if state is None or state.is_restored:
         return state, FenceVerdict.RETRY
@@ -116,11 +123,11 @@ def fence(
 
 
 def advance(members: Sequence[GroupMember], *, may_fail_over: bool = True) -> list[Synchronous]:
-    """Returns the next records of all synchronous volumes of a group, in their order. Call it whenever a record, a
-    report or a node has changed.
+    """Returns the next records of DRBD roles for volumes that fail over together, in the order of ``members``.
+    Call it whenever a record, a host's report or a node has changed.
 
-    ``may_fail_over`` is false if the group has other volumes or cannot run on the standby's node. Then no failover
-    begins by itself.
+    ``may_fail_over`` is false if their tasks also need volumes without a synchronous standby, or cannot run on the
+    standby's node. Then no failover begins by itself.
     """
     states = [_confirmed(member) if member.state.is_restored else _observed(member) for member in members]
     if states != [member.state for member in members] or any(state.is_restored for state in states):
@@ -133,8 +140,8 @@ def advance(members: Sequence[GroupMember], *, may_fail_over: bool = True) -> li
 
 
 def doubt(member: GroupMember) -> Doubt:
-    """Returns why the volume waits without a primary that writes, or ``Doubt.NONE``. The result is for telling
-    users.
+    """Returns why a volume that DRBD replicates waits without a primary that writes, or ``Doubt.NONE``. The result
+    is for telling users.
     """
     state, primary, standby = member.state, _primary(member), _standby(member)
     if state.is_restored:
@@ -155,15 +162,17 @@ def doubt(member: GroupMember) -> Doubt:
 
 
 def restored(state: Synchronous) -> Synchronous:
-    """Returns the record marked as unconfirmed, for after a restore of the swarm or anything else that may have
-    lost committed changes.
+    """Returns the managers' record of a volume's DRBD roles marked as unconfirmed, so that the hosts have to
+    confirm the roles before anything is granted. It is for after a restore of the swarm, or anything else that may
+    have lost committed changes.
     """
     return Synchronous(roles=state.roles, counter=state.counter + COUNTER_GAP, is_restored=True)
 
 
 def rediscovered(state: Synchronous | None, report: SyncReport) -> Synchronous | None:
-    """Returns an unconfirmed record with the roles from a node's report if these are later than the record's, and
-    else the record as it is. Later roles show that the swarm was restored from a backup that does not have them.
+    """Returns a new, unconfirmed record with the DRBD roles from a node's report if these are later than the roles
+    in the managers' record ``state``, and else ``state``. Later roles show that the swarm was restored from a
+    backup that does not have them.
     """
     known = state or Synchronous()
     if report.copy.roles.generation <= known.roles.generation:
@@ -172,8 +181,9 @@ def rediscovered(state: Synchronous | None, report: SyncReport) -> Synchronous |
 
 
 def requested(state: Synchronous, intent: Intent) -> Synchronous:
-    """Returns the record with a user's intent: a move (``DEMOTE``), a failover, or the cancellation of either
-    (``NONE``). An unconfirmed record of a restored swarm accepts only ``FORCE``.
+    """Returns the managers' record of a volume's DRBD roles with what a user has asked for: a move (``DEMOTE``), a
+    failover, or the cancellation of either (``NONE``). A record that the hosts have not confirmed since a restore
+    of the swarm accepts only ``FORCE``, a failover that may lose writes.
     """
     if state.is_restored:
         return _with_intent(_resumed(state), intent) if intent is Intent.FORCE else state
@@ -181,16 +191,17 @@ def requested(state: Synchronous, intent: Intent) -> Synchronous:
 
 
 def kept(state: Synchronous) -> Synchronous:
-    """Returns the record after a user has accepted the primary's image as the volume, although it may lack writes.
-    The standby's copy counts as diverged.
+    """Returns the managers' record of a volume's DRBD roles after a user has accepted the data on the primary,
+    although it may lack writes. The primary continues alone, and the standby's copy counts as diverged: it may
+    have writes that the user has given up.
     """
     state = _resumed(state) if state.is_restored else state
     return replaced(replace(state, roles=_diverged(state.roles)))
 
 
 def replaced(state: Synchronous) -> Synchronous:
-    """Returns the record after a restore has given the primary another image, which has no DRBD metadata. The
-    primary is alone, and the standby is sent all data again.
+    """Returns the managers' record of a volume's DRBD roles after a restore has given the primary another disk
+    image, which has no DRBD metadata. The primary runs unconnected, and the standby is sent all data again.
     """
     state = _resumed(state) if state.is_restored else state
     return _with_standby(replace(state, roles=replace(state.roles, stage=Stage.ALONE)), state.roles.standby_id)
@@ -210,8 +221,9 @@ _BEHIND = (DrbdDisk.INCONSISTENT, DrbdDisk.OUTDATED)
 
 
 def _fresh(state: Synchronous, report: SyncReport | None) -> DrbdCopy | None:
-    """Returns the copy that a host has reported, or None if the report is not for the record's present counter and
-    roles. An unconfirmed record accepts any roles.
+    """Returns the state of its DRBD copy that a host has reported, or None if there is no report or it is
+    outdated: it does not name the present counter and roles of the managers' record ``state``. While the record is
+    unconfirmed after a restore of the swarm, any roles are accepted.
     """
     if report is None or report.counter != state.counter:
         return None
@@ -227,8 +239,9 @@ def _standby(member: GroupMember) -> DrbdCopy | None:
 
 
 def _with_roles(state: Synchronous, roles: Roles, gap: int = 1) -> Synchronous:
-    """Returns the record with these roles in a new generation, without an intent, and with the standby not
-    current.
+    """Returns the managers' record of a DRBD volume with these roles, whose ``generation`` (their version number)
+    is ``gap`` above the present one. The result has no pending change of roles, counts as confirmed, and says that
+    the standby may lack writes.
     """
     roles = replace(roles, generation=state.roles.generation + gap)
     return replace(_outdated(state), roles=roles, intent=Intent.NONE, is_restored=False)
@@ -252,7 +265,9 @@ def _resumed(state: Synchronous) -> Synchronous:
 
 
 def _diverged(roles: Roles) -> Roles:
-    """Returns the roles with the primary's copy chosen over all other copies, from the next generation on."""
+    """Returns the DRBD roles marked so that only the primary's copy is valid from their next version
+    (``generation``) on. All other older copies then count as having writes that were given up.
+    """
     return replace(roles, diverged_generation=roles.generation + 1, chosen_id=roles.primary_id)
 
 
@@ -275,8 +290,8 @@ def _is_intact(copy: DrbdCopy) -> bool:
 
 
 def _confirmed(member: GroupMember) -> Synchronous:
-    """Returns a restored swarm's record as confirmed once its hosts have reported no later roles, and else as it
-    is.
+    """Returns the record of a volume's DRBD roles, which came from a backup of the swarm, as confirmed once its
+    hosts have reported and know no later roles. Until then it returns the record as it is.
 
     Later roles take effect only after one of the two hosts has saved them, so these hosts would know of them. The
     primary's report is enough if no other disk can have later writes.
@@ -289,8 +304,8 @@ def _confirmed(member: GroupMember) -> Synchronous:
 
 
 def _observed(member: GroupMember) -> Synchronous:
-    """Returns the record with ``is_current`` updated from the primary's report. Only the primary knows whether the
-    standby has its writes.
+    """Returns the managers' record of a DRBD volume with ``is_current`` (whether the standby has every write)
+    updated from the primary's report. Only the primary knows whether the standby has its writes.
     """
     state, primary = member.state, _primary(member)
     if primary is None or state.roles.stage is not Stage.PAIRED:
@@ -317,8 +332,9 @@ def _is_primary_lost(member: GroupMember) -> bool:
 
 
 def _should_fail_over(members: Sequence[GroupMember]) -> bool:
-    """Returns whether a group begins to fail over by itself: all its standbys are current, intact and on one node,
-    and a primary has lost its disk or all primaries are down.
+    """Returns whether these DRBD volumes, which fail over together, begin to do so by themselves. All their
+    standbys must have every write, be intact and be on one node. Then either a primary has lost its disk, or all
+    primaries are down and no standby is still connected.
 
     A node is also marked as down while its daemon restarts. Its standbys then stay connected, which prevents the
     failover.
@@ -338,8 +354,8 @@ def _should_fail_over(members: Sequence[GroupMember]) -> bool:
 
 
 def _hand_over(members: Sequence[GroupMember]) -> list[Synchronous]:
-    """Returns the next records of a group whose move or failover is under way. All its volumes change their
-    primary together, or none does.
+    """Returns the next records of DRBD roles for volumes whose common move or failover is under way. They all
+    change their primary together, or none does.
     """
     states = [member.state for member in members]
     if all(map(_can_take_over, members)) and len({state.roles.standby_id for state in states}) == 1:
@@ -359,8 +375,8 @@ def _is_demoted(member: GroupMember) -> bool:
 
 
 def _can_take_over(member: GroupMember) -> bool:
-    """Returns whether the standby may become the primary now. It must be StandAlone in DRBD's terms, as it then
-    cannot connect again without raising the counter.
+    """Returns whether the volume's DRBD standby may become the primary now. It must be StandAlone in DRBD's terms,
+    as it then cannot connect again without asking the managers, which makes its present report outdated.
     """
     state, standby = member.state, _standby(member)
     if standby is None or standby.connection is not DrbdConnection.STANDALONE:
@@ -385,7 +401,9 @@ def _cannot_take_over(member: GroupMember) -> bool:
 
 
 def _switched(state: Synchronous) -> Synchronous:
-    """Returns the record in which the primary and the standby have exchanged their roles."""
+    """Returns the managers' record of a DRBD volume in which the primary and the standby have exchanged their
+    roles, and are not connected yet.
+    """
     old = state.roles
     roles = replace(old, stage=Stage.ALONE, primary_id=old.standby_id, standby_id=old.primary_id)
     roles = replace(roles, full_sync_generation=0)
@@ -394,7 +412,9 @@ def _switched(state: Synchronous) -> Synchronous:
 
 
 def _maintained(member: GroupMember) -> Synchronous:
-    """Returns the record one step closer to the standby that the volume should have, or to having none."""
+    """Returns the managers' record of a volume's DRBD roles, one step closer to the standby that the volume should
+    have, or to having none. It is unchanged while the hosts are not ready for the next step.
+    """
     state, roles = member.state, member.state.roles
     wanted_id = state.move_target_id or member.wanted_standby_id
     is_other = wanted_id not in ("", roles.primary_id, roles.standby_id)
@@ -425,8 +445,8 @@ def _is_ready(standby: DrbdCopy) -> bool:
 
 
 def _separated(member: GroupMember, *, is_wanted: bool) -> Synchronous:
-    """Returns the next record of a paired volume, whose primary separates from its standby if that ``is_wanted``
-    or the standby is lost.
+    """Returns the managers' next record of a volume whose two DRBD hosts are meant to be connected. The primary
+    disconnects from its standby if that ``is_wanted`` or the standby is lost.
 
     The primary continues alone only when it has every write, and cannot connect any more.
     """

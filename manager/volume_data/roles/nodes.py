@@ -1,4 +1,4 @@
-"""Decides whether a node can have a copy of a synchronous volume. Pure."""
+"""Decides whether a node can be one of the two hosts of a volume that DRBD replicates. Pure."""
 
 from collections.abc import Sequence
 
@@ -18,8 +18,8 @@ def standby_id(volume: Volume) -> str:
 
 
 def why_incapable(node: Node) -> str:
-    """Returns why a node can be neither primary nor standby of a synchronous volume, with the remedy, or an empty
-    text if it can.
+    """Returns why a node can be neither primary nor standby of a volume that DRBD replicates, with the remedy, or
+    an empty text if it can.
     """
     if read_by(node.description) < features.SYNCHRONOUS_STANDBYS:
         return "it runs an earlier release of pyswarm: upgrade it"
@@ -27,8 +27,9 @@ def why_incapable(node: Node) -> str:
 
 
 def why_no_room(node: Node, new: Sequence[VolumeSettings], promised_bytes: int = 0) -> str:
-    """Returns why a node cannot get copies of volumes with the ``new`` settings now, or an empty text if it can.
-    ``promised_bytes`` of its free space are taken already.
+    """Returns why a node cannot get DRBD copies of volumes with the ``new`` settings now: it is not ready or not
+    active, or lacks their file system or the disk space. Returns an empty text if it can. ``promised_bytes`` of
+    its free space are taken already.
     """
     if node.status.state is not NodeState.READY:
         return "it is not ready"

@@ -1,1 +1,3 @@
-"""Keeps standby copies of volumes on other nodes, and fails over to them."""
+"""Keeps asynchronous standbys up to date: copies of volumes on other nodes that get btrfs snapshots at intervals.
+It also deals with the copies that nodes have left over, as after a failover.
+"""

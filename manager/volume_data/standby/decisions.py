@@ -1,13 +1,14 @@
-"""Decides where a volume's asynchronous standby goes, and what becomes of the copies that a node reports. Pure.
+"""Decides where a volume's asynchronous standby (its btrfs replica on another node) goes, and what becomes of the
+copies that a node reports. Pure.
 
-A *round* sends a volume's changes to its standby. The *epoch* counts a volume's failovers, so of two copies the
-higher epoch is the newer. The rules:
+A *round* sends a volume's changes to its standby. A *received copy* is the result of rounds, and tasks cannot
+mount it. The *epoch* counts a volume's failovers, so of two copies the higher epoch is the newer. The rules:
 
 1. Volumes that one task writes share their rounds, so that their standbys show one moment.
-2. The standbys of a group are on one node, which meets the constraints of its services. They stay there while that
-   node reboots.
+2. The standbys of volumes that must be on one node are on one node too, which meets the constraints of their
+   services. They stay there while that node reboots.
 3. A mountable copy of an earlier epoch on another node is set aside under another name. A copy of a later epoch is
-   reported, unless it is an unused leftover of a failed move or failover.
+   reported to the user, unless it is an unused leftover of a failed move or failover.
 4. A received copy with data is deleted only while the volume, and any standby that it should have, can be reached,
    or after a user has removed the volume.
 5. A copy that may be the last, or may have writes that the volume lacks, is *released*: it becomes an ordinary
@@ -42,17 +43,20 @@ REPLACE_AFTER = timedelta(minutes=5)
 
 
 def is_late(volume: Volume, now: datetime) -> bool:
-    """Returns whether the volume's standby is older than ``LATE_AFTER``."""
+    """Returns whether the data in the volume's asynchronous standby (its replica on another node) is older than
+    ``LATE_AFTER``. False if it has no complete standby.
+    """
     copied_at = volume.replication.copied_at
     return copied_at is not None and now - copied_at > LATE_AFTER
 
 
 def copied_together(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]:
-    """Divides volumes into the sets that share their replication rounds: the volumes that one task writes.
+    """Divides volumes into the lists whose changes are sent to their standbys together, from snapshots of one
+    moment: the volumes that one task writes.
 
-    A missing volume stays in its set, so that the standbys of the other members stay at the same moment as its
+    A missing volume stays in its list, so that the standbys of the other members stay at the same moment as its
     own. Volumes without a standby yet are apart from the rest, as a first copy may take hours or fail. While any
-    ready node is too old for sets, each volume is alone.
+    ready node's release cannot copy volumes together, each volume is alone.
     """
 
     def keys_of(volume: Volume) -> Iterable[Hashable]:
@@ -68,11 +72,12 @@ def copied_together(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]
 def choose_target(
     view: View, volume: Volume, now: datetime, targets: Mapping[str, str], refused: Container[str]
 ) -> str:
-    """Returns the ID of the node that gets the volume's next replication round, or an empty text if no node can.
+    """Returns the ID of the node that the volume's changes are sent to next, as its asynchronous standby, or an
+    empty text if no node can have that.
 
-    The volumes of a group get the same node, which meets the group's constraints and, if possible, has room for
-    its tasks. ``targets`` has the nodes that were chosen before, by the volumes' uids, and ``refused`` the nodes
-    to leave out.
+    Volumes that must be on one node get the same target, which meets their services' constraints and, if possible,
+    has room for their tasks. ``targets`` has the nodes that were chosen before, by the volumes' uids, and
+    ``refused`` the nodes to leave out.
     """
     group = group_of(view, volume)
     volumes = sorted(group.volumes, key=lambda member: member.id)
@@ -108,8 +113,10 @@ def _kept_target(
 
 
 def _new_target(view: View, group: Group, targets: Mapping[str, str], suits: Callable[[Node], bool]) -> str:
-    """Returns the ID of the active, ready and suitable node that is the target of the fewest volumes, or an empty
-    text. Nodes on which the group's tasks would fit go first."""
+    """Returns the ID of a node for the new standbys of a group of volumes: the active, ready and suitable node
+    that gets the standbys of the fewest volumes in ``targets``. Nodes on which the group's tasks would fit go
+    first. Returns an empty text if there is none.
+    """
     load = Counter(targets.values())
     active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
     candidates = [node for node in active if node.status.state is NodeState.READY and suits(node)]
@@ -121,8 +128,9 @@ def _new_target(view: View, group: Group, targets: Mapping[str, str], suits: Cal
 
 
 def is_paused(view: View, volume: Volume, target_id: str) -> bool:
-    """Returns whether the volume's replication rounds have to wait: for its first task, for an operation that uses
-    the copy, for the end of a synchronous standby, or for a user's choice between two epochs.
+    """Returns whether sending the volume's changes to its standby on ``target_id`` has to wait: for its first
+    task, for an operation that uses the copy there, for the end of a synchronous standby, or for a user's decision
+    because another node has a newer copy.
     """
     in_use = running_on(view, volume_id(target_id, volume.spec.name)) is not None
     in_use = in_use or volume.replication.sync_status is not None
@@ -131,7 +139,7 @@ def is_paused(view: View, volume: Volume, target_id: str) -> bool:
 
 class ReplicaAction(StrEnum):
     """What the leader does about a copy of a volume that a node has reported. The first five actions are jobs of
-    that node.
+    that node, and the others change only what the managers store.
     """
 
     #: Stop the tasks of an outdated volume, and keep it under another name.
@@ -152,8 +160,8 @@ class ReplicaAction(StrEnum):
 
 
 class ReplicaStep(NamedTuple):
-    """An action on a node's copy of a volume. ``target_id`` is the node of the received copy that the action
-    concerns, if any.
+    """An action on a node's copy of a volume. ``target_id`` is the node of the standby copy that the action
+    concerns, if any: the copy itself, or the one for which snapshots are kept.
     """
 
     action: ReplicaAction
@@ -174,10 +182,10 @@ def steps_for(
     """Returns what to do about a copy that a node has reported of ``volume``, which is None if the swarm does not
     know it.
 
-    - ``target_id`` is the node that gets the volume's replication rounds.
+    - ``target_id`` is the node that the volume's changes are sent to, as its standby.
     - ``was_removed`` says that a user has removed the volume, so its copies are not wanted.
     - ``original`` is what the volume's own node has, if that node was asked.
-    - ``is_original_missing`` says that the node was asked and has no data, which the record may not say yet.
+    - ``is_original_missing`` says that the node was asked and has no data, which ``volume`` may not say yet.
     """
     if volume is None:
         return _for_unknown_volume(node_id, replica, was_removed=was_removed)
@@ -206,16 +214,20 @@ def steps_for(
 
 
 def _for_unknown_volume(node_id: str, replica: Replica, *, was_removed: bool) -> list[ReplicaStep]:
-    """Returns the steps for a copy of a volume that the swarm does not know. A mountable copy only loses the
-    snapshots for its standbys. A received copy is deleted if a user has removed the volume, and else released."""
+    """Returns the steps for a node's copy of a volume that the swarm does not know. A copy that tasks can mount
+    only loses the snapshots for its standbys. A standby copy is deleted if a user has removed the volume, and is
+    otherwise made an ordinary volume.
+    """
     if replica.is_live:
         return [ReplicaStep(ReplicaAction.FORGET, target_id) for target_id in replica.target_ids]
     return [ReplicaStep(ReplicaAction.DROP if was_removed else ReplicaAction.RELEASE, node_id)]
 
 
 def _for_restored_copy(node_id: str, replica: Replica, volume: Volume) -> list[ReplicaStep]:
-    """Returns the step that reports a copy which a restore has left on another node, if it has a later epoch that
-    the swarm knows nothing of. Otherwise returns no steps."""
+    """Returns the step that reports a newer copy of the volume, if a restore that the swarm knows nothing of has
+    left one on another node. Newer means a higher epoch, the counter of the volume's failovers and recoveries.
+    Otherwise returns no steps.
+    """
     state = volume.replication
     is_later = replica.epoch > state.epoch and replica.name == volume.spec.name
     # A restore that this swarm has begun would have raised the volume's epoch by completing.
@@ -225,8 +237,10 @@ def _for_restored_copy(node_id: str, replica: Replica, volume: Volume) -> list[R
 
 
 def _for_own_copy(replica: Replica, volume: Volume, wanted_ids: Container[str]) -> list[ReplicaStep]:
-    """Returns the steps for the volume itself on its own node: to adopt a later epoch, and to delete the snapshots
-    that it keeps for other nodes than ``wanted_ids``."""
+    """Returns the steps for the volume itself, as its own node reports it: to store the node's epoch (the counter
+    of the volume's failovers) if that is higher than the managers', and to delete the snapshots that it keeps for
+    standbys on other nodes than ``wanted_ids``.
+    """
     steps = []
     if replica.epoch > volume.replication.epoch:
         steps.append(ReplicaStep(ReplicaAction.ADOPT_EPOCH))
@@ -237,9 +251,9 @@ def _for_own_copy(replica: Replica, volume: Volume, wanted_ids: Container[str]) 
 
 
 def may_have_other_writes(node_id: str, copy: Replica, volume: Volume) -> bool:
-    """Returns whether a node's received copy may have writes that the volume lacks, because a restore has replaced
-    the volume's data or the volume has continued from another copy. Such a copy must be kept, and must not become
-    the standby.
+    """Returns whether a node's standby copy may have writes that the volume lacks, because a restore has replaced
+    the volume's data or the volume has continued from another copy. Such a copy must be kept, and must not be used
+    as the standby again.
     """
     is_earlier = not copy.is_live and copy.uid == volume.uid and copy.epoch < volume.replication.epoch
     if not (is_earlier and copy.copied_at_s):
@@ -248,8 +262,9 @@ def may_have_other_writes(node_id: str, copy: Replica, volume: Volume) -> bool:
 
 
 def _for_copy(view: View, node_id: str, copy: Replica, volume: Volume, *, is_wanted: bool) -> ReplicaAction | None:
-    """Returns what to do about a received copy of a known volume, or None to keep it as it is. A copy with data is
-    deleted only while the volume itself, and any standby that it should have, can be reached.
+    """Returns what to do about a node's standby copy of a known volume, or None to keep it as it is. ``is_wanted``
+    says that this node should have the standby. A copy with data is deleted only while the volume itself, and any
+    standby that it should have, can be reached.
     """
     state, is_lost = volume.replication, is_gone(view, volume.node_id)
     if node_id == volume.node_id and not copy.copied_at_s:

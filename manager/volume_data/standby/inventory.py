@@ -1,5 +1,7 @@
-"""Compares the copies that a node has with what the swarm has stored. This is how a host that returns after a
-failover is fenced, and how a swarm that was restored learns of later epochs."""
+"""Compares the copies of volumes that a node has with what the swarm has stored. This is how the outdated data of
+a host that returns after a failover is set aside, and how a swarm that was restored from a backup learns of later
+failovers.
+"""
 
 from functools import partial
 from typing import Any
@@ -52,8 +54,8 @@ _MAX_REMOVED = 10_000
 
 
 class ReplicaInventory:
-    """Lists the copies of volumes that a node has, and deletes, renames, adopts or reports them as
-    ``decisions.steps_for`` says.
+    """Lists the copies of volumes that a node has, and acts on each as ``decisions.steps_for`` says. For example,
+    it has the copy deleted or renamed, or records it as the volume's standby or as newer than the volume.
     """
 
     def __init__(self, store: Store, orders: ReplicaOrders, rounds: Rounds, queries: QueryBroker) -> None:
@@ -117,8 +119,9 @@ class ReplicaInventory:
             raise errors[0]
 
     async def _set_aside(self, volume: Volume, copy: OutdatedCopy) -> None:
-        """Has a node rename its outdated copy of a volume if it can, and then forgets that copy. An overwritten
-        copy is only forgotten.
+        """Has a node rename the outdated copy of a volume that a failover has left there, and then deletes the
+        swarm's entry for that copy. If the name there stands for current data by now, only the entry is deleted.
+        Does nothing while the node cannot rename the copy, or Docker Compose may use it.
         """
         if can_set_aside(self._store.view, volume, copy):
             if await self._may_have_moved_out(volume, copy.node_id):
@@ -131,8 +134,8 @@ class ReplicaInventory:
         await self._store.update(lambda tx: forget_copy(tx, volume.uid, copy), reason="outdated copy")
 
     async def _may_have_moved_out(self, volume: Volume, node_id: str) -> bool:
-        """Returns whether Docker Compose may use the node's copy by now. Such a copy must not be renamed, as
-        Compose has to find it under its name.
+        """Returns whether the node's outdated copy of the volume may be in use by Docker Compose, because the
+        project has left the swarm. Such a copy must not be renamed, as Compose has to find it under its name.
         """
         view = self._store.view
         if not can_move_out(view, volume):
@@ -152,8 +155,9 @@ class ReplicaInventory:
         return result_of(actions.LIST_REPLICAS, listed)
 
     async def _original(self, replica: Replica, node_id: str) -> Replica | None:
-        """Returns the volume's own copy as its node reports it. Returns None if that node is ``node_id``, is gone,
-        or has no such copy.
+        """Asks the volume's own node for the original of ``replica``, a copy on the node ``node_id``, and returns
+        its report. Returns None if the volume is unknown, or if its node is ``node_id``, is down or removed, or
+        has no mountable copy.
         """
         volume = volume_of(self._store.view, replica.uid)
         if volume is None or volume.node_id == node_id or is_gone(self._store.view, volume.node_id):
@@ -196,7 +200,7 @@ class ReplicaInventory:
 
 
 def _is_unwanted_copy(replica: Replica, volume: Volume | None) -> bool:
-    """Returns whether the replica is a received copy with data, of a volume that should have no asynchronous
+    """Returns whether the replica is a standby copy with data, of a volume that should have no asynchronous
     standby. That happens in a swarm that was restored from before the standby was set.
     """
     return (
@@ -208,7 +212,7 @@ def _is_unwanted_copy(replica: Replica, volume: Volume | None) -> bool:
 
 
 def _without_copy(state: Replication, node_id: str) -> Replication:
-    """Returns the replication state without its standby if that is on the node. A standby is used up by its
-    promotion.
+    """Returns a volume's replication state without its asynchronous standby if that is on the node. It is for a
+    standby that was turned into a mountable volume, and so is no standby any more.
     """
     return replace(state, standby_node_id="", copied_at=None) if state.standby_node_id == node_id else state

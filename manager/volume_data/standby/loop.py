@@ -1,4 +1,6 @@
-"""The leader's loop that runs the rounds of each standby, and checks the copies that nodes have."""
+"""The leader's loop that sends each volume's changes to its asynchronous standby at intervals, and checks the
+copies of volumes that nodes have.
+"""
 
 import asyncio
 
@@ -39,8 +41,9 @@ _Key = tuple[tuple[str, str, int], ...]
 
 
 class StandbyLoop(StoreLoop):
-    """Keeps asynchronous standbys up to date, and checks the copies that nodes have. It runs one asyncio task for
-    each set of volumes with standbys, and one for each node that has to be checked.
+    """Keeps asynchronous standbys (btrfs replicas of volumes on other nodes) up to date, and checks the copies
+    that nodes have. It runs one asyncio task for each set of volumes that are replicated together, and one for
+    each node that has to be checked.
     """
 
     name = "standby"
@@ -147,10 +150,11 @@ class StandbyLoop(StoreLoop):
         return replace(state, is_late=decisions.is_late(volume, timestamp(self.clock.now())))
 
     def _with_outdated_copies(self) -> set[str]:
-        """Returns the IDs of the nodes with an outdated copy that can be set aside or forgotten now.
+        """Returns the IDs of the nodes with an outdated copy of a volume, left by a failover, that can be renamed
+        or forgotten now.
 
-        A node may become able to do so without a change of its state: by an upgrade, or by its proof of being a
-        former host.
+        That may become possible without a change of the node's state: by an upgrade, or when a node proves that it
+        is a former host which has joined again.
         """
         view = self.store.view
         return {

@@ -1,4 +1,4 @@
-"""The metrics of standbys."""
+"""The Prometheus metrics of standbys, the replicas of volumes on other nodes."""
 
 from collections.abc import Iterable
 
@@ -12,8 +12,8 @@ from pyswarm.manager.consensus.state import Store
 
 
 class StandbyMetrics(Collector):
-    """The Prometheus metrics of standbys. Every manager reports their ages and states, and the leader also counts
-    the replication rounds.
+    """The Prometheus metrics of standbys, the replicas of volumes on other nodes. Every manager reports their ages
+    and states, and the leader also counts the transfers to asynchronous standbys and their bytes.
     """
 
     def __init__(self, store: Store, clock: Clock, collectors: CollectorRegistry) -> None:
@@ -28,8 +28,9 @@ class StandbyMetrics(Collector):
         collectors.register(self)
 
     def collect(self) -> Iterable[GaugeMetricFamily]:
-        """Yields the gauges with the age or the state of each standby. Prometheus may call it on another thread,
-        so it works on a copy of the list of volumes.
+        """Yields three gauges: the age of each asynchronous standby of a volume, the state of each synchronous
+        standby, and the bytes that it lacks. Prometheus may call it on another thread, so it works on a copy of
+        the list of volumes.
         """
         ages = GaugeMetricFamily(
             "pyswarm_standby_age_seconds",

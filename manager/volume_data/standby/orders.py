@@ -1,5 +1,5 @@
-"""Runs the jobs for asynchronous standbys on nodes, and stores the volumes' replication state. Unlike the jobs of
-operations, these jobs are not stored.
+"""Has nodes do the jobs for asynchronous standbys, such as sending a volume's changes, and stores the volumes'
+replication state. Unlike the steps of long operations, these jobs are not stored for the next leader.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -19,13 +19,17 @@ UNREACHABLE_S = 10.0
 
 
 class ReplicaOrders:
-    """Runs jobs for standbys on nodes, with sequence numbers by which they replace the jobs of earlier leaders."""
+    """Has nodes do jobs for the standby copies of volumes, with sequence numbers by which they replace the jobs of
+    earlier leaders.
+    """
 
     def __init__(self, jobs: JobRunner) -> None:
         self._jobs = jobs
 
     async def run(self, key: str, orders: Sequence[Order]) -> list[bytes]:
-        """Runs the jobs, which replace earlier jobs with the same key, and returns their results."""
+        """Has nodes do the jobs in ``orders`` for the standby copies of volumes, and returns their encoded
+        results. On each node, a job replaces any earlier job with the same ``key``.
+        """
         sequence = self._jobs.next_sequence()
         try:
             return await self._jobs.run(key, sequence, orders, unreachable_s=UNREACHABLE_S)
@@ -36,18 +40,20 @@ class ReplicaOrders:
 
 
 def volume_of(view: View, uid: str) -> Volume | None:
-    """Returns the volume with that ``uid``, or None."""
+    """Returns the volume with that ``uid`` (the ID that a volume keeps when it changes its node), or None."""
     return next((volume for volume in view.volumes.values() if volume.uid == uid), None)
 
 
 async def update_state(store: Store, volume: Volume, change: Callable[[Volume], Replication]) -> None:
-    """Stores a change of the volume's replication, unless the volume has changed its node or epoch since."""
+    """Stores the replication state that ``change`` returns for the volume, unless the volume has changed its node
+    or its epoch (the counter of its failovers) since it was read.
+    """
     await update_states(store, [volume], change)
 
 
 async def update_states(store: Store, volumes: Sequence[Volume], change: Callable[[Volume], Replication]) -> None:
-    """Stores a change of the replication state of several volumes in one transaction. A volume that has changed
-    its node or epoch since is skipped.
+    """Stores the replication state that ``change`` returns for each volume, in one transaction. A volume that has
+    changed its node or its epoch (the counter of its failovers) since it was read is skipped.
     """
 
     def changed(view: View) -> Iterator[Volume]:

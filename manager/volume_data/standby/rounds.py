@@ -1,4 +1,6 @@
-"""Keeps the standby of one volume, or those of one set, up to date, round after round."""
+"""Keeps asynchronous standbys up to date in rounds. Each round sends the changes of one volume, or of the volumes
+that one task writes, to their replicas on another node.
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -51,8 +53,9 @@ class Rounds:
         self._refused: dict[str, dict[str, tuple[float, str]]] = {}
 
     async def run(self, uids: dict[str, str]) -> None:
-        """Replicates a set of volumes to their standbys, round after round, until it is cancelled, a volume is
-        gone, or this manager no longer leads. ``uids`` has the ``uid`` of each volume by its ID.
+        """Sends the changes of these volumes to their standbys together, at intervals, until it is cancelled, a
+        volume has moved or was removed, or this manager no longer leads. ``uids`` has the ``uid`` of each volume
+        by its ID.
         """
         retry = Backoff(RETRY_FIRST_S, INTERVAL_S)
         try:
@@ -82,8 +85,8 @@ class Rounds:
             await update_states(self._store, volumes, lambda stored: replace(stored.replication, error=error))
 
     async def _attempt(self, volumes: Sequence[Volume]) -> None:
-        """Chooses the target, waits until rounds are not paused, and runs one round. A pause that begins meanwhile
-        interrupts the round.
+        """Chooses the node for the volumes' standbys, waits while their replication has to pause, as for an
+        operation, and sends their changes once. A pause that begins meanwhile interrupts the transfer.
         """
         target_id = self._choose(volumes)
         while self._is_paused(volumes, target_id):
@@ -115,8 +118,9 @@ class Rounds:
         return target_id
 
     async def _prepare(self, key: str, volume: Volume, target_id: str) -> None:
-        """Has the target node prepare to receive the volume. A node that refuses is left out for
-        ``REFUSED_S``.
+        """Has the target node prepare to receive the volume's standby copy. A node that refuses is not chosen for
+        that volume for ``REFUSED_S``, and its error is raised. Also raises FailedPrecondition if the volume's node
+        is down, or the target still has an old copy that must be kept.
         """
         if is_gone(self._store.view, volume.node_id):
             # The copy would stay empty, and take the room that the volume's recovery needs.

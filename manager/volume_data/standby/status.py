@@ -1,4 +1,4 @@
-"""Builds the status and the warnings that users see for a volume's standby. Pure."""
+"""Builds the status and the warnings that users see for a volume's standby, its replica on another node. Pure."""
 
 from datetime import datetime
 
@@ -69,8 +69,9 @@ def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: s
 
 
 def _outdated_copy_warnings(view: View, volume: Volume, listed: set[str]) -> list[str]:
-    """Returns a warning for each ``listed`` copy of the volume that a failover has outdated, and that its node has
-    yet to rename."""
+    """Returns a warning for each copy of the volume that a failover has outdated, and that its node has yet to
+    rename. Only copies whose ``HOST/NAME`` is in ``listed`` count.
+    """
     name, warnings = volume.spec.name, []
     for copy in volume.outdated:
         ref = f"{view.nodes.display_name(copy.node_id)}/{name}"

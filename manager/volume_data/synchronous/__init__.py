@@ -1,1 +1,3 @@
-"""Synchronous standbys of volumes, and their automatic failover. See docs/design/failover.md."""
+"""Synchronous standbys of volumes (replicas on another node that get every write through DRBD), and their
+automatic failover. See docs/design/failover.md.
+"""

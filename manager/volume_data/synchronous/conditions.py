@@ -1,4 +1,6 @@
-"""Sums up the record of a synchronous standby and its hosts' reports as a status for users. Pure."""
+"""Sums up the stored DRBD roles of a volume with a synchronous standby, and its two hosts' reports, as a status
+for users. Pure.
+"""
 
 from datetime import datetime, timedelta
 
@@ -33,8 +35,9 @@ _ConditionWithDetail = tuple[Condition, str]
 def status_of(
     view: View, group: Group, reports: NodeReports, choice: StandbyHostChoice, now: datetime, now_s: float
 ) -> SyncStatus | None:
-    """Returns the status to store for the synchronous standby of the group's first volume, or None if the volume
-    is an ordinary one. ``now_s`` is by the clock of the reports.
+    """Returns the status to store for the synchronous standby (DRBD replica) of ``group.volumes[0]``, or None if
+    that volume neither has nor is to get one. ``group`` is what must be on one node with it, and ``choice`` the
+    node chosen for its standby. ``now_s`` is by the clock of the reports.
     """
     volume = group.volumes[0]
     member, known = reports.member(view, volume), volume.replication.sync_status
@@ -62,8 +65,10 @@ def status_of(
 def _updated_status(
     volume: Volume, member: GroupMember, known: SyncStatus, found: _ConditionWithDetail, now: datetime
 ) -> SyncStatus:
-    """Returns the status that follows ``known`` once a condition was found: with the time since which that holds,
-    the volume's size, and the progress of a resynchronization."""
+    """Returns the next status of a volume's DRBD standby, from the stored status ``known`` and the newly ``found``
+    condition and detail. It adds the time since which that condition holds, the volume's size, and the progress of
+    a resynchronization.
+    """
     condition, detail = found
     is_same = condition is known.condition and (condition is not Condition.PENDING or detail == known.detail)
     status = SyncStatus(condition=condition, since=known.since if is_same else now, detail=detail)
@@ -78,7 +83,8 @@ def _updated_status(
 
 
 def _while_in_use(view: View, volume: Volume, known: SyncStatus, now: datetime) -> _ConditionWithDetail:
-    """Returns the condition of a volume that its primary has to unmount, but that is still in use.
+    """Returns the condition and its detail for the status of a volume that its host has to unmount in order to add
+    or remove DRBD, but that is still in use.
 
     It is pending while tasks stop, which they do by themselves. It becomes an error if another container keeps
     using the volume.
@@ -116,7 +122,8 @@ def _primary_error(view: View, volume: Volume, reports: NodeReports, now_s: floa
 def _condition_of_primary(
     view: View, group: Group, member: GroupMember, error: str
 ) -> _ConditionWithDetail | None:
-    """Returns the condition and its detail if they follow from the primary's state, or None if the standby's state
+    """Returns the condition (such as ``FAILING_OVER``) and its detail text for a DRBD volume's status if they
+    follow from the state of its primary host, whose error is ``error``. Returns None if the standby's state
     decides.
     """
     volume, state = group.volumes[0], member.state
@@ -139,7 +146,8 @@ def _condition_of_primary(
 
 def _is_not_set_up(volume: Volume, member: GroupMember) -> bool:
     """Returns whether the volume is not on DRBD or has no data yet, or its primary has failed before it got a
-    standby. It is false for the unconfirmed record of a restored swarm."""
+    standby. It is false while its hosts have not confirmed their roles after a restore of the swarm.
+    """
     if member.state.is_restored:
         return False
     if not (volume.is_on_drbd and volume.has_data):
@@ -150,7 +158,9 @@ def _is_not_set_up(volume: Volume, member: GroupMember) -> bool:
 
 
 def _obstacle_of_other_volumes(group: Group) -> str:
-    """Returns a text that names another volume of the group which cannot fail over, or an empty text."""
+    """Returns a text that names a volume which must fail over together with the group's first volume, but cannot.
+    Returns an empty text if there is none.
+    """
     for volume in group.volumes[1:]:
         if _is_in_doubt(volume):
             return f"volume {volume.spec.name} is used together with it, and cannot fail over"
@@ -169,8 +179,9 @@ def _is_in_doubt(volume: Volume) -> bool:
 def _condition_of_standby(
     volume: Volume, member: GroupMember, choice: StandbyHostChoice, error: str, primary_error: str
 ) -> _ConditionWithDetail | None:
-    """Returns the condition and its detail if they follow from the standby's state, or None while the hosts have
-    yet to connect.
+    """Returns the condition (such as ``RESYNCHRONIZING``) and its detail text for a DRBD volume's status if they
+    follow from the state of its standby host, whose error is ``error``. Returns None while the hosts have yet to
+    connect.
     """
     state, primary = member.state, member.primary.copy if member.primary is not None else None
     if state.is_current:
@@ -189,8 +200,9 @@ def _condition_of_standby(
 
 
 def _while_connecting(member: GroupMember, known: SyncStatus, now: datetime, error: str) -> _ConditionWithDetail:
-    """Returns the condition of a volume whose standby neither has all writes nor is getting them. It is pending at
-    first, and degraded after an error, a lost connection or a long wait.
+    """Returns the condition and its detail text for the status of a volume whose DRBD standby neither has all
+    writes nor is getting them. It is pending at first, and degraded after an error, a lost connection or a long
+    wait. A ``known`` resynchronization stays until the primary has reported to this leader.
     """
     if member.primary is None and known.condition is Condition.RESYNCHRONIZING:
         return known.condition, ""  # A new leader has not heard from the primary yet.

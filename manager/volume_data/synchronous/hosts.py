@@ -1,8 +1,9 @@
-"""Decides which node gets a synchronous standby, and whether a group can fail over to its standby. Pure.
+"""Decides which node gets a volume's synchronous standby (its DRBD replica), and whether a group can fail over to
+its standby. Pure.
 
-1. The synchronous volumes of a group have their standbys on one node.
-2. That node must be able to run DRBD and the group's services, must not be drained, and must have no other volume
-   of the same name. For a new standby it also needs room.
+1. The synchronous volumes of a group, which must be on one node, have their standbys on one node too.
+2. That node must be able to run DRBD and the group's services, must not be drained except for a reboot, and must
+   have no other volume of the same name. For a new standby it also needs room.
 3. A standby stays where it is, even while its node reboots. The next choice is the node of an asynchronous
    standby.
 4. Otherwise a node with capacity for the group's tasks is preferred, then a node that the managers' quorum does
@@ -30,8 +31,8 @@ _MAX_REASONS = _MAX_NAMES = 3
 
 
 class StandbyHostChoice(NamedTuple):
-    """The node that was chosen for a group's synchronous standbys or, if ``node_id`` is empty, the reason why no
-    node can have them.
+    """The node that was chosen for the synchronous standbys (DRBD replicas) of volumes that fail over together or,
+    if ``node_id`` is empty, the reason why no node can have them.
     """
 
     node_id: str = ""
@@ -39,8 +40,8 @@ class StandbyHostChoice(NamedTuple):
 
 
 def why_unfit(node: Node, services: Iterable[Service]) -> str:
-    """Returns why a node cannot keep a synchronous copy for these services, even if it has a copy already, or an
-    empty text if it can.
+    """Returns why a node cannot keep a DRBD copy of a volume that these services use, even if it has a copy
+    already, or an empty text if it can.
     """
     if is_retiring(node):
         return "it is drained"
@@ -65,7 +66,9 @@ def listed(view: View, reasons: Mapping[str, str]) -> str:
 
 
 def takes_quorum(view: View, node_id: str) -> bool:
-    """Returns whether the loss of this node would cost the managers their quorum."""
+    """Returns whether the node is one of fewer than three managers, so that its loss would cost them their
+    quorum.
+    """
     managers = view.nodes.managers()
     return len(managers) < 3 and any(node.id == node_id for node in managers)
 
@@ -79,8 +82,8 @@ def choose_standby(
     failed: Container[str] = (),
     promised: Mapping[str, int] | None = None,
 ) -> StandbyHostChoice:
-    """Chooses the node for the standbys of ``volumes``, which are the synchronous volumes that a group has on one
-    node. The present standby's node is kept as long as it is suitable.
+    """Chooses the node for the synchronous standbys (DRBD replicas) of ``volumes``, which are on one node and fail
+    over together with ``group``. The present standby's node is kept as long as it is suitable.
 
     ``failed`` are the nodes whose copies do not work. ``promised`` has the bytes that nodes have yet to reserve
     for other standbys.
@@ -143,8 +146,8 @@ def _name_taken(view: View, node: Node, volumes: Sequence[Volume]) -> str:
 
 
 def failover_obstacle(view: View, group: Group) -> str:
-    """Returns why the group could not fail over by itself even if its first volume's standby is current, or an
-    empty text if it could.
+    """Returns why a group (volumes and service replicas that must be on one node) could not fail over by itself
+    even if its first volume's DRBD standby has every write, or an empty text if it could.
     """
     first = group.volumes[0]
     for volume in group.volumes:

@@ -1,4 +1,6 @@
-"""The leader's loop for volumes with a synchronous standby: it keeps their records, and tells their hosts."""
+"""The leader's loop for volumes with a synchronous standby (a DRBD replica): it decides and stores the roles of
+their two hosts, and tells these hosts.
+"""
 
 import asyncio
 import math
@@ -42,8 +44,9 @@ _MAX_ERROR_CHARS = 300
 
 
 class SynchronousLoop(StoreLoop):
-    """Manages the volumes with a synchronous standby: chooses their hosts, advances their records, answers fence
-    requests, and sends the hosts their orders.
+    """Manages the volumes with a synchronous standby (a DRBD replica on another node). It chooses their hosts,
+    decides and stores which is the primary, answers a host's requests to write without its peer or to connect, and
+    tells the hosts their roles.
 
     It does nothing while the swarm has no such volume and no node reports a copy.
     """
@@ -80,8 +83,8 @@ class SynchronousLoop(StoreLoop):
     # --- what agents call ---
 
     def report(self, node_id: str, reports: Sequence[SyncReport]) -> None:
-        """Accepts a node's report of all its synchronous copies, and wakes the loop if anything has changed.
-        Raises NotLeader.
+        """Accepts a node's report of all its DRBD copies of volumes, and wakes the loop if anything has changed.
+        Raises NotLeader unless the loop runs.
         """
         self._require_running()
         cleaned = [
@@ -94,8 +97,9 @@ class SynchronousLoop(StoreLoop):
                 self._resend[node_id].set()
 
     async def fence(self, node_id: str, request: FenceRequest) -> FenceVerdict:
-        """Decides in one transaction whether a node may write without its peer, or connect to it, and returns the
-        verdict. Raises the errors of ``Store.update``.
+        """Decides in one transaction whether a node may write to a DRBD volume without its peer, or connect to the
+        peer, and returns the verdict. Raises NotLeader if this manager does not lead, and the errors of
+        ``Store.update``.
         """
         self._require_running()
         # A refusal changes nothing, so no commit would show that another manager leads by now.
@@ -111,8 +115,8 @@ class SynchronousLoop(StoreLoop):
         return await self.store.update(build, reason="fence")
 
     def _require_running(self) -> None:
-        """Raises NotLeader unless this loop runs. Only then has a restored swarm marked its records as
-        unconfirmed.
+        """Raises NotLeader unless this loop runs. Only then is it certain that a swarm which was restored from a
+        backup has marked its volumes' DRBD roles as unconfirmed.
         """
         if not self._is_running:
             raise not_leader(self._raft)
@@ -293,7 +297,9 @@ def _is_concerned(volume: Volume) -> bool:
 
 
 def _has_active_record(volume: Volume) -> bool:
-    """Returns whether the volume has a synchronous record to advance: it is on DRBD, or is not confirmed yet."""
+    """Returns whether the volume has stored DRBD roles that the leader has to look after: it is on DRBD, or its
+    hosts have not confirmed the roles since a restore of the swarm.
+    """
     state = volume.replication.synchronous
     return state is not None and (volume.is_on_drbd or state.is_restored)
 
@@ -303,14 +309,15 @@ def _has_removed(cluster: Cluster | None) -> bool:
 
 
 def _present(view: View, volume: Volume) -> Volume | None:
-    """Returns the volume's present record, or None if the volume has moved or was removed."""
+    """Returns the ``Volume`` object as it is stored now, or None if the volume has moved or was removed."""
     stored = view.volumes.get(volume.id)
     return stored if stored is not None and stored.uid == volume.uid else None
 
 
 def _groups(view: View) -> Iterator[tuple[Group, list[Volume]]]:
-    """Yields each group that has volumes for this loop, with those volumes. A group whose volumes are on several
-    nodes is yielded once for each node.
+    """Yields each group (volumes and service replicas that must be on one node) in which volumes have, are to get
+    or are giving up a synchronous standby, with those volumes. A group whose volumes are on several nodes is
+    yielded once for each node.
     """
     groups, seen = Groups(view.services.values(), view.volumes.values()), set[str]()
     for volume in sorted(filter(_is_concerned, view.volumes.values()), key=lambda volume: volume.id):

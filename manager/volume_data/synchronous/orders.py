@@ -1,4 +1,6 @@
-"""Decides what each node is told about its synchronous copies of volumes. Pure."""
+"""Decides what each node is told about its DRBD copies of volumes: which role each has, or that it is to be
+removed. Pure.
+"""
 
 from collections.abc import Iterator
 
@@ -15,8 +17,8 @@ from pyswarm.manager.volume_data.synchronous.reports import NodeReports
 
 
 def orders_by_node(view: View, reports: NodeReports) -> dict[str, list[SyncOrder]]:
-    """Returns the orders for synchronous copies, by node ID. A node that still follows an order which has ended
-    gets an entry even if it has no orders left.
+    """Returns, by node ID, the instructions that say what each of the node's DRBD copies of volumes should be. A
+    node whose report shows that it still follows an instruction gets an entry even if it has none left.
     """
     found: dict[str, dict[str, SyncOrder]] = {node_id: {} for node_id, report in reports.all() if report.counter}
     for node_id, order in _orders(view, reports):
@@ -26,15 +28,15 @@ def orders_by_node(view: View, reports: NodeReports) -> dict[str, list[SyncOrder
 
 
 def is_deleted(removed: RemovedStandby, report: SyncReport | None) -> bool:
-    """Returns whether the node's report shows that it has deleted its copy of a removed volume."""
+    """Returns whether the node's report shows that it has deleted its DRBD copy of a removed volume."""
     if report is None or report.counter != _removal(removed).state.counter:
         return False
     return not (report.copy.has_image or report.copy.metadata_generation)
 
 
 def _orders(view: View, reports: NodeReports) -> Iterator[tuple[str, SyncOrder]]:
-    """Yields all orders for synchronous copies, each with the ID of its node. Of two orders for the same copy, the
-    first counts.
+    """Yields all instructions for DRBD copies of volumes, each with the ID of the node that gets it. Of two
+    instructions for the same copy, the first counts.
     """
     volumes = {volume.uid: volume for volume in view.volumes.values()}
     if view.cluster is not None:
@@ -56,8 +58,9 @@ def _orders(view: View, reports: NodeReports) -> Iterator[tuple[str, SyncOrder]]
 def _for_copy(
     view: View, reports: NodeReports, volume: Volume | None, node_id: str, report: SyncReport
 ) -> SyncOrder | None:
-    """Returns the order for a copy that a node has reported, or None if the copy needs none. It matters for copies
-    that no record names: those of unknown volumes, and those on former hosts.
+    """Returns the instruction for a DRBD copy of ``volume`` that a node has reported, or None if the copy needs
+    none. It matters for copies that the stored roles do not name: those of unknown volumes (``volume`` is None),
+    and those on former hosts.
     """
     copy = report.copy
     if volume is None:
@@ -110,8 +113,9 @@ def _removal(removed: RemovedStandby) -> SyncOrder:
 
 
 def _forget(report: SyncReport) -> SyncOrder | None:
-    """Returns the order that ends the roles which a host has kept of a removed volume, and would report for ever.
-    Returns None if the host still has an image or a DRBD resource, or the roles have ended.
+    """Returns the instruction that ends the DRBD roles which a host has saved for a removed volume, and would
+    report for ever. Returns None if the host still has a disk image or a DRBD resource for it, or the roles have
+    ended.
     """
     copy = report.copy
     if copy.has_image or copy.role is not Role.DOWN or copy.roles.stage is Stage.OFF:
@@ -124,8 +128,9 @@ def _ending(report: SyncReport, roles: Roles) -> SyncOrder:
 
 
 def _set_aside(node_id: str, report: SyncReport) -> SyncOrder | None:
-    """Returns the order that keeps the standby of an unknown volume under another name, as tasks must not start on
-    a copy that may lack writes. An incomplete copy is deleted instead. Returns None for a primary.
+    """Returns the instruction that makes a node keep its DRBD standby of an unknown volume under another name, as
+    tasks must not start on a copy that may lack writes. An incomplete copy is deleted instead. Returns None for a
+    copy that is no standby, such as a primary.
     """
     copy, roles = report.copy, report.copy.roles
     has_begun = roles.stage is Stage.OFF and not roles.primary_id and roles.generation > 0
@@ -141,10 +146,11 @@ def _set_aside(node_id: str, report: SyncReport) -> SyncOrder | None:
 
 
 def _release(node_id: str, report: SyncReport) -> SyncOrder:
-    """Returns the order that makes a copy an ordinary volume of its name, as it may be the last copy.
+    """Returns the instruction that turns a node's DRBD copy into an ordinary volume of its name, as it may be the
+    last copy.
 
-    Its DRBD resource is ended first, in an order of its own: a former primary's writes may be frozen, so that it
-    could not unmount.
+    While its DRBD resource is up, the instruction only ends that, and a later call returns the rest: a former
+    primary's writes may be frozen, so that it could not unmount.
     """
     saved = report.copy.roles
     roles = Roles(generation=saved.generation, resource=saved.resource, primary_id=node_id)

@@ -1,5 +1,5 @@
-"""Stores the records of synchronous standbys that ``roles.decisions`` makes, with what follows from them for
-volumes, tasks and operations. Pure.
+"""Stores the DRBD roles of volumes with a synchronous standby, as ``roles.decisions`` decides them, with what
+follows from them for volumes, tasks and operations. Pure.
 """
 
 from collections.abc import Sequence
@@ -41,8 +41,8 @@ _MAX_BELIEVED_GENERATION = 2**59
 
 
 def put(tx: Transaction, volume: Volume, state: Synchronous) -> None:
-    """Stores the next record of a volume's synchronous standby. If the record names a new primary, the volume is
-    handed over to that node.
+    """Stores ``state``, the volume's next DRBD roles and whether its standby has every write. If that names a new
+    primary, the volume is handed over to that node.
     """
     before = volume.replication.synchronous
     if state == before:
@@ -60,8 +60,8 @@ def put(tx: Transaction, volume: Volume, state: Synchronous) -> None:
 
 
 def mark_restored(tx: Transaction) -> None:
-    """Marks the records of all synchronous volumes as unconfirmed, so that their hosts have to confirm them. Call
-    it after a rescue of the swarm that may have lost committed changes.
+    """Marks the stored DRBD roles of all volumes with a synchronous standby as unconfirmed, so that their hosts
+    have to confirm them. Call it after a rescue of the swarm that may have lost committed changes.
     """
     for volume in list(tx.view.volumes.values()):
         if (state := volume.replication.synchronous) is not None and volume.is_on_drbd:
@@ -69,10 +69,11 @@ def mark_restored(tx: Transaction) -> None:
 
 
 def predecessor_of(view: View, report: SyncReport, reports: NodeReports) -> Volume | None:
-    """Returns the synchronous volume that a restored swarm still has on record, although it was removed and the
-    reported volume has taken its place, or None.
+    """Returns the DRBD volume that the volume in a node's ``report`` has succeeded under the same name, or None. A
+    swarm that was restored from a backup still stores such a volume, although it was removed after that backup.
 
-    Once that volume's roles are confirmed, it counts only if its own host has reported that it is gone.
+    Once its hosts have confirmed that volume's roles, it counts only if its primary has reported that it has no
+    DRBD metadata for it.
     """
     copy, volume = report.copy, outdated_record(view, report.uid, report.name)
     if volume is None or not volume.is_on_drbd or not copy.metadata_generation or not copy.roles.primary_id:
@@ -83,7 +84,8 @@ def predecessor_of(view: View, report: SyncReport, reports: NodeReports) -> Volu
 
 
 def continue_as(tx: Transaction, predecessor: Volume, report: SyncReport) -> None:
-    """Gives a removed volume's record the identity and the roles of its reported successor. The hosts then have to
+    """Turns the stored object of a removed volume, which a restored swarm still has, into the volume of the same
+    name that a node has reported. It gets the ``uid`` and the DRBD roles from ``report``. The hosts then have to
     confirm these roles.
     """
     volume = replace(predecessor, uid=report.uid, replication=Replication(), replacement=None)
@@ -91,8 +93,8 @@ def continue_as(tx: Transaction, predecessor: Volume, report: SyncReport) -> Non
 
 
 def rediscover(tx: Transaction, volume: Volume, node_id: str, report: SyncReport) -> None:
-    """Updates a volume from a node's report with what a restored swarm has forgotten: later roles that the node
-    has saved, or else a larger size.
+    """Updates a volume from a node's report with what a swarm that was restored from a backup has forgotten: later
+    DRBD roles that the node has saved, or else a larger size.
     """
     state, saved = volume.replication.synchronous, report.copy.roles
     known = state or Synchronous()
@@ -112,8 +114,8 @@ def rediscover(tx: Transaction, volume: Volume, node_id: str, report: SyncReport
 
 
 def _displaces(view: View, volume: Volume, roles: Roles) -> bool:
-    """Returns whether these roles would put the volume in the place of another volume of its name on their
-    primary. A record from before a restore of the swarm does not count, as it may be outdated.
+    """Returns whether these DRBD roles would put the volume on a primary node that has another volume of its name.
+    A volume that was stored before a restore of the swarm does not count, as it may no longer exist.
     """
     other = view.volumes.get(volume_id(roles.primary_id, volume.spec.name))
     restored_at = view.cluster.restored_at if view.cluster is not None else None
@@ -121,9 +123,9 @@ def _displaces(view: View, volume: Volume, roles: Roles) -> bool:
 
 
 def adopt(tx: Transaction, volume: Volume, reports: NodeReports, term: int) -> None:
-    """Makes the volume's node the primary in its synchronous record, if that is due: because the volume is to get
-    a standby, or because a user or a host's proof has put the volume on that node. ``term`` is the leader's Raft
-    term.
+    """Stores the volume's node as its DRBD primary, if that is due: because the volume is to get a synchronous
+    standby, or because the volume is on another node than its stored primary. That is so after a user has put it
+    there, or its host has joined again as a new node. ``term`` is the leader's Raft term.
     """
     former = volume.replication.synchronous
     if former is not None and (former.is_restored or volume.is_on_drbd):
@@ -147,8 +149,9 @@ def _must_wait(view: View, volume: Volume) -> bool:
 
 
 def _may_have_roles(tx: Transaction, volume: Volume) -> bool:
-    """Returns whether a restored swarm may still get a report that the volume has failed over. A new record has to
-    wait for that, as it would outrank the reported roles.
+    """Returns whether a swarm that was restored from a backup may still get a node's report that the volume has
+    failed over to a DRBD standby. New roles for the volume have to wait for that, as they would outrank the
+    reported roles.
     """
     restored_at = tx.view.cluster.restored_at if tx.view.cluster is not None else None
     if restored_at is None or volume.created_at >= restored_at:
@@ -159,8 +162,10 @@ def _may_have_roles(tx: Transaction, volume: Volume) -> bool:
 
 
 def _latest_generation(tx: Transaction, volume: Volume, reports: NodeReports, term: int) -> int:
-    """Returns a generation that is at least as late as any that a host has saved for the volume. A volume that is
-    restored from a backup has its uid again, but not its record, and former hosts still have its roles."""
+    """Returns a generation (the version number of a volume's DRBD roles) that is at least as high as any that a
+    host has saved for the volume. A volume that is restored from a backup has its uid again, but not its stored
+    roles, and former hosts still have these.
+    """
     if tx.can_store(features.COUNTED_ORDERS):
         generations = [counted_number(term, tx.view.index)]
     else:
@@ -174,8 +179,8 @@ def _latest_generation(tx: Transaction, volume: Volume, reports: NodeReports, te
 
 
 def free_resource(view: View, reports: NodeReports) -> int | None:
-    """Returns the lowest DRBD resource number that no record or host is known to use, or None if all are taken. A
-    volume keeps its number for good, as a former standby may still use it.
+    """Returns the lowest DRBD resource number that no stored volume or host is known to use, or None if all are
+    taken. A volume keeps its number for good, as a former standby may still use it.
     """
     states = [volume.replication.synchronous for volume in view.volumes.values()]
     if view.cluster is not None:
@@ -186,8 +191,9 @@ def free_resource(view: View, reports: NodeReports) -> int | None:
 
 
 def advance(tx: Transaction, volumes: Sequence[Volume], reports: NodeReports, wanted_standby_id: str) -> None:
-    """Decides and stores the next records of the synchronous volumes that a group has on one node. A failover that
-    begins by itself interrupts their operations.
+    """Decides and stores the next DRBD roles of ``volumes``, which are on one node and fail over together.
+    ``wanted_standby_id`` is the node that should have their standbys. A failover that begins by itself interrupts
+    their operations.
     """
     members = [reports.member(tx.view, volume, wanted_standby_id) for volume in volumes]
     states = decisions.advance(members, may_fail_over=False)
@@ -203,7 +209,9 @@ def advance(tx: Transaction, volumes: Sequence[Volume], reports: NodeReports, wa
 
 
 def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: str) -> None:
-    """Queues a notification if the standby is taking over and no user has asked for that."""
+    """Queues a notification for the users if the volumes' DRBD standby, the node ``primary_id``, is taking over
+    and no user has asked for that.
+    """
     first, cluster = volumes[0], tx.view.cluster
     before = first.replication.synchronous or Synchronous()
     is_taken_over = before.intent is Intent.TAKE_OVER and primary_id != before.roles.primary_id
@@ -224,8 +232,9 @@ def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: s
 
 
 def _may_fail_over(view: View, volume: Volume) -> bool:
-    """Returns whether the volume's group may fail over by itself: nothing stands in the way, and it has tasks or
-    its node is gone. A volume without tasks that vanishes from a working host is most likely being removed.
+    """Returns whether the volume, with what must be on one node with it, may fail over to its DRBD standby by
+    itself: nothing stands in the way, and it has tasks or its node is down or removed. A volume without tasks that
+    vanishes from a working host is most likely being removed.
     """
     group = group_of(view, volume)
     has_tasks = any(task.is_wanted for slot in group.slots for task in view.tasks.by_slot(*slot))
@@ -269,6 +278,8 @@ def tasks_to_restart(view: View, volume: Volume, *, running: bool) -> list[Task]
 
 
 def restart(tx: Transaction, tasks: Sequence[Task]) -> None:
-    """Replaces the tasks. The new tasks wait on the node until it has mounted the volume again."""
+    """Replaces the tasks of a volume that gets or loses its DRBD standby. The new tasks wait on the node until it
+    has mounted the volume again.
+    """
     for task in tasks:
         replace_tasks(tx, task.service_id, task.slot, task.node_id, _RESTART_REASON)

@@ -1,4 +1,6 @@
-"""Decides whether a volume may get a synchronous standby, and says what to do if not. Pure."""
+"""Decides whether a volume may get a synchronous standby (a DRBD replica on another node), and says what to do if
+not. Pure.
+"""
 
 from datetime import datetime
 
@@ -26,7 +28,9 @@ _REMEDY = "prepare or add a node, or leave out the standby"
 
 
 def check_service(view: View, service: Service, present: Service | None, now: datetime) -> None:
-    """Raises if a mount that is new in the service asks for a synchronous standby that it cannot get."""
+    """Raises if a mount that is new in the service asks for a synchronous standby (a DRBD replica of the volume)
+    that it cannot get. ``present`` is the service before the update, or None for a new service.
+    """
     known = present.spec.task_template.container_spec.mounts if present is not None else ()
     mounts = service.spec.task_template.container_spec.mounts
     if not any("standby" in local_options(mount) for mount in mounts if mount not in known):
@@ -66,8 +70,9 @@ def check_new(view: View, name: str, settings: VolumeSettings, service: Service 
 def check_volume(
     view: View, volume: Volume, settings: VolumeSettings, now: datetime, changed: Service | None = None
 ) -> None:
-    """Raises if an existing volume is to get a synchronous standby with these settings, and cannot. ``changed``
-    is a service that follows the volume, as it is about to be stored."""
+    """Raises if an existing volume is to get a synchronous standby (a DRBD replica) with these settings, and
+    cannot. ``changed`` is the new version, not stored yet, of a service whose tasks run wherever the volume is.
+    """
     if not settings.is_synchronous or volume.settings.is_synchronous:
         return
     _check_swarm(view)

@@ -1,4 +1,4 @@
-"""Keeps what nodes have last reported about their synchronous copies, in the leader's memory only. Pure."""
+"""Keeps what nodes have last reported about their DRBD copies of volumes, in the leader's memory only. Pure."""
 
 from collections.abc import Iterable, Iterator
 
@@ -14,9 +14,7 @@ ERROR_GRACE_S = 30.0
 
 
 class NodeReports:
-    """The latest report of each node about its synchronous copies of volumes, and since when each copy has had
-    errors.
-    """
+    """The latest report of each node about its DRBD copies of volumes, and since when each copy has had errors."""
 
     def __init__(self) -> None:
         self._by_node: dict[str, dict[str, SyncReport]] = {}
@@ -27,11 +25,11 @@ class NodeReports:
         return bool(self._by_node)
 
     def clear(self) -> None:
-        """Forgets all reports and errors."""
+        """Forgets all nodes' reports about their DRBD copies, and the errors in them."""
         self._by_node, self._errors = {}, {}
 
     def put(self, node_id: str, reports: Iterable[SyncReport], now_s: float) -> bool:
-        """Replaces all reports of a node. Returns whether they have changed."""
+        """Replaces all of a node's reports about its DRBD copies of volumes. Returns whether they have changed."""
         before, new = self._by_node.pop(node_id, {}), {report.uid: report for report in reports}
         known = self._errors.pop(node_id, {})
         if new:
@@ -41,22 +39,26 @@ class NodeReports:
         return new != before
 
     def get(self, node_id: str, uid: str) -> SyncReport | None:
-        """Returns the node's latest report about the volume with that ``uid``, or None if there is none."""
+        """Returns the node's latest report about its DRBD copy of the volume with that ``uid``, or None if there
+        is none.
+        """
         return self._by_node.get(node_id, {}).get(uid)
 
     def all(self) -> Iterator[tuple[str, SyncReport]]:
-        """Yields each report with the ID of its node."""
+        """Yields each node's latest report about each of its DRBD copies, as (node ID, report)."""
         return ((node_id, report) for node_id, reports in self._by_node.items() for report in reports.values())
 
     def lasting_error(self, node_id: str, uid: str, now_s: float, for_s: float = ERROR_GRACE_S) -> str:
-        """Returns the latest error of the node's copy if it has had errors for ``for_s`` without a break, and else
-        an empty text.
+        """Returns the latest error of the node's DRBD copy of the volume ``uid`` if it has had errors for
+        ``for_s`` without a break, and else an empty text.
         """
         since_s, text = self._errors.get(node_id, {}).get(uid, (now_s, ""))
         return text if now_s - since_s >= for_s else ""
 
     def lost_primaries(self, view: View) -> set[str]:
-        """Returns the IDs of the primaries' nodes to which a current standby has lost its connection."""
+        """Returns the IDs of the nodes that are the DRBD primary of a volume whose standby counts as having every
+        write, but reports that it is not connected.
+        """
         node_ids = set()
         for volume in view.volumes.values():
             state = volume.replication.synchronous
@@ -68,7 +70,9 @@ class NodeReports:
         return node_ids
 
     def member(self, view: View, volume: Volume, wanted_standby_id: str = "") -> GroupMember:
-        """Returns the volume's record with its hosts' reports and states, as the input for ``roles.decisions``."""
+        """Returns the volume's stored DRBD roles together with its two hosts' reports and whether they are down,
+        as the input from which ``roles.decisions`` decides the next roles.
+        """
         state = volume.replication.synchronous or Synchronous()
         roles = state.roles
         return GroupMember(

@@ -1,4 +1,6 @@
-"""The SynchronousVolumes service: reads the caller's node from its certificate, and passes the call on."""
+"""The gRPC service SynchronousVolumes, through which nodes report their DRBD copies and ask to write without a
+peer. It reads the caller's node from its certificate, and passes the call on to the leader's loop.
+"""
 
 import re
 from typing import Annotated, Any, TypeVar
@@ -25,8 +27,9 @@ _ID = re.compile("[A-Za-z0-9]{0,64}")
 
 
 class SynchronousServicer(synchronous_pb2_grpc.SynchronousVolumesServicer):
-    """Serves the gRPC calls with which agents report their synchronous copies and ask to fence a peer. Every
-    manager serves them, but a manager that does not lead answers with the leader's address.
+    """Serves the gRPC calls with which nodes report their DRBD copies of volumes, and ask whether they may write
+    without their peer or connect to it. Every manager serves them, but a manager that does not lead answers with
+    the leader's address.
     """
 
     def __init__(self, loop: SynchronousLoop) -> None:
@@ -46,7 +49,7 @@ class SynchronousServicer(synchronous_pb2_grpc.SynchronousVolumesServicer):
             return pb.ReportReply()
 
     async def Fence(self, request: pb.FenceCall, context: Any) -> Any:
-        """Answers whether the calling node may write without its peer, or connect to it."""
+        """Answers whether the calling node may write to a DRBD volume without its peer, or connect to the peer."""
         async with errors_to_caller(context):
             verdict = await self._loop.fence(
                 peer_identity(context).node_id, _decoded(request.request, FenceRequest)
@@ -55,8 +58,9 @@ class SynchronousServicer(synchronous_pb2_grpc.SynchronousVolumesServicer):
 
 
 def _check(report: SyncReport) -> None:
-    """Raises InvalidArgument if a report has a number or an ID that is out of range. A restored swarm stores what
-    a report says, and counts on from its generation.
+    """Raises InvalidArgument if a node's report about a DRBD copy has a number or an ID that is out of range. A
+    swarm that was restored from a backup stores what a report says, and counts on from its ``generation``, the
+    version number of the DRBD roles.
     """
     roles = report.copy.roles
     if roles.resource >= len(REPLICATION_PORTS):

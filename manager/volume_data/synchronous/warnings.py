@@ -1,5 +1,5 @@
-"""Warns users if a change keeps a synchronous standby from failing over, or is not applied to that standby.
-Pure.
+"""Warns users if a change keeps a volume from failing over to its synchronous standby (its DRBD replica), or is
+not applied to that standby. Pure.
 """
 
 from collections.abc import Iterable, Iterator
@@ -57,8 +57,8 @@ def service_warnings(view: View, service: Service, former: Service | None) -> It
 
 
 def kept_standbys(view: View, service: Service) -> Iterator[str]:
-    """Yields a warning for each mount that asks for another kind of standby, or for none, although its volume
-    keeps a synchronous standby.
+    """Yields a warning for each of the service's mounts whose option ``standby`` asks for an asynchronous standby
+    or for none, although its volume keeps its synchronous (DRBD) standby.
     """
     for spec, volume in _mounted(view, service):
         standby = spec.options.get("standby")
@@ -79,8 +79,9 @@ def _layout(service: Service) -> tuple[object, ...]:
 
 
 def _mounted(view: View, service: Service) -> Iterator[tuple[VolumeSpec, Volume | None]]:
-    """Yields the named volumes of the service's first slot, each with its record, or None if no such volume has
-    data and claims.
+    """Yields the named volumes that the service's first replica mounts, each with the stored ``Volume`` of that
+    name, preferably one that this service uses. That is None if no volume of that name has data and is assigned to
+    a service's replica.
     """
     for spec in named_volumes(with_image_volumes(view.volumes.values(), next_task(service, 1))):
         claimed = [volume for volume in volumes_named(view, spec.name) if volume.has_data and volume.claims]
