@@ -1,14 +1,14 @@
-"""The operation that gives an existing volume other data. Pure.
+"""The operation that gives an existing volume other data, such as that of a backup. Pure.
 
 It restores the new data beside the volume, stops the tasks, swaps the two, and starts the tasks.
 ``replacement_plan.py`` decides beforehand whether that is possible, and on which node.
 
-1. The volume's record keeps its ``uid`` and settings. The replaced data becomes a volume of its own.
-2. If the volume's node is gone, another node gets the data and the record.
-3. As a *part* of a project's restore, the operation waits before the stop, before the swap and after it, so that
-   all volumes take these steps together.
-4. A mount point has its new data restored inside itself, where its tasks could change that data: the entrypoints
-   of many images give every file there to their own user. So its tasks stop first.
+1. The ``Volume`` object keeps its ``uid`` and settings. The replaced data becomes a volume of its own.
+2. If the volume's node is down or removed, another node gets the data and the volume.
+3. As a *part* of a Compose project's restore, the operation waits before the stop, before the swap and after it,
+   so that all volumes take these steps together.
+4. A host path that is a mount point has its new data restored inside itself, where its tasks could change that
+   data: the entrypoints of many images give every file there to their own user. So its tasks stop first.
 """
 
 import posixpath
@@ -121,8 +121,8 @@ def begin(tx: Transaction, planned: ReplacementPlan) -> Operation:
 
 
 def time_in_name(at: datetime) -> str:
-    """Returns the timestamp with which the name of replaced data ends, for a replacement that began at that
-    time.
+    """Returns the timestamp, such as ``20250131-235959``, that ends the name under which a volume's former data is
+    kept, for a replacement of that data that began at ``at``.
     """
     return f"{at:%Y%m%d-%H%M%S}"
 
@@ -136,8 +136,8 @@ def _kept_name(stem: str, time: str) -> str:
 
 
 def replaced_data(view: View, volume: Volume, time: str) -> Volume | None:
-    """Returns the volume that keeps the data which was replaced at ``time`` (a result of ``time_in_name``), or
-    None if the volume's node has no such data.
+    """Returns the volume in which the former data of ``volume`` is kept since it was replaced at ``time`` (a
+    timestamp from ``time_in_name``), or None if the volume's node has no such data.
     """
     location = volume.real_path or volume.spec.name
     for stem in (location, kept_stem(location, is_mount_point=True)):
@@ -154,7 +154,7 @@ def _is_rescue(op: Operation, lost: Volume) -> bool:
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
-    """Returns the next step of a replacement, or what it waits for."""
+    """Returns the next step of the operation that replaces a volume's data, or what it waits for."""
     if op.spec.parent and op.step in (STAGED, CHECKED, STARTING):
         parent = view.operations.get(op.spec.parent)
         if parent is not None and parent.state is OperationState.RUNNING:
@@ -174,15 +174,18 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
 
 
 def continued(op: Operation) -> Operation:
-    """Returns a replacement that waits at ``STAGED`` or ``CHECKED``, advanced to its next step."""
+    """Returns an operation that replaces a volume's data, advanced to its next step from one at which it can wait
+    for the other volumes of a project: ``STAGED`` (ready to stop its tasks) or ``CHECKED`` (ready to swap the
+    data).
+    """
     if op.step == STAGED:
         return _after_stop(op, steps.data_of(op, _Data))
     return advanced(op, SWAPPING, is_committed=True)
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
-    """Returns the order that removes the restored data, unless that has not been written yet or has become the
-    volume's data.
+    """Returns the job that removes the new data after a volume's replacement has failed. Returns no job if that
+    data has not been written yet, or has become the volume's data.
     """
     data = steps.data_of(op, _Data)
     return [] if op.step in (PREPARING, CLEARING, STARTING) else [_order(data, actions.DISCARD_REPLACEMENT)]
@@ -203,14 +206,17 @@ def _restores_after_stop(swap: Swap) -> bool:
 
 
 def _after_stop(op: Operation, data: _Data) -> Operation:
-    """Returns the operation at the first step for which the volume's tasks have to be stopped."""
+    """Returns the operation that replaces a volume's data, advanced to the first step for which the volume's tasks
+    have to be stopped.
+    """
     stops = tuple(volume_id(data.node_id, name) for name in (data.swap.name, data.swap.incoming))
     return advanced(op, RESTORING if _restores_after_stop(data.swap) else STOPPING, stops=stops)
 
 
 def _staged(op: Operation, data: _Data) -> Operation:
-    """Returns the operation once it is ready to stop its tasks. A part of a project's restore waits here for the
-    other parts.
+    """Returns the operation that replaces a volume's data, advanced once it is ready to stop the volume's tasks.
+    As a part of a project's restore it goes to the step ``STAGED``, to wait for the other volumes. Otherwise it
+    goes on to stop them.
     """
     return advanced(op, STAGED) if op.spec.parent else _after_stop(op, data)
 
@@ -231,8 +237,8 @@ def _restore(view: View, op: Operation, data: _Data, volume: Volume) -> Run | Wa
 
 
 def _check_swap(_view: View, op: Operation, data: _Data, _volume_before: Volume) -> Run:
-    """Returns the step in which the node checks that it can swap. A replacement by itself can no longer be
-    cancelled after that.
+    """Returns the step in which the node checks that it can swap the volume's data for the new data. Unless the
+    operation is a part of a project's restore, it can no longer be cancelled after that.
     """
 
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
@@ -268,8 +274,9 @@ def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | Wait
 
 
 def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) -> Operation:
-    """Stores the volume with its new data and the volume that keeps the replaced data, and returns the operation
-    at its next step.
+    """Stores the volume with its new data, and the volume that keeps the replaced data, once the node has swapped
+    the two. Returns the operation at its next step. ``former`` says in what state the node has found the replaced
+    data.
     """
     before, name = _volume(tx.view, data), data.swap.name
     volume = replace(
@@ -319,8 +326,9 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
 
 
 def _without_standby(before: Volume, data: _Data, former: FormerData) -> Replication:
-    """Returns the volume's replication state after the swap: the next epoch, and no current standby, as the
-    standby still has the replaced data.
+    """Returns the volume's replication state after its data was replaced. It has the next epoch (the counter that
+    tells which copy is the valid one), and no standby that counts as up to date, as the standby still has the
+    replaced data.
     """
     old = before.replication
     new = Replication(epoch=max(data.swap.epoch, old.epoch))
@@ -343,8 +351,9 @@ def _forget_obstacles(tx: Transaction, volume: Volume) -> None:
 
 
 def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | None, former: FormerData) -> None:
-    """Stores a record of the volume that keeps the replaced data, so that its size counts and it is known while
-    its node is down.
+    """Stores the ``Volume`` object under which a volume's replaced data is kept, so that its size counts and it is
+    known while its node is down. If the new data came from the volume ``other``, that object is updated instead,
+    or deleted if there was no former data for it to get.
     """
     size_bytes, file_system = before.settings.size_bytes, before.settings.file_system
     if other is not None and former is FormerData.MISSING:
@@ -365,8 +374,8 @@ def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | N
 
 
 def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Run:
-    """Returns the step that deletes the outdated standby, to make room for a new standby. If it may be the last
-    copy of the replaced data, it is kept as an ordinary volume instead.
+    """Returns the step that deletes a volume's standby copy after the volume's data was replaced, to make room for
+    a new standby. If it may be the last copy of the replaced data, it is kept as an ordinary volume instead.
 
     If the standby's node does not answer, ``standby.decisions`` deals with the copy later.
     """
@@ -391,15 +400,17 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
 
 
 def _why_not_started(task: Task) -> str:
-    """Returns what keeps a task from starting, or an empty text if nothing does or only an operation holds it."""
+    """Returns what keeps a task from starting. It is an empty text if nothing does, or if the task only waits for
+    an operation on its volume.
+    """
     if task.waiting_for:
         return task.waiting_for
     return "" if task.status.err.startswith(HELD) else task.status.err
 
 
 def _await_tasks(view: View, op: Operation, _data: _Data, volume: Volume) -> Run | WaitForChange:
-    """Waits until the volume's tasks run, and then completes the operation. A task that cannot start only causes a
-    warning.
+    """Returns a wait until the tasks of a volume with new data run, and then the step that completes the
+    operation. A task that cannot start only causes a warning.
     """
     warnings = list(op.warnings)
     for claim in volume.claims:
