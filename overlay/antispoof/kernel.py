@@ -1,8 +1,9 @@
-"""Reads the ports of the tasks' bridges, and builds the netlink messages that change the elements of the
-anti-spoofing table. Blocking; raises OSError.
+"""Reads the ports of the bridges that tasks use, and builds the netlink messages that change the set elements of
+the anti-spoofing table, the nftables table that keeps containers from forging source addresses. Blocking; raises
+OSError.
 
-A container without NET_ADMIN cannot change its interfaces, so what the kernel reports of them is what the engine
-has assigned. Elements are changed without libnftables, whose lock another thread may hold for longer than a
+A container without NET_ADMIN cannot change its interfaces, so what the kernel reports of them is what the Docker
+Engine has assigned. Elements are changed without libnftables, whose lock another thread may hold for longer than a
 container takes to start.
 """
 
@@ -68,8 +69,9 @@ def _learns_from_link_local(attrs: rtnetlink.Attrs) -> bool:
 
 
 def stop_unchecked_learning(route: RouteSocket, bridges: Mapping[int, Bridge]) -> None:
-    """Sets ``no_linklocal_learn`` on the bridges that lack it, so that they learn no MAC addresses from frames
-    that the rules cannot see. A bridge that refuses is tried again when the bridges are next read.
+    """Sets ``no_linklocal_learn`` on the bridges that lack it, so that they learn no MAC addresses from frames to
+    link-local addresses, some of which the anti-spoofing nftables rules cannot see. A bridge that refuses is tried
+    again when the bridges are next read.
     """
     option = attr(_BOOLEAN_OPTIONS, _VALUES_AND_MASK.pack(_NO_LINK_LOCAL_LEARN, _NO_LINK_LOCAL_LEARN))
     info = attr(rtnetlink.IFLA_INFO_KIND, b"bridge\0") + attr(_INFO_DATA, option)
@@ -100,11 +102,11 @@ def read_ports(
 
 
 def forget_neighbours(route: RouteSocket, bridge_index: int, port: BridgePort) -> None:
-    """Deletes the host's ARP entries for a new port's addresses, which may still have the MAC address of an
-    earlier container.
+    """Deletes the host's ARP entries for the addresses of the container behind a new bridge port, as these entries
+    may still have the MAC address of a previous container.
 
-    Engines that choose random MAC addresses announce them, but the first announcement may come before the port is
-    in the table.
+    Docker Engines that choose random MAC addresses announce them, but the anti-spoofing rules may drop the first
+    announcement, because they do not know the port yet.
     """
     route.send(
         [
@@ -133,8 +135,11 @@ def element_changes(have: Elements, want: Elements) -> bytes:
 
 
 def lease_change(*, is_held: bool) -> bytes:
-    """Returns the netlink batch that renews the lease or, if ``is_held`` is false, ends it. The lease is an
-    expiring set element; while it exists, unknown ports are cut off.
+    """Returns the netlink batch that renews the lease in the anti-spoofing nftables table or, if ``is_held`` is
+    false, ends it.
+
+    The lease is an expiring set element which shows that the daemon runs. Only while it exists do the rules block
+    containers' bridge ports that are not in the table yet.
     """
     set_name = nftmessages.name(plan.LEASE)
     held = [nftmessages.element(nftmessages.value(nftmessages.ELEMENT_KEY, _ETHERNET))] if is_held else []

@@ -90,10 +90,10 @@ _CHAINS: Final = {
 
 
 class Bridge(msgspec.Struct, frozen=True):
-    """A bridge that tasks use, with the host's addresses on it and their subnets.
+    """A Linux bridge that tasks use, with the host's addresses on it and their subnets.
 
     ``learns_unchecked`` is true if the bridge learns MAC addresses from frames to link-local addresses, some of
-    which no rule can see.
+    which the anti-spoofing nftables rules cannot see.
     """
 
     name: str
@@ -151,8 +151,8 @@ class Mode(Enum):
 
 
 def is_guarded(bridge: str) -> bool:
-    """Returns whether the bridge belongs to the cluster, as an overlay network's bridge or as the egress bridge,
-    so that anti-spoofing covers all its ports.
+    """Returns whether the bridge with this name belongs to the cluster, so that anti-spoofing covers all its
+    ports. These are the bridges of overlay networks, and ``pswgw``, through which containers reach the outside.
     """
     return is_overlay_bridge(bridge) or bridge == EGRESS_DEVICE
 
@@ -195,11 +195,13 @@ def _mode(port: BridgePort, before: Mode | None, known: Mapping[str, bool], *, i
 
 
 def inherited_mode(port: BridgePort, left: Mapping[str, Collection[str]] | None) -> Mode | None:
-    """Returns the mode of a port that existed before this daemon started, or None if the port is to be treated as
-    new.
+    """Returns whether to check the source addresses of a bridge port that existed before this daemon started.
+    ``left`` has the port names in the sets `PORTS` and `CHECKED` of the anti-spoofing table from the daemon's
+    previous run, or is None if there is no such table.
 
-    ``left`` has the sets `PORTS` and `CHECKED` of the table that an earlier daemon left, or is None if there is no
-    such table.
+    Returns ``Mode.CHECKED`` if that table checked the port. Returns None, so that the port is treated as new, if
+    the port is on one of the cluster's bridges and that table does not list it. Otherwise returns
+    ``Mode.UNCLAIMED``, which is not checked.
     """
     if left is not None and port.name in left[CHECKED]:
         return Mode.CHECKED
@@ -208,9 +210,12 @@ def inherited_mode(port: BridgePort, left: Mapping[str, Collection[str]] | None)
 
 
 def elements(bridges: Iterable[Bridge], ports: Mapping[BridgePort, Mode]) -> Elements:
-    """Returns the elements of each set in the anti-spoofing table, for these bridges and ports.
+    """Returns the elements of the anti-spoofing nftables table's sets for these bridges and ports, by set name:
+    the known ports, the ports whose source addresses are checked, the addresses that each of them may use, and the
+    reserved addresses that no other port may claim.
 
-    No address on the default bridge is reserved, as the host owner's containers there may talk to tasks.
+    No address on the default bridge ``docker0`` is reserved, as containers that the host's owner runs there may
+    talk to tasks.
     """
     ours = {
         port

@@ -85,16 +85,17 @@ class PortReconciler:
                     kernel.forget_neighbours(route, egress[port.bridge], port)
 
     def renew_lease(self) -> None:
-        """Renews the lease in the anti-spoofing table, which keeps ports that are not in the table cut off for
-        another `plan.LEASE_S`.
+        """Renews the lease, an expiring set element in the anti-spoofing nftables table. The rules then go on
+        blocking containers' bridge ports that are not in the table for another `plan.LEASE_S` seconds.
         """
         with self._lock:
             if not self._is_closed:
                 self._set_lease(is_held=True)
 
     def close(self, *, remove: bool) -> None:
-        """Stops changing the anti-spoofing table, and ends the lease, so that unknown ports are no longer cut off.
-        Deletes the table only if ``remove`` is true.
+        """Stops changing the anti-spoofing nftables table. Also removes the table's lease (a set element which
+        shows that the daemon runs), so that the rules no longer block bridge ports that they do not know. Deletes
+        the table only if ``remove`` is true.
         """
         with self._lock:
             self._is_closed = True
@@ -131,11 +132,11 @@ class PortReconciler:
         kernel.stop_unchecked_learning(route, self._bridges)
 
     def _read(self, route: RouteSocket, number: int) -> list[BridgePort]:
-        """Reads and records the bridge ports of the network namespace with the ID ``number``, and returns those
-        that were not known before.
+        """Reads and records the bridge ports that lead into the network namespace with the ID ``number``, and
+        returns those that were not known before.
 
-        A new port is skipped until its interface has an address, as the engine may change its MAC address until
-        then.
+        A new port is skipped until its interface has an address, as the Docker Engine may change its MAC address
+        until then. The first reading after the daemon's start skips no port.
         """
         found = [
             port
@@ -190,8 +191,9 @@ class PortReconciler:
 
 
 def _left_ports() -> dict[str, list[str]] | None:
-    """Returns the port names in the sets `PORTS` and `CHECKED` of the table that an earlier daemon left, by set
-    name. Returns None if the table cannot be listed, as when there is none.
+    """Returns the bridge port names in two sets of the anti-spoofing nftables table from the daemon's previous
+    run, by set name: `PORTS` has the ports of the cluster's bridges, and `CHECKED` the ports whose source
+    addresses are checked. Returns None if the table cannot be listed, as when there is none.
     """
     with suppress(OverlayError), Nft() as nft:
         sets = [entry["set"] for entry in nft.listing(f"list table {plan.FAMILY} {plan.TABLE}") if "set" in entry]

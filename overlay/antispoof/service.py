@@ -1,11 +1,12 @@
-"""Keeps containers from sending with the addresses of other containers or of the host.
+"""Keeps containers from sending with the addresses of other containers or of the host, by means of an nftables
+table for their bridge ports.
 
-- A bridge port is cut off until it is in the anti-spoofing table. It is added when the kernel reports its address,
+- A bridge port is blocked until it is in that table. It is added when the kernel reports the container's address,
   which nearly always happens before the container's first process runs.
-- Background passes handle everything else: what the agent says of containers, ports and bridges that come and go,
-  and outside changes. A pass reads the kernel only to compare the table, or if something may have changed that is
-  not known yet.
-- The table stays when the daemon ends, but then cuts off no new port.
+- A background loop handles everything else: what the agent says of containers, ports and bridges that come and go,
+  and changes by other programs. It reads the kernel only to compare the table, or if something may have changed
+  that is not known yet.
+- The table stays when the daemon ends, but then blocks no new port.
 """
 
 import socket
@@ -96,8 +97,8 @@ class AntiSpoofing:
         self._last_error = ""
 
     def start(self) -> None:
-        """Starts watching bridges and addresses, and requests a first pass, which loads the anti-spoofing
-        table.
+        """Starts watching bridges and addresses, and starts the background loop, whose first run loads the
+        anti-spoofing nftables table.
         """
         self._thread.start()
         self._monitor.start()
@@ -106,8 +107,8 @@ class AntiSpoofing:
         self.resync()
 
     async def stop(self) -> None:
-        """Stops watching bridges and addresses, and ends the lease. The anti-spoofing table stays in the
-        kernel.
+        """Stops watching bridges and addresses. The anti-spoofing nftables table stays in the kernel, but no
+        longer blocks bridge ports that it does not know, as nobody would add the ports of new containers.
         """
         self._watcher.stop()
         self._monitor.stop()
@@ -117,7 +118,9 @@ class AntiSpoofing:
         self._thread.stop()
 
     async def keep_lease(self) -> None:
-        """Regularly renews the lease that keeps unknown bridge ports cut off, until it is cancelled."""
+        """Regularly renews the lease, an expiring set element in the anti-spoofing nftables table, until it is
+        cancelled. The table blocks bridge ports that it does not know only while that element exists.
+        """
         while True:
             await self._clock.sleep(LEASE_S / 3)
             await self._thread.run(self._reconciler.renew_lease)
@@ -127,21 +130,25 @@ class AntiSpoofing:
         await self._thread.run(lambda: self._reconciler.close(remove=True))
 
     def set_sender(self, client_id: str, sender: Sender) -> None:
-        """Records a container's addresses and privileges, and requests a pass if they have changed."""
+        """Records a container's addresses and whether it has NET_ADMIN. If that has changed, wakes the background
+        loop that updates the anti-spoofing nftables table.
+        """
         if self._senders.get(client_id) != sender:
             self._senders = {**self._senders, client_id: sender}
             self._passes.wake()
 
     def forget_client(self, client_id: str) -> None:
-        """Removes a container from those known to anti-spoofing, and requests a pass. An unknown container is
-        ignored.
+        """Removes a container from those known to anti-spoofing, and wakes the background loop that updates the
+        nftables table. An unknown container is ignored.
         """
         if client_id in self._senders:
             self._senders = {id_: sender for id_, sender in self._senders.items() if id_ != client_id}
             self._passes.wake()
 
     def resync(self) -> None:
-        """Requests a pass that compares the anti-spoofing table with the kernel, and repairs it."""
+        """Asks the background loop to compare the anti-spoofing nftables table in the kernel with its desired
+        content, and to repair it.
+        """
         self._is_compare_due = True
         self._passes.wake()
 
@@ -171,8 +178,9 @@ class AntiSpoofing:
             self._on_repaired(found)
 
     def _failed(self, reason: str) -> None:
-        """Records a failed pass. The first failures in a row are retried without waiting for an event, as a
-        firewall may just have changed the table. After that, a warning is logged once.
+        """Records that an update of the anti-spoofing nftables table has failed. The first two failures in a row
+        are retried without waiting for an event, as a firewall may just have changed the table. The third logs a
+        warning.
         """
         self._failures += 1
         self._last_error = f"{reason}; {_NEEDS}"

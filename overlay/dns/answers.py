@@ -4,9 +4,9 @@
 - A service's name or alias resolves to its virtual IP or, without one, to its ready tasks. ``tasks.NAME`` resolves
   to its ready tasks.
 - A container has its names and hostnames unless a service has the same name on that network.
-- A limited operator must not get the requests of other stacks by choosing an alias or a hostname. So the holders
-  of a name are ranked, and only those of the best rank on the client's networks are returned. In a swarm without
-  such operators, all holders have the same rank.
+- A user who may manage only certain stacks must not get the requests of other stacks by choosing an alias or a
+  hostname. So the services and containers that have a name are ranked, and only those of the best rank on the
+  client's networks are returned. In a swarm without such users, all have the same rank.
 
 A name is resolved only when somebody asks for it, so that a new state costs little, however many tasks there are.
 """
@@ -33,7 +33,8 @@ class Answer(msgspec.Struct, frozen=True):
     """The cluster's answer to a DNS query: addresses, or the ``name`` for a reverse lookup.
 
     With neither of them and NOERROR, the name exists but has no record of the requested type. ``virtual`` is true
-    if a virtual IP is among the addresses, which works only once the client's table of virtual IPs is loaded.
+    if a service's virtual IP is among the addresses. Such an address works only once the nftables table that
+    translates virtual IPs is loaded in the client's container.
     """
 
     addrs: tuple[str, ...] = ()
@@ -43,8 +44,11 @@ class Answer(msgspec.Struct, frozen=True):
 
 
 class _Rank(IntEnum):
-    """The precedence of a service or container that holds a DNS name, from the point of view of one client. A
-    lower value wins.
+    """The precedence among services and containers that have the same DNS name, from the point of view of one
+    client. A lower value wins.
+
+    It keeps an isolated stack (a stack of a user who may manage only certain stacks) from capturing other stacks'
+    requests with an alias or hostname.
     """
 
     OWN_STACK = auto()
@@ -74,11 +78,12 @@ class _Records(msgspec.Struct):
         self.addrs.setdefault(network_id, {}).update(dict.fromkeys(addrs))
 
     def add_containers(self, endpoints: Sequence[EndpointEntry]) -> None:
-        """Adds the addresses of containers that have this name as their own, and notes the containers that are
-        left out in ``unlisted``.
+        """Adds the addresses of the containers to which this DNS name refers directly, for example as a container
+        name or hostname. The containers that are left out are noted in ``unlisted``.
 
-        A container that has started but is not ready is listed only if no container with the name is ready on its
-        network. So a task's successor takes over the name once it is healthy.
+        A ready container is always added. A container that has started but is not ready is added only if no
+        container with the name is ready on its network. So a task's successor takes over the name once it is
+        healthy.
         """
         with_ready = {endpoint.network_id for endpoint in endpoints if endpoint.ready}
         for endpoint in endpoints:
@@ -128,8 +133,12 @@ class ClusterNames:
         self._cache.clear()
 
     def _ranked(self, name: str, client_stack: str = "") -> dict[_Rank, _Records]:
-        """Returns the records of a name for each rank of its holders, as a client in ``client_stack`` sees
-        them.
+        """Returns the addresses of the services and containers that have the DNS name ``name``, grouped by their
+        precedence (`_Rank`) for a client.
+
+        ``client_stack`` is the client's stack if that is isolated (it belongs to a user who may manage only
+        certain stacks), and otherwise empty. The client's own stack comes first, and aliases in other isolated
+        stacks come last.
         """
         ranked = self._cache.get((name, client_stack))
         if ranked is None:
@@ -144,7 +153,10 @@ class ClusterNames:
         return ranked
 
     def _find(self, name: str, services: Sequence[ServiceEntry], endpoints: Sequence[EndpointEntry]) -> _Records:
-        """Returns the records of ``name``, given the services and endpoints of one rank that hold it."""
+        """Returns the addresses to which the DNS name ``name`` resolves, by network, given ``services`` and
+        ``endpoints`` (containers' addresses on networks) that have this name. On each network, a service takes
+        precedence over a container with the same name.
+        """
         records, containers = _Records(), []
         placed = {(service.service_id, place.network_id) for service in services for place in service.networks}
         for endpoint in endpoints:
@@ -231,8 +243,9 @@ class ClusterNames:
         return None
 
     def _stack_at(self, addrs: Collection[str], networks: frozenset[str]) -> str:
-        """Returns the name of the isolated stack (a stack of a limited operator) that the container with these
-        addresses belongs to, or an empty string if there is none.
+        """Returns the name of the stack of the container that has one of ``addrs`` on one of ``networks``, if that
+        stack is isolated: it belongs to a user who may manage only certain stacks. Otherwise returns an empty
+        string.
         """
         for addr in addrs:
             for endpoint in self._endpoints[_reverse_name(addr)]:
@@ -272,8 +285,11 @@ class ClusterNames:
         return Answer(rcode=NXDOMAIN) if any(addr in subnet for subnet in self._subnets) else None
 
     def _name_at(self, addr: str, networks: frozenset[str], own_addrs: Collection[str]) -> str:
-        """Returns the DNS name of the service or container that has ``addr`` on one of these networks, or an empty
-        string if there is none.
+        """Returns the DNS name for a reverse lookup of ``addr`` on one of these networks: the service's name for a
+        virtual IP, and ``CONTAINER.NETWORK`` for a container.
+
+        Returns an empty string if nothing has the address, or the name is not valid in DNS. A standalone container
+        that is not ready is found only by itself, that is, if ``addr`` is among the client's ``own_addrs``.
         """
         for service in self._services[_reverse_name(addr)]:
             if any(place.vip == addr and place.network_id in networks for place in service.networks):

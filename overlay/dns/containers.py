@@ -67,12 +67,13 @@ class _Container(msgspec.Struct):
 
 
 class _Listener(msgspec.Struct):
-    """The resolver's sockets in one container's network namespace, and the handler that answers on them.
+    """The sockets of pyswarm's DNS resolver in one container's network namespace, and the handler that answers on
+    them.
 
-    ``client_id`` is empty for sockets taken over from an earlier daemon, until their container is known. Unless a
-    container is known to run in the namespace, the sockets are closed at ``expires_s``. Clients that sent queries
-    to the engine before the sockets were opened are redirected at ``engine_done_s``, when the engine has no
-    response left to send.
+    ``client_id`` is the container's ID. It is empty for sockets taken over from the daemon's previous run, until
+    their container is known. Unless a container is known to run in the namespace, the sockets are closed at
+    ``expires_s``. Programs that sent queries to the Docker Engine's resolver before the sockets were opened are
+    redirected at ``engine_done_s``, when the engine has no response left to send.
     """
 
     redirect: DnsRedirect
@@ -132,8 +133,9 @@ class ContainerListeners:
         self._passes.start()
 
     async def stop(self, *, for_good: bool = False) -> None:
-        """Stops answering DNS queries in containers. Their queries wait in the holder process for the next daemon
-        or, with ``for_good``, go to the engine's resolver at once.
+        """Stops answering DNS queries in containers. The queries then wait in the containers' sockets, which a
+        helper process keeps open for the next run of the daemon. With ``for_good``, they go to the Docker Engine's
+        resolver at once instead.
         """
         if self._watcher is None:
             return
@@ -174,8 +176,9 @@ class ContainerListeners:
             self._passes.wake()
 
     def resync(self) -> None:
-        """Requests a pass that restores lost DNS redirects in containers, retries the sockets that could not be
-        opened, and closes expired sockets.
+        """Asks the background loop to restore the nftables rules that redirect containers' DNS queries to
+        pyswarm's resolver, where they were lost. The loop also retries the sockets that could not be opened, and
+        closes sockets in namespaces without a known container once they expire.
         """
         self._is_resync_due = True
         self._passes.wake()
@@ -202,8 +205,9 @@ class ContainerListeners:
         self._logged_errors = errors
 
     async def _close_broken_listeners(self) -> None:
-        """Looks again for the namespaces that were not found, and closes the listeners whose redirecting table is
-        gone, so that the pass opens them again.
+        """Closes the DNS sockets in each container that has lost the nftables table which redirects its queries to
+        them, so that the caller sets up both again. Before that, it looks again for the containers' network
+        namespaces that were not found so far.
         """
         for container in self._containers.values():
             if not container.inode:
@@ -225,9 +229,11 @@ class ContainerListeners:
                     listener.engine_done_s = math.inf
 
     async def _assign_listeners(self) -> None:
-        """Matches the listeners to the containers that run in their namespaces. Closes the listeners that have
-        expired or whose container was unregistered, and starts answering on each listener whose container is
-        known.
+        """Matches the listeners (the DNS sockets in one network namespace each) to the registered containers that
+        run in these namespaces, and starts answering on each listener whose container is known.
+
+        A listener in whose namespace no such container runs is closed if it has expired, or if its container was
+        unregistered.
         """
         running = {container.inode: client_id for client_id, container in self._containers.items()}
         now_s, unused = self._clock.monotonic(), []
@@ -288,8 +294,9 @@ class ContainerListeners:
                 loop.call_soon_threadsafe(self._passes.wake)
 
     def _open_running(self, client_id: str, container: _Container) -> None:
-        """Opens the DNS sockets in a container that already runs, and deletes the conntrack entries that would
-        keep its earlier clients from being redirected.
+        """Opens the DNS sockets in a container that already runs. Also deletes conntrack entries of the
+        container's previous DNS queries, which would keep further queries from the same ports from being
+        redirected to these sockets.
         """
         self._open(client_id, container.path, container.inode, container.addrs)
         if listener := self._listeners.get(container.inode):

@@ -164,10 +164,11 @@ class QueryHandler:
     # --- both ---
 
     def _answer_now(self, query: DnsQuery, source: str) -> bytes | None:
-        """Returns the response to a query if it is available without waiting, and None otherwise.
+        """Returns the response to a DNS query if it is available without waiting, and None otherwise.
 
-        The host's sockets also answer the resolver's own name, so a container's query for that name tests the
-        whole path of names outside the cluster.
+        The test name ``resolver.pyswarm.internal`` is answered only on the host's sockets, and not on those in a
+        container. A container's query for it is therefore forwarded like a name outside the cluster, and tests
+        that whole path.
         """
         if query.labels == _OWN_LABELS and not self.client_id:
             return messages.write(query, Answer(), [self._addr] if query.qtype == A else [])

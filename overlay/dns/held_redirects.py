@@ -26,16 +26,18 @@ class HeldRedirects:
         self._held: dict[int, DnsRedirect] = {}
 
     def take_over(self) -> dict[int, DnsRedirect]:
-        """Connects to the holder process, and returns the containers' DNS sockets that an earlier daemon left
-        there. The result is empty if no holder runs.
+        """Connects to the helper process that keeps containers' DNS sockets open while the daemon restarts.
+        Returns the sockets that the daemon's previous run left there, by the inode of the container's network
+        namespace. The result is empty if no such process runs.
         """
         with suppress(OSError):
             self._connect()
         return dict(self._held)
 
     def store(self, redirects: Mapping[int, DnsRedirect]) -> None:
-        """Makes the holder process keep exactly these containers' DNS sockets, starting the process if necessary.
-        Raises OSError.
+        """Makes the helper process that keeps DNS sockets open across restarts of the daemon hold exactly
+        ``redirects``: the sockets of each container, by the inode of its network namespace. Starts the process if
+        necessary. Raises OSError.
         """
         try:
             if self._connection is not None and self._has_ended(self._connection):
@@ -54,7 +56,9 @@ class HeldRedirects:
             raise
 
     def close(self) -> None:
-        """Disconnects from the holder process, which keeps its sockets for the next daemon."""
+        """Disconnects from the helper process that holds containers' DNS sockets. The process keeps them open for
+        a few seconds, for the next run of the daemon.
+        """
         if self._connection is not None:
             self._connection.close()
         self._connection, self._held = None, {}

@@ -1,7 +1,8 @@
-"""Checks that names resolve by looking up the resolver's own name: from the host, and from inside containers.
+"""Checks that DNS works by looking up the test name ``resolver.pyswarm.internal``, which pyswarm's resolver
+answers: from the host, and from inside containers.
 
-Only a query from a container's network namespace takes the path of the container's own queries: through the
-engine's embedded resolver, a bridge and the host's firewall.
+Only a query from a container's network namespace takes the path of the container's own queries: through the Docker
+Engine's embedded resolver, a bridge and the host's firewall.
 """
 
 import asyncio
@@ -41,10 +42,11 @@ async def ask_resolver(addr: str, port: int) -> None:
 
 
 async def failed_lookups(containers: Iterable[RunningContainer]) -> list[str]:
-    """Resolves a name from inside some containers, and describes the failures.
+    """Looks up a test name in DNS from inside some of the containers, and returns messages that describe the
+    failures.
 
-    Containers with the same networks share a path to the resolver. There is one failure for each such group in
-    which no container that was tried succeeded.
+    Containers with the same networks share a path to the resolver, so at most two of each such group are tried, in
+    at most 50 groups. There is one message for each group in which all tried containers failed.
     """
     groups: dict[frozenset[str], list[RunningContainer]] = {}
     for container in containers:
@@ -72,8 +74,8 @@ async def _failure(container: RunningContainer) -> str:
 
 
 async def _resolve(sock: socket.socket, server: tuple[str, int]) -> None:
-    """Queries ``server`` for the resolver's own name over ``sock``, with retries. Raises OSError unless the
-    response has a record.
+    """Queries ``server`` over ``sock`` for the test name ``resolver.pyswarm.internal``, with retries. Raises
+    OSError unless the response has a record.
     """
     loop = asyncio.get_running_loop()
     sock.setblocking(False)

@@ -55,8 +55,10 @@ def _serve(daemon: socket.socket, held: dict[bytes, list[int]]) -> None:
 
 
 def _close_soon(descriptors: list[int]) -> None:
-    """Closes a container's descriptors in a new thread. Closing removes an nftables table, for which the kernel
-    takes 15 ms, but no longer for many tables at once.
+    """Closes the descriptors that were held for a container, in a new thread: its two DNS sockets, and the netlink
+    socket that owns the nftables table which redirects its queries.
+
+    Closing the latter removes the table, for which the kernel takes 15 ms, but no longer for many tables at once.
     """
 
     def close() -> None:

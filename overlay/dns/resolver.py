@@ -35,7 +35,7 @@ _ZONE_TYPES = (2, 6, 43, 48)
 
 class _Client(NamedTuple):
     """A container that sends DNS queries: its addresses on its networks, those networks, its own upstream name
-    servers, and its address on the egress bridge.
+    servers, and its address on the bridge through which containers reach the outside.
     """
 
     addrs: tuple[str, ...]
@@ -90,12 +90,12 @@ class Resolver:
         upstreams: Iterable[str] = (),
         egress_addr: str = "",
     ) -> None:
-        """Registers a container of this host as a DNS client, with its addresses on its networks and on the egress
-        bridge.
+        """Registers a container of this host as a DNS client. ``addrs`` are its addresses on its networks, and
+        ``egress_addr`` is its address on the bridge through which containers reach the outside.
 
-        Answers with virtual IPs are held back for a short time, until `tables_loaded` says that they work. Names
-        outside the cluster are forwarded to the container's ``upstreams``, or to the host's name servers if it has
-        none.
+        Answers with virtual IPs are delayed for a short time, until `tables_loaded` says that these addresses work
+        in the container. Names outside the cluster are forwarded to the container's ``upstreams``, or to the
+        host's name servers if it has none.
         """
         client = _Client(tuple(addrs), frozenset(network_ids), tuple(upstreams), egress_addr)
         if self._clients.get(client_id) == client:
@@ -109,8 +109,8 @@ class Resolver:
         self._notify_waiters()
 
     def tables_loaded(self, client_id: str) -> None:
-        """Records that a container's table of virtual IPs is loaded, so that answers with virtual IPs are no
-        longer held back for it.
+        """Records that the nftables table which translates services' virtual IPs is loaded in a container, so that
+        DNS answers with virtual IPs are no longer delayed for that container.
         """
         if client_id in self._loading:
             self._loading.discard(client_id)
@@ -173,10 +173,11 @@ class Resolver:
         return packet or await self._forward(query, source, tcp=tcp)
 
     async def _ask_engine(self, engine: Upstream, query: DnsQuery, *, tcp: bool) -> bytes | None:
-        """Forwards a query to the engine's resolver and returns the response, or None if there is none.
+        """Forwards a query to the Docker Engine's resolver and returns the response, or None if there is none.
 
-        Also returns None for a name or reverse lookup that concerns a container's address on the egress bridge.
-        Containers of all networks are on that bridge, but cannot reach each other there.
+        Also returns None for a reverse lookup of, or an answer with, a container's address on the egress bridge,
+        through which containers reach the outside. Containers of all networks are on that bridge, but cannot reach
+        each other there.
         """
         if ".".join(query.labels) in self._client_ids:
             return None
@@ -233,7 +234,11 @@ class Resolver:
         return self._networks_of(source) is None and names.concerns(query.labels)
 
     async def _wait(self, is_ready: Callable[[], bool], *, needs_state: bool) -> None:
-        """Waits until ``is_ready`` returns true, or until the time for holding a query is over."""
+        """Delays a DNS query until ``is_ready`` returns true, but by default for one second at most.
+
+        While the cluster's state is not known yet, the limit is three times as long, or four times if
+        ``needs_state`` says that the query can only fail without that state.
+        """
         self._metrics.held.inc()
         first_factor = _NEEDS_STATE_FACTOR if needs_state else _FIRST_STATE_FACTOR
         try:

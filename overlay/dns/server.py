@@ -35,8 +35,9 @@ class DnsServer:
         self._metrics.up.set(1)
 
     async def stop(self) -> None:
-        """Stops listening. Open queries stay unanswered; if the socket is held, new ones wait for the next
-        daemon."""
+        """Stops listening, and leaves open queries unanswered. If a helper process keeps the sockets open across a
+        restart, new queries wait there for the next run of the daemon.
+        """
         self._metrics.up.set(0)
         await self._handler.stop()
         if self._sockets is not None and self._sockets.lease is not None:

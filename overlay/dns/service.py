@@ -95,15 +95,18 @@ class NameService:
         pid: int = 0,
         upstreams: Iterable[str] = (),
     ) -> None:
-        """Registers a container as a DNS client, and has the resolver listen in its network namespace. For the
-        parameters, see `Resolver.set_client` and `ContainerListeners.set_client`.
+        """Registers a container as a DNS client, and has the resolver listen in its network namespace.
+
+        ``addrs`` are its addresses on the networks ``network_ids``, and ``egress_addr`` is its address on the
+        bridge through which containers reach the outside. ``pid`` is one of its processes, or 0 while it does not
+        run. ``upstreams``, if any, are asked instead of the host's name servers for names outside the cluster.
         """
         self._resolver.set_client(client_id, addrs, network_ids, upstreams, egress_addr)
         self._containers.set_client(client_id, addrs, pid)
 
     def tables_loaded(self, client_id: str) -> None:
-        """Records that a container's table of virtual IPs is loaded, so that DNS answers with virtual IPs are no
-        longer held back for it.
+        """Records that the nftables table which translates services' virtual IPs is loaded in a container, so that
+        DNS answers with virtual IPs are no longer delayed for that container.
         """
         self._resolver.tables_loaded(client_id)
 

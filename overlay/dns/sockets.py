@@ -26,11 +26,12 @@ class ResolverSockets(NamedTuple):
 
 
 def take_sockets(addr: str, port: int, holder_socket: Path | None) -> ResolverSockets:
-    """Returns the resolver's listening sockets. They are taken from the holder process at ``holder_socket`` or, if
-    none runs, are opened and given to a new holder.
+    """Returns the DNS resolver's listening sockets. They are taken from the helper process at the Unix socket
+    ``holder_socket``, which keeps them open while the daemon restarts. If no such process runs, they are opened
+    and given to a new one.
 
-    If ``holder_socket`` is None, no holder is used. Port 0 takes any free port. Raises OSError if the address is
-    unavailable. Blocks.
+    If ``holder_socket`` is None, no helper process is used. Port 0 takes any free port. Raises OSError if the
+    address is unavailable. Blocks.
     """
     if holder_socket is None:
         return _bind(addr, port)

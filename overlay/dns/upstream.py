@@ -22,8 +22,8 @@ _TRY_NEXT = (messages.SERVFAIL, messages.NOTIMP, messages.REFUSED)
 
 
 class ResolvConf:
-    """A callable that returns the name servers in a ``resolv.conf``, except ``own_addr``. The file is read again
-    when it changes.
+    """A callable that returns the first three name servers in a ``resolv.conf``, not counting ``own_addr``. The
+    file is read again when it changes.
     """
 
     def __init__(self, path: str, own_addr: str) -> None:
@@ -33,7 +33,9 @@ class ResolvConf:
         self._servers: tuple[Server, ...] = ()
 
     def __call__(self) -> Sequence[Server]:
-        """Returns the servers to ask, in order; none when the file does not exist."""
+        """Returns the address and port of the name servers in the ``resolv.conf``, in order and at most three;
+        none if the file cannot be read.
+        """
         try:
             found = os.stat(self._path)
             seen = (found.st_ino, found.st_mtime_ns, found.st_size)
@@ -81,9 +83,9 @@ class Upstream:
         self.port = port
 
     async def ask(self, query: DnsQuery, *, tcp: bool, servers: Sequence[str] = ()) -> bytes | None:
-        """Forwards a query to the name servers in turn, and returns the first usable response, or else the last
-        error response. Returns None if no server responds. ``servers``, if given, are asked instead of the default
-        servers.
+        """Forwards a query to the name servers in turn, and returns the first response that is not SERVFAIL,
+        NOTIMP or REFUSED, or else the last response. Returns None if no server responds. If ``servers`` are given,
+        the first three of them are asked instead of the default servers.
         """
         last = None
         for server in [(addr, self.port) for addr in servers[:MAX_SERVERS]] or self._servers():

@@ -1,9 +1,10 @@
-"""Decides which ports this host relays from IPv6 to the routing mesh. Pure.
+"""Decides which published ports this host relays from IPv6 to the IPv4 routing mesh. A relay is a ``docker-proxy``
+process for one port. Pure.
 
 The rules:
 
 - A relay starts only once the mesh has its port. The mesh restricts a port before it publishes the port, so no
-  client passes a relay before ``pyswarm.ports.allow`` is in effect.
+  client passes a relay before the allowlist in the label ``pyswarm.ports.allow`` is in effect.
 - A relay ends as soon as the swarm no longer asks for it, whether or not the mesh is in order.
 - A running relay never gives way to another one. Beyond ``MAX_IPV6_PORTS``, TCP comes before UDP, whose ranges are
   often large, and lower numbers come first.
@@ -17,7 +18,9 @@ from pyswarm.overlay.etcd.model import OverlayState
 
 
 class RelayPort(NamedTuple):
-    """A published port of the routing mesh, as the key of the IPv6 relay that serves it."""
+    """The protocol and number of a published port, which identify the process that relays this port from IPv6 to
+    the IPv4 routing mesh.
+    """
 
     protocol: str
     number: int
@@ -27,7 +30,10 @@ class RelayPort(NamedTuple):
 
 
 class RelayPlan(NamedTuple):
-    """The relays to stop and to start, and the ports that get none because of the limit."""
+    """The published ports whose relay (the process that forwards a port from IPv6 to IPv4) is to be stopped or
+    started. ``beyond_limit`` has the ports that get no relay, because a host runs at most ``MAX_IPV6_PORTS`` of
+    them.
+    """
 
     stop: list[RelayPort]
     start: list[RelayPort]
@@ -44,7 +50,12 @@ def wanted_ports(state: OverlayState) -> frozenset[RelayPort]:
 
 
 def plan_relays(*, wanted: Set[RelayPort], in_mesh: Set[RelayPort], running: Set[RelayPort]) -> RelayPlan:
-    """Returns the changes that lead from the ``running`` relays to the ``wanted`` ones."""
+    """Returns which relays (processes that forward a published port from IPv6 to IPv4) to stop and to start, to
+    get from the ``running`` ports to the ``wanted`` ones.
+
+    A relay is started only for a port in ``in_mesh``, which the routing mesh already forwards, and only up to
+    ``MAX_IPV6_PORTS`` relays in all.
+    """
     missing = sorted((wanted & in_mesh) - running)
     room = max(0, MAX_IPV6_PORTS - len(running & wanted))
     return RelayPlan(stop=sorted(running - wanted), start=missing[:room], beyond_limit=missing[room:])

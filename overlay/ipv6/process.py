@@ -1,7 +1,8 @@
-"""Starts, finds and ends relays. A relay is one process of the engine's ``docker-proxy``, for one port.
+"""Starts, finds and ends the relays that forward published ports from IPv6 to IPv4. A relay is one process of the
+Docker Engine's ``docker-proxy``, for one port.
 
 Relays outlive the daemon, so that its restart cuts no connection. Each relay has a file in the run directory with
-its process id, and keeps that file locked. The next daemon finds the relays by these locks.
+its process id, and keeps that file locked. The next run of the daemon finds the relays by these locks.
 """
 
 import asyncio
@@ -69,11 +70,13 @@ class RelayProcesses:
 
     @property
     def running(self) -> frozenset[RelayPort]:
-        """The ports that have a relay."""
+        """The published ports for which a ``docker-proxy`` process relays IPv6 traffic."""
         return frozenset(self._relays)
 
     def adopt(self) -> None:
-        """Finds the relays that an earlier daemon has started, and removes the files of those that have ended."""
+        """Starts watching the ``docker-proxy`` relay processes that a previous run of the daemon has started, and
+        removes the pid files of those that have ended.
+        """
         for path in self._directory.glob("*.pid"):
             protocol, _, number = path.stem.partition("-")
             port = RelayPort(protocol, int(number))
@@ -85,12 +88,14 @@ class RelayProcesses:
                 self._watch(port, pidfd, None)
 
     def release(self) -> None:
-        """Stops watching the relays, which go on running."""
+        """Stops watching the ``docker-proxy`` relay processes for their end. The processes go on running."""
         for port in self.running:
             self._unwatch(port)
 
     async def start(self, port: RelayPort) -> None:
-        """Starts a relay, and returns once it listens. Raises OverlayError with the reason why it does not."""
+        """Starts a ``docker-proxy`` process that relays ``port`` from IPv6 to IPv4, and returns once it listens.
+        Raises OverlayError with the reason why it does not.
+        """
         command = _command(port)
         try:
             _require_free(port)
@@ -105,7 +110,9 @@ class RelayProcesses:
         raise OverlayError(f"{_PROGRAM} does not start: {reason or 'it gave no reason'}")
 
     async def stop(self, ports: Iterable[RelayPort]) -> None:
-        """Ends the relays of these ports with their connections, and returns once the ports are free."""
+        """Kills the ``docker-proxy`` processes that relay these ports from IPv6, which cuts their connections, and
+        returns once the ports are free.
+        """
         relays = {port: self._relays[port] for port in ports if port in self._relays}
         self._stopping.update(relays)
         for relay in relays.values():
@@ -115,7 +122,9 @@ class RelayProcesses:
             await relay.ended.wait()
 
     async def remove_all(self) -> None:
-        """Ends all relays, also those of an earlier daemon, and removes their directory."""
+        """Kills all ``docker-proxy`` processes that relay published ports from IPv6, also those from a previous
+        run of the daemon, and removes the directory with their pid files.
+        """
         self.adopt()
         await self.stop(self.running)
         shutil.rmtree(self._directory, ignore_errors=True)
@@ -162,8 +171,10 @@ class RelayProcesses:
 
 
 def _command(port: RelayPort) -> list[str]:
-    """Returns the command line of a relay, which keeps no privilege but that of binding a port below 1024. Every
-    engine from 20.10 on has these options. Raises OverlayError if a program is missing."""
+    """Returns the command line of a ``docker-proxy`` that relays ``port`` from IPv6 to IPv4, and keeps no
+    privilege but that of binding a port below 1024. Every Docker Engine from 20.10 on supports these options.
+    Raises OverlayError if ``docker-proxy`` or ``setpriv`` is missing.
+    """
     program = shutil.which(_PROGRAM, path=_ENGINE_DIRECTORIES) or find_program(_PROGRAM)
     if program is None:
         raise OverlayError(f"{_PROGRAM}, which comes with Docker Engine, is not installed")
@@ -195,8 +206,8 @@ def _require_free(port: RelayPort) -> None:
 
 
 async def _read_report(child: subprocess.Popen[bytes]) -> bytes:
-    """Returns the status that a starting relay writes to its pipe to say whether it listens. Returns empty bytes
-    if the relay ends without a status, or hangs.
+    """Returns the status that a starting ``docker-proxy`` writes to its pipe: a line with ``0`` if it listens, or
+    a line with ``1`` and then the error. Returns empty bytes if the process ends without a status, or hangs.
     """
     reader = asyncio.StreamReader()
     pipe, _ = await asyncio.get_running_loop().connect_read_pipe(

@@ -1,4 +1,6 @@
-"""Keeps a relay running for each published port that shall answer over IPv6, and knows which ports have none."""
+"""Keeps a relay (a ``docker-proxy`` process that forwards from IPv6 to IPv4) running for each published port that
+shall answer over IPv6, and records why ports have none.
+"""
 
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -24,8 +26,11 @@ _BEYOND_LIMIT = f"a host relays at most {MAX_IPV6_PORTS} ports"
 
 
 class Ipv6Relays:
-    """Keeps a relay process running for each published port that should answer over IPv6. A background pass starts
-    and stops relays when the wanted ports or the mesh's ports change, and after `resync`.
+    """Keeps a ``docker-proxy`` process running for each published port that should answer over IPv6, which relays
+    the port to the IPv4 routing mesh.
+
+    A background loop starts and stops these processes when the wanted ports or the mesh's ports change, and after
+    `resync`.
     """
 
     def __init__(
@@ -57,15 +62,17 @@ class Ipv6Relays:
         await self._retries.stop()
 
     async def leave(self) -> None:
-        """Ends all relays for good, as this host leaves the swarm."""
+        """Kills all processes that relay published ports from IPv6, and starts no new ones, as this host leaves
+        the swarm.
+        """
         self._has_left = True
         async with self._passes.turn:
             await self._processes.remove_all()
             self.faults = ()
 
     def update(self, state: OverlayState) -> None:
-        """Reads from the cluster's state which ports should answer over IPv6, and requests a pass if they have
-        changed.
+        """Reads from the cluster's state which published ports should answer over IPv6. If they have changed,
+        wakes the background loop that starts and stops the relay processes for them.
         """
         wanted = wanted_ports(state)
         if wanted != self._wanted:
@@ -73,8 +80,9 @@ class Ipv6Relays:
             self._passes.wake()
 
     def follow_mesh(self, publications: Iterable[Publication]) -> None:
-        """Records which published ports the mesh has applied, as a relay starts only for those, and requests a
-        pass if they have changed.
+        """Records which published ports the routing mesh now forwards over IPv4, as a process that relays a port
+        from IPv6 is started only for those. If they have changed, wakes the background loop that starts and stops
+        these processes.
         """
         in_mesh = frozenset(RelayPort(port.protocol, port.published) for port in publications)
         if in_mesh != self._in_mesh:
@@ -82,7 +90,9 @@ class Ipv6Relays:
             self._passes.wake()
 
     def resync(self) -> None:
-        """Requests a pass that starts and stops relays, as the host may have gained IPv6 since the last pass."""
+        """Wakes the background loop that starts and stops the processes which relay published ports from IPv6, as
+        the host may have gained an IPv6 address since the loop last ran.
+        """
         self._passes.wake()
 
     async def _pass(self) -> None:
@@ -106,8 +116,8 @@ class Ipv6Relays:
             self.faults = faults
 
     async def _start_relays(self, ports: Iterable[RelayPort]) -> dict[str, list[RelayPort]]:
-        """Starts a relay for each of ``ports``. Returns the ports whose relay failed to start, grouped by the
-        error message.
+        """Starts a ``docker-proxy`` process for each of ``ports``, which relays the port from IPv6 to IPv4.
+        Returns the ports whose process failed to start, grouped by the error message.
         """
         failed: dict[str, list[RelayPort]] = {}
         for port in ports:

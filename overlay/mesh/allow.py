@@ -2,9 +2,11 @@
 Pure.
 
 - The table sees packets before their destination is translated. So the same rules cover the routing mesh, the
-  engine's rules for ports in mode ``host``, and IPv6 clients, whom the relays and the engine's proxy serve.
+  Docker Engine's rules for ports in mode ``host``, and IPv6 clients, whom pyswarm's IPv6 relay and
+  ``docker-proxy`` serve.
 - Established connections are not exempt, so a client that is removed from an allowlist is cut off.
-- A port that is published on ``[::]`` alone gets an allowlist that holds all of IPv6.
+- A port that is published on ``[::]`` alone gets an allowlist that holds all of IPv6, which keeps IPv4 clients
+  out.
 """
 
 import hashlib
@@ -37,8 +39,11 @@ _NOT_FOR_HERE = "fib daddr type != { local, broadcast, anycast, multicast } acce
 
 
 def restricted_ports(state: OverlayState, node_id: str) -> frozenset[RestrictedPort]:
-    """Returns the ports that have an allowlist: ports of the routing mesh, and ports of this host's tasks in mode
-    ``host``. If a port has two allowlists, a client has to be on both.
+    """Returns the published ports that only clients in certain subnets may reach, each with this allowlist: ports
+    of the routing mesh, and ports in mode ``host`` of the tasks on the node ``node_id``.
+
+    A port that is published for IPv6 alone gets the allowlist ``::/0``. If a port has two allowlists, a client has
+    to be on both.
     """
     of_mesh = []
     for service in state.services.values():

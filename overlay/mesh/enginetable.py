@@ -1,9 +1,10 @@
-"""Lets the mesh's packets pass the rules of a Docker Engine with ``"firewall-backend": "nftables"``.
+"""Lets the routing mesh's packets pass the firewall rules of a Docker Engine with ``"firewall-backend":
+"nftables"``.
 
-Such an engine keeps its rules in a table of its own, which drops packets to containers except for ports that the
-engine published. The table has no chain for users' rules, like DOCKER-USER in iptables, so our rules are inserted
-at the beginning of the engine's own chain. The mesh's own table decides what may come in through the mesh. The
-engine recreates its table whenever it starts.
+Such an engine keeps its rules in an nftables table of its own, which drops packets to containers except for ports
+that the engine published. The table has no chain for users' rules, like DOCKER-USER in iptables, so pyswarm's
+rules are inserted at the beginning of the engine's own chain. The mesh's own nftables table decides what may come
+in through the mesh. The engine recreates its table whenever it starts.
 """
 
 import errno
@@ -35,11 +36,12 @@ _ALL_RULES = (*RULES, f'iifname "{ENCRYPTED_DEVICE}" accept', f'oifname "{ENCRYP
 
 
 def let_pass(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool]:
-    """Adds the rules that accept the mesh's packets to the engine's firewall rules, or removes them if ``wanted``
-    is false. Uses the engine's nftables table if there is one, and iptables otherwise.
+    """Adds the rules that accept the routing mesh's packets to the Docker Engine's firewall rules, or removes them
+    if ``wanted`` is false. Uses the engine's nftables table if there is one, and iptables otherwise. ``encrypted``
+    adds rules for the mesh's encrypted network device.
 
-    Returns the number of changes, and whether another program had removed our rules, which is detected for
-    iptables only. Blocking. Raises OverlayError.
+    Returns the number of commands that this took, and whether another program had removed pyswarm's rules, which
+    is detected for iptables only. Blocking. Raises OverlayError.
     """
     with Nft() as nft:
         chain = _listed(nft, f"list chain ip {TABLE} {FORWARD}")
@@ -53,8 +55,8 @@ def let_pass(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool]:
 
 
 def plan(chain: Sequence[Mapping[str, Any]], wanted: Sequence[str]) -> list[str]:
-    """Returns the nft commands that put the ``wanted`` rules first in the engine's forward chain, and remove all
-    other rules of ours. ``chain`` is that chain's JSON listing. Pure.
+    """Returns the nft commands that put the ``wanted`` rules first in the Docker Engine's forward chain, and
+    remove all other rules of pyswarm from that chain. ``chain`` is that chain's JSON listing. Pure.
     """
     rules = [entry["rule"] for entry in chain if "rule" in entry]
     ours = [rule for rule in rules if str(rule.get("comment", "")).startswith(_MARK)]

@@ -1,8 +1,8 @@
-"""Queues the searches for stale conntrack flows, and keeps the routes that these flows use until the searches have
-run.
+"""Queues the searches that delete stale conntrack flows, such as flows that were forwarded to a task that is gone.
+It also keeps the kernel routes that these flows use until the searches have run.
 
-A search can take seconds on a busy host, and the reconciliation pass that withdraws the next task must not wait
-that long. So passes only queue searches, and another thread runs them.
+A search can take seconds on a busy host, and the next update of the routing mesh, which may stop forwarding to
+another task, must not wait that long. So updates only queue searches, and another thread runs them.
 """
 
 import threading
@@ -38,14 +38,17 @@ class StaleFlows:
         return self._done < self._queued
 
     def expect(self, targets: FlowTargets) -> None:
-        """Records the targets that the mesh's table is about to get, so that a running search does not delete
-        flows to them.
+        """Records the task addresses and ports to which the routing mesh's nftables table is about to forward, so
+        that a running search for stale conntrack flows does not delete flows to them.
         """
         self._current = targets
 
     def changed(self, *, in_doubt: bool = False) -> None:
-        """Queues the searches for the flows that became stale when the mesh's table got the targets given to
-        `expect`. For ``in_doubt``, see `scopes`.
+        """Queues the searches for the conntrack flows that have just become stale, because the routing mesh's
+        nftables table now forwards to the destinations given to `expect`.
+
+        ``in_doubt`` means that the table's previous content is not known, or was changed by another program. All
+        flows that entered the mesh at this host are searched then.
         """
         due = scopes(self._applied, self._current, in_doubt=in_doubt)
         self._applied = self._current
@@ -55,11 +58,11 @@ class StaleFlows:
                 self._queued += 1
 
     def hold(self, unwanted: Iterable[MeshRoute]) -> frozenset[MeshRoute]:
-        """Returns the ``unwanted`` routes that must stay for now, because stale flows may still use them, and
-        remembers them until the queued searches have run.
+        """Returns those ``unwanted`` kernel routes that must not be deleted yet, because conntrack flows to tasks
+        that are gone may still use them. Remembers these routes until the queued searches have deleted such flows.
 
         Without its route, a flow's next packets would take the default route. A route to an address that now
-        belongs to a local task is never held.
+        belongs to a local task is never returned.
         """
         remote = (route for route in unwanted if route.dst not in self._current.egress_addrs)
         awaited = {route: self._held.get(route, self._queued) for route in remote}

@@ -1,13 +1,13 @@
-"""Builds the guard: the nftables table that isolates the cluster's networks on a host, whether or not ports are
-published. Pure.
+"""Builds the guard: the nftables table that isolates the cluster's overlay networks on a host, whether or not
+ports are published. Pure.
 
-- Tunnel frames of the cluster's networks are accepted only from the cluster's hosts, by the rules of the
-  transport.
-- The guard decides who may open connections between this host's bridges. The engine has rules for that too, but
-  creates them only when it starts. Reloading the firewall removes the engine's rules, and the cluster's networks
-  would no longer be isolated from each other.
-- As the only table that always exists, the guard also clamps the MSS of forwarded TCP connections to the MTU of
-  their route.
+- Tunnel packets (VXLAN) of the cluster's networks are accepted only from the cluster's hosts. The `Transport`,
+  which carries packets between hosts, supplies these rules.
+- The guard decides who may open connections between this host's bridges. The Docker Engine has rules for that too,
+  but creates them only when it starts. Reloading the firewall removes the engine's rules, and the cluster's
+  networks would no longer be isolated from each other.
+- As the only nftables table of pyswarm that always exists, the guard also clamps the MSS of forwarded TCP
+  connections to the MTU of their route.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -62,13 +62,17 @@ def guard_table(
     devices: Sequence[str] = (names.DEVICE,),
     routed: Sequence[str] = (),
 ) -> NftTable:
-    """Returns the guard's nftables table, which isolates the cluster's networks on this host.
+    """Returns the nftables table that isolates the cluster's overlay networks on this host, which is called the
+    guard.
 
-    - ``members`` are the data-path addresses of all hosts, and ``here`` is this host's underlay.
+    - ``members`` are the data-path addresses of all hosts, and ``here`` is this host's data-path address and
+      interface.
     - ``networks`` maps the VNI of each network to whether the network is internal.
-    - ``attached`` has the VNIs of the networks that have a device on this host.
-    - ``closed`` means that the mesh has no table, so nothing that arrives on the mesh's ``devices`` is forwarded.
-    - ``routed`` has the subnets of routed networks.
+    - ``attached`` has the VNIs of the networks that have a VXLAN device on this host.
+    - ``transport`` supplies the rules that accept tunnel packets only from ``members``.
+    - ``closed`` means that the routing mesh has no nftables table, so nothing that arrives on the mesh's
+      ``devices`` is forwarded.
+    - ``routed`` has the subnets of the networks whose packets travel between hosts without a tunnel.
     """
     arrives = f"iifname {names.matching(devices)}"
     probes = (f"ip saddr {names.ADDRS[device]} {_PROBES}" for device in devices)

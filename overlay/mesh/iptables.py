@@ -1,8 +1,8 @@
-"""Lets the mesh's packets pass the Docker Engine's iptables rules, by adding rules to the chains DOCKER-USER and
-FORWARD.
+"""Lets the routing mesh's packets pass the Docker Engine's iptables rules, by adding rules to the chains
+DOCKER-USER and FORWARD.
 
-- The engine drops forwarded packets that it does not expect, so three rules accept the mesh's packets. The mesh's
-  own table decides what may come in through the mesh.
+- The engine drops forwarded packets that it does not expect, so three rules (five with encryption) accept the
+  mesh's packets. The mesh's own nftables table decides what may come in through the mesh.
 - The rules are last in DOCKER-USER, so that the admin's rules there go first.
 - The jump to DOCKER-USER is kept first in FORWARD. An engine that is restarted while containers run puts its own
   drop rules before that jump.
@@ -10,8 +10,8 @@ FORWARD.
   creates a network. A connection whose first packet is lost retries only after a second, and may then meet the
   same gap on another host.
 - Rules are deleted by their text and never by their number, because engines and firewalls may change the chains at
-  the same time. All changes of a pass are one transaction. If iptables refuses it because the rules have changed
-  meanwhile, they are read again.
+  the same time. The changes to both chains are one transaction. If iptables refuses it because the rules have
+  changed meanwhile, they are read again.
 
 The ``iptables`` program is used, as the engine does, because only that program knows which of its two backends the
 host uses.
@@ -85,19 +85,20 @@ def plan_entrance(listing: Sequence[str], wanted: Sequence[str]) -> list[str]:
 
 
 def is_damaged(listing: Sequence[str]) -> bool:
-    """Returns whether rules of ours are missing from the listing of DOCKER-USER. A chain that holds only its final
-    RETURN is not damaged, as the engine has just created it. Pure.
+    """Returns whether one of pyswarm's three basic accept rules for the routing mesh is missing from ``listing``,
+    the chain DOCKER-USER as ``iptables -S`` prints it. Returns False for a chain that holds only its final RETURN,
+    as the Docker Engine has just created that chain. Pure.
     """
     rules = [line for line in listing if line.startswith(f"-A {CHAIN} ")]
     return rules != [_END] and not {f"-A {CHAIN} {rule}" for rule in RULES} <= set(rules)
 
 
 def keep_user_chain(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool]:
-    """Adds the rules that accept the mesh's packets to DOCKER-USER and FORWARD, or removes them if ``wanted`` is
-    false.
+    """Adds the iptables rules that accept the routing mesh's packets to DOCKER-USER and FORWARD, or removes them
+    if ``wanted`` is false. ``encrypted`` adds rules for the mesh's encrypted network device.
 
-    Returns the number of iptables commands that this took, and whether another program had removed our rules.
-    Blocking. Raises OverlayError.
+    Returns the number of iptables commands that this took, and whether another program had removed pyswarm's rules
+    from DOCKER-USER. Blocking. Raises OverlayError.
     """
     if not wanted and shutil.which(_PROGRAM) is None:
         return 0, False
@@ -122,8 +123,9 @@ def keep_user_chain(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool
 
 
 def saved_rules(program: str = _PROGRAM) -> str:
-    """Returns all rules of the host, as ``iptables-save`` prints them; empty without iptables. Blocking. Raises
-    OverlayError."""
+    """Returns the host's iptables rules as ``iptables-save`` prints them, or an empty string if that program is
+    not installed. ``program`` may name a variant such as ``iptables-legacy``. Blocking. Raises OverlayError.
+    """
     if shutil.which(f"{program}-save") is None:
         return ""
     done = _run(f"{program}-save")
@@ -170,8 +172,8 @@ def _listed(*arguments: str) -> list[str]:
     """Runs ``iptables`` with ``arguments`` and returns the lines of its output, which are none for a chain that
     does not exist.
 
-    Raises OverlayError while another program keeps the rules locked, as an unread chain must not be taken for an
-    empty one.
+    Raises OverlayError if the program cannot be run or times out. Also raises it while another program keeps the
+    rules locked, as an unread chain must not be taken for an empty one.
     """
     done = _run(_PROGRAM, *arguments)
     if done.returncode == _LOCKED:

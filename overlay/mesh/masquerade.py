@@ -15,8 +15,9 @@ from pyswarm.overlay.types.nftables import NftChain, NftTable
 
 
 class Masquerade:
-    """Keeps an nftables table that masquerades the traffic of each egress bridge for which the engine's own rule
-    is missing. Not thread-safe.
+    """Keeps an nftables table that masquerades containers' outgoing traffic while the Docker Engine's own rule for
+    that is missing. It does so for each egress bridge (a bridge such as ``docker_gwbridge``, through which
+    containers reach the outside). Not thread-safe.
     """
 
     def __init__(self) -> None:
@@ -29,11 +30,11 @@ class Masquerade:
         return bool(self._bridges_without_rule)
 
     def check(self, bridges: Iterable[str]) -> list[Finding]:
-        """Finds the egress ``bridges`` that lack the engine's masquerade rule, and adds, updates or removes our
-        table accordingly.
+        """Finds the ``bridges`` whose outgoing traffic no rule of the Docker Engine masquerades. Then adds,
+        updates or removes pyswarm's nftables table that masquerades this traffic instead.
 
-        Returns a finding for each rule of the engine that has disappeared since the last call. Raises
-        OverlayError.
+        Returns a `Finding` (a description of a repaired fault) for each bridge that newly lacks the engine's rule,
+        compared with the previous call. The first call returns none. Raises OverlayError.
         """
         before, lacking = (
             self._bridges_without_rule,
@@ -49,7 +50,9 @@ class Masquerade:
         ]
 
     def remove(self) -> int:
-        """Removes our masquerade table. Returns 1 if the table existed, and 0 otherwise."""
+        """Removes the nftables table with which pyswarm replaces missing masquerade rules of the Docker Engine.
+        Returns 1 if the table existed, and 0 otherwise.
+        """
         self._bridges_without_rule = None
         return self._table.keep(None)
 

@@ -1,12 +1,12 @@
-"""Defines the device names, marks, rule priorities and table numbers of the routing mesh, which are the same on
-every host. Pure.
+"""Defines the device names, firewall marks, routing rule priorities and routing table numbers of the routing mesh,
+which are the same on every host. Pure.
 
-A packet is routed by its mark, which is copied from its connection's mark:
+A packet is routed by its firewall mark, which is copied from its connection's conntrack mark:
 
 - On the entry host, where the client's connection arrived, the mark is ``ENTRY_MARK``.
 - On the task's host, it is ``ORIGIN_MARK`` plus the entry host's number (its mesh index), so that replies return
   to the entry host.
-- A connection that came through the encrypted device has ``ENCRYPTED_MARK`` too.
+- A connection that came through the mesh's encrypted network device has ``ENCRYPTED_MARK`` too.
 """
 
 from collections.abc import Sequence
@@ -79,8 +79,9 @@ _FIRST_ADDRS: Final = {device: IPv4Address(addrs.partition("/")[0]) for device, 
 
 
 def mesh_addr(index: int, device: str = DEVICE) -> str:
-    """Returns the address that the host with mesh index ``index`` has on a device of the mesh. The address is
-    link-local, as no network of the cluster or of a site has such addresses.
+    """Returns the IPv4 address that a host has on a network device of the routing mesh. ``index`` is the host's
+    number in the mesh. The address is link-local, so that it cannot collide with a network of the cluster or of
+    the site.
     """
     return str(_FIRST_ADDRS[device] + index)
 
@@ -92,19 +93,21 @@ def matching(devices: Sequence[str]) -> str:
 
 
 def mesh_mac(index: int) -> str:
-    """Returns the MAC address of the mesh's devices on the host with mesh index ``index``. It is the same after
-    each start.
+    """Returns the MAC address of the routing mesh's network devices on a host, which is derived from ``index``,
+    the host's number in the mesh.
     """
     return f"0e:fe:00:00:{index >> 8:02x}:{index & 0xFF:02x}"
 
 
 def origin_mark(index: int) -> int:
-    """Returns the mark of connections that entered the mesh at the host with mesh index ``index``."""
+    """Returns the firewall mark that a task's host gives to connections which another host has forwarded to it
+    through the routing mesh. ``index`` is that other host's number in the mesh.
+    """
     return ORIGIN_MARK + index
 
 
 def origin_table(index: int, device: str = DEVICE) -> int:
-    """Returns the number of the routing table that routes replies through ``device`` back to the host with mesh
-    index ``index``.
+    """Returns the number of the routing table that routes a task's replies through ``device`` back to the host at
+    which the client's connection arrived. ``index`` is that host's number in the routing mesh.
     """
     return (TASKS_TABLE if device == DEVICE else BLACKHOLE_TABLE) + index

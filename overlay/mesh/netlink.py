@@ -1,5 +1,5 @@
-"""Reads the mesh's devices, routes, routing rules and settings from the kernel, and applies planned changes to
-them. Blocking, for one worker thread.
+"""Reads the routing mesh's network devices, routes, routing rules and sysctl settings from the kernel, and applies
+planned changes to them. Blocking, for one worker thread.
 """
 
 import itertools
@@ -57,8 +57,8 @@ _SETTINGS = (
 
 
 class MeshNetlink:
-    """Reads and changes the mesh's state in the kernel through the given netlink sockets: devices, addresses,
-    routes, routing rules, policies and sysctl settings. It does not handle nftables.
+    """Reads and changes the routing mesh's state in the kernel through the given netlink sockets: network devices,
+    addresses, routes, routing rules, XFRM policies and sysctl settings. It does not handle nftables.
     """
 
     def __init__(self, changes: LinkChanges, route: rtnetlink.RouteSocket) -> None:
@@ -67,11 +67,16 @@ class MeshNetlink:
         self._entries = Kernel(changes, route)
 
     def underlay(self, addr: str) -> Underlay:
-        """Returns the device that has this host's underlay address."""
+        """Returns the index, MTU and name of the network interface that has ``addr``, this host's data-path
+        address. Raises OverlayError if no interface has the address.
+        """
         return find_underlay(self._route, addr)
 
     def egress_subnets(self) -> dict[str, list[str]]:
-        """Returns the subnets of each egress bridge."""
+        """Returns the IPv4 addresses with prefix length, such as ``172.18.0.1/16``, of each bridge through which
+        containers reach the outside (``pswgw`` and ``docker_gwbridge``), by the bridge's name. A bridge that does
+        not exist is left out.
+        """
         subnets: dict[int, list[str]] = {}
         for holder, addr, prefix_length in self._route.held_addresses(socket.AF_INET):
             subnets.setdefault(holder, []).append(f"{addr}/{prefix_length}")
@@ -84,8 +89,8 @@ class MeshNetlink:
         return frozenset(link.params.vni for link in links if is_vxlan_device(link.name))
 
     def read_state(self) -> KernelMesh:
-        """Returns the mesh as it is in the kernel: its devices, routing rules, routes and XFRM policies, and the
-        settings of the devices that it uses.
+        """Returns the routing mesh as it is in the kernel: its VXLAN devices, routing rules, routes and XFRM
+        policies, and the sysctl settings that it depends on.
         """
         links = tunnel_links(self._route)
         clear, encrypted = (self.read_device(links.get(name)) for name in DEVICES)
@@ -122,11 +127,11 @@ class MeshNetlink:
         return dict(_settings())
 
     def indexes(self) -> dict[str, int]:
-        """Returns the interface index of each existing device of the mesh, by name."""
+        """Returns the interface index of each existing network device of the routing mesh, by name."""
         return {name: index for name in DEVICES if (index := index_of(name))}
 
     def addresses(self) -> set[str]:
-        """Returns the addresses of this host."""
+        """Returns the IPv4 addresses of this host."""
         return self._route.addresses()
 
     def apply(self, ops: Sequence[MeshOp]) -> None:
@@ -158,7 +163,9 @@ class MeshNetlink:
 
 
 def _batch(op: MeshOp) -> str:
-    """Returns the kind of batch in which an operation is sent, or an empty string if it is applied alone."""
+    """Returns the kind of netlink batch in which an operation is sent: ``"routing"`` for routes and routing rules,
+    ``"entries"`` for FDB and neighbour entries, or an empty string for an operation that is applied alone.
+    """
     if isinstance(op, _ROUTING):
         return "routing"
     return "entries" if isinstance(op, _ENTRIES) else ""

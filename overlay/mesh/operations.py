@@ -1,4 +1,6 @@
-"""Computes the operations that bring the kernel to the desired state of the mesh. Pure."""
+"""Computes the operations that bring the kernel's network devices, routes, routing rules, XFRM policies and sysctl
+settings to the desired state of the routing mesh. Pure.
+"""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -64,8 +66,9 @@ def plan_mesh(want: Mesh, have: KernelMesh, transport: Transport) -> tuple[list[
 
 
 def only_tasks_differ(first: Mesh, second: Mesh) -> bool:
-    """Returns whether two desired states differ at most in routes, the mesh's table, published ports and proxy
-    routes. Then they have the same hosts and networks, and `plan_tasks` can compute the change.
+    """Returns whether two desired states of the routing mesh differ at most in the parts that change with tasks:
+    kernel routes, the mesh's nftables table, published ports and the HTTPS proxy's routes. `plan_tasks` can then
+    compute the change without a full comparison with the kernel.
     """
     return _without_tasks(first) == _without_tasks(second)
 
@@ -77,11 +80,11 @@ def _without_tasks(mesh: Mesh) -> Mesh:
 def plan_tasks(
     want: Mesh, known: Mesh, settings: Mapping[tuple[str, str], str]
 ) -> tuple[list[MeshOp], list[MeshOp]]:
-    """Returns the changes of routes and settings that lead from the applied state ``known`` to ``want``, when only
-    tasks have changed.
+    """Returns the changes of kernel routes and sysctl settings that lead from the routing mesh's applied state
+    ``known`` to ``want``, when only tasks have changed. ``settings`` has the current sysctl values, by device and
+    name.
 
-    As in `plan_mesh`, the first list is applied before the mesh's nftables table is changed, and the second
-    afterwards.
+    The first list is to be applied before the mesh's nftables table is changed, and the second afterwards.
     """
     before, after = _plan_routes(want.routes, known.routes)
     return [*before, *_plan_settings(want, settings)], after
@@ -148,11 +151,12 @@ def _plan_settings(want: Mesh, have: Mapping[tuple[str, str], str]) -> list[Mesh
 
 
 def _forwarding(bridges: set[str], want: Mesh, have: Mapping[tuple[str, str], str]) -> dict[tuple[str, str], str]:
-    """Returns the sysctl settings that let the host forward packets for tasks. Without them, tasks have no egress
-    and published ports reach no task.
+    """Returns the sysctl settings, by device and name, that let the host forward packets for tasks. Without them,
+    tasks cannot reach the outside and published ports reach no task. ``have`` has the current settings.
 
-    If the admin has enabled forwarding for some devices only, with one of ours among them, it is enabled for our
-    devices and not host-wide. A host that leaves the swarm keeps these settings, as its engine needs them.
+    If forwarding is already enabled host-wide, or for one of the ``bridges`` or of the routing mesh's devices in
+    use, the result enables it for each of these devices. Otherwise the result enables it host-wide. A host that
+    leaves the swarm keeps these settings, as its Docker Engine needs them.
     """
     ours = bridges | (_devices(want) if want.table is not None else set())
     passes = any(have.get((device, "forwarding")) == "1" for device in ours)

@@ -1,19 +1,21 @@
-"""Computes this host's part of the routing mesh from the cluster's state. Pure, and like `overlay.forwarding.plan`
-it keeps nothing between calls that affects the result.
+"""Computes this host's part of the routing mesh from the cluster's state. Pure: it keeps nothing between calls
+that affects the result.
 
 The rules:
 
-- The entry host, at which a connection to a published port arrives, forwards it (DNAT) to a ready task and marks
-  it. The mark chooses the route: through the mesh's device, or straight to a local task.
+- The entry host, at which a connection to a published port arrives, forwards it (DNAT) to a ready task and sets a
+  firewall mark. The mark chooses the route: through the mesh's VXLAN device, or straight to a local task.
 - On the task's host, the mark names the entry host, and replies are routed back there whatever the client's
   address is. So the task sees the client's address, and the entry host undoes the DNAT.
 - Between hosts, packets carry the task's address on its overlay network. The task's host forwards them to the
-  task's address on the egress bridge, through which its replies leave. A server that does not choose the source
-  address of its answers, as is common over UDP, then answers from the address at which it was asked.
-- A task on an encrypted network, and any task of an encrypted swarm, is reached through the encrypted device only.
+  task's address on the egress bridge (the counterpart of ``docker_gwbridge``), through which its replies leave. A
+  server that does not choose the source address of its answers, as is common over UDP, then answers from the
+  address at which it was asked.
+- A task on an encrypted network, and any task of an encrypted swarm, is reached only through a second VXLAN
+  device, whose packets WireGuard encrypts.
 - During an update, a task keeps the target ports that it was created with.
-- If two hosts have one mesh index, two tasks one address, or two services one port, a fixed order decides between
-  them, so that the hosts agree.
+- If two hosts have the same number in the mesh, two tasks one address, or two services one port, a fixed order
+  decides between them, so that the hosts agree.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Set
@@ -61,12 +63,15 @@ _Peers = Mapping[int, tuple[str, str]]
 
 
 class MeshHost(msgspec.Struct, frozen=True):
-    """The facts about this host that the mesh's plan needs besides the cluster's state.
+    """The facts about this host that are needed, besides the cluster's state, to compute its part of the routing
+    mesh.
 
-    - ``egress_addrs`` maps the ID of each local task to its address on the egress bridge.
-    - ``egress_subnets`` are the subnets of the egress bridges.
-    - ``attached`` has the VNIs of the networks that have a device here, or are about to get one.
-    - ``encrypted`` is the encrypted transport, or None if the host cannot encrypt.
+    - ``underlay`` is the host's data-path address and interface.
+    - ``transport`` describes the unencrypted tunnel to other hosts. ``encrypted`` describes the encrypted tunnel,
+      and is None if the host cannot encrypt.
+    - ``egress_addrs`` maps the ID of each local task to its address on the egress bridge, through which containers
+      reach the outside. ``egress_subnets`` are the subnets of such bridges.
+    - ``attached`` has the VNIs of the networks that have a VXLAN device here, or are about to get one.
     - ``has_timeouts`` says whether the kernel supports conntrack timeouts for single flows.
     """
 
@@ -100,10 +105,12 @@ class _ForwardedTasks(NamedTuple):
 
 
 def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
-    """Returns the desired state of the routing mesh on this host.
+    """Returns the desired state of the routing mesh on this host: network devices, routing, nftables tables and
+    the HTTPS proxy's routes.
 
-    While nothing needs the mesh's nftables table, the result has the guard's table, and the devices and routes
-    that are needed to probe the other hosts.
+    The result always has the guard, the nftables table that isolates the overlay networks. While no published
+    port, domain or local encrypted task needs the mesh's own nftables table, that table is None. The devices and
+    routes through which this host pings the other hosts remain.
     """
     data_path_addrs = [node.underlay_addr for node in state.nodes.values()]
     advertised = [node.advertise_addr for node in state.nodes.values() if node.advertise_addr]
@@ -131,8 +138,9 @@ def _valid_hosts(addrs: Iterable[str]) -> list[str]:
 
 
 def _mesh_without_guard(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
-    """Returns the desired mesh except for the guard: devices, routing rules, routes, XFRM policies, the mesh's
-    nftables table and the proxy's routes. ``members`` are the addresses of the cluster's hosts.
+    """Returns the desired state of the routing mesh on this host: devices, routing rules, routes, XFRM policies,
+    the mesh's nftables table and the HTTPS proxy's routes. The guard (the nftables table that isolates the overlay
+    networks) is left for the caller to add. ``members`` are the addresses of the cluster's hosts.
     """
     services = {s.service_id: s for s in state.services.values() if s.uses_mesh and s.mesh_network_id}
     transports = _transports(state, here)
@@ -179,7 +187,9 @@ def _mesh_without_guard(state: OverlayState, here: MeshHost, members: list[str])
 
 
 def _local_endpoints(state: OverlayState, node_id: str, task_ids: Set[str]) -> list[EndpointEntry]:
-    """Returns the endpoints of the tasks among ``task_ids`` that run on the host ``node_id``."""
+    """Returns the endpoints (one for each task and overlay network, with the task's address there) of the tasks
+    among ``task_ids`` that run on the host ``node_id``.
+    """
     return [
         endpoint
         for endpoint in state.endpoints.values()
@@ -194,8 +204,12 @@ def _forwarded_tasks(
     peers: Mapping[str, _Peers],
     encrypted_task_ids: Set[str],
 ) -> _ForwardedTasks:
-    """Returns the tasks to which published ports or the proxy forward, and how this host reaches each of them. A
-    task on another host is left out if the mesh device that it needs does not reach that host.
+    """Returns the tasks to which published ports or the HTTPS proxy forward, and how this host reaches each of
+    them.
+
+    ``peers`` has the hosts that each of the routing mesh's two VXLAN devices reaches. The tasks in
+    ``encrypted_task_ids`` need the encrypted device, and the others the unencrypted one. A task on another host is
+    left out if its device does not reach that host.
     """
     mesh_indexes: dict[str, dict[str, int]] = {}  # by device, and then by node ID
     for device, hosts in peers.items():
@@ -237,8 +251,9 @@ def _encryption(
     encrypted_task_ids: Set[str],
     local_encrypted_tasks: Iterable[EndpointEntry],
 ) -> Encryption:
-    """Returns what the mesh's nftables table needs for encryption: the MTU of the encrypted device, and the
-    addresses of encrypted tasks, whose packets must not arrive on the unencrypted device.
+    """Returns what the routing mesh's nftables table needs for encryption: the MTU of the mesh's encrypted VXLAN
+    device, and the addresses of the tasks whose traffic must be encrypted. Their packets must not arrive on the
+    unencrypted device.
     """
     addrs = {addr for addr, (task, _) in tasks.holders.items() if task.endpoint_id in encrypted_task_ids}
     for task in local_encrypted_tasks:
@@ -249,13 +264,16 @@ def _encryption(
 
 
 def _origin_marks(peers: Mapping[str, _Peers]) -> dict[str, int]:
-    """Returns the mark for connections that come from each other host, by that host's MAC address in the mesh."""
+    """Returns, for each other host, the firewall mark of the connections that this other host forwards here. The
+    key is the MAC address of that host's VXLAN devices in the routing mesh.
+    """
     return {names.mesh_mac(index): names.origin_mark(index) for hosts in peers.values() for index in hosts}
 
 
 def _routing_rules(peers: Mapping[str, _Peers], *, has_encryption: bool) -> frozenset[MeshRule]:
-    """Returns all routing rules for the mesh's marks, including those for encryption if ``has_encryption``.
-    ``peers`` has an entry for each mesh device of this host.
+    """Returns the routing rules (``ip rule``) that route the routing mesh's packets by their firewall mark,
+    including the rules for encrypted traffic if ``has_encryption``. ``peers`` maps each of this host's VXLAN
+    devices in the mesh to the other hosts that the device reaches.
     """
     rules: frozenset[MeshRule] = frozenset()
     if peers:
@@ -268,8 +286,11 @@ def _routing_rules(peers: Mapping[str, _Peers], *, has_encryption: bool) -> froz
 def _routes_for_proxy(
     services: Iterable[ServiceEntry], tasks: _ForwardedTasks, mesh: Mesh
 ) -> tuple[ProxyRoute, ...]:
-    """Returns the HTTPS proxy's routes to the tasks of ``services``. The proxy connects to a task on another host
-    from this host's address on the device of ``mesh`` that reaches the task.
+    """Returns the HTTPS proxy's routes for ``services``. A route has a service's domains, and the addresses of the
+    tasks that serve them.
+
+    The proxy connects to a task on another host from this host's address on the VXLAN device of ``mesh`` that
+    reaches the task.
     """
     own_addrs = {link.device.name: link.addr for link in (mesh.link, mesh.encrypted.link) if link is not None}
     source_addrs = {addr: own_addrs[device] for addr, (device, _) in tasks.remote.items()}
@@ -282,8 +303,9 @@ def _is_swarm_encrypted(state: OverlayState, node_id: str) -> bool:
 
 
 def _transports(state: OverlayState, here: MeshHost) -> dict[str, Transport]:
-    """Returns the mesh devices that this host needs, each with its transport. Returns none while the host has no
-    mesh index.
+    """Returns the names of the VXLAN devices that this host needs for the routing mesh, each with its transport
+    (the unencrypted or the encrypted tunnel between hosts). The result is empty while the host has not been
+    assigned a number in the mesh.
     """
     own = state.nodes.get(here.node_id)
     if own is None or not own.mesh_index:
@@ -307,8 +329,10 @@ def _encrypted_task_ids(state: OverlayState, node_id: str) -> set[str]:
 def _policies(
     state: OverlayState, endpoints: Iterable[EndpointEntry], egress_subnets: Iterable[str]
 ) -> frozenset[BlockPolicy]:
-    """Returns the XFRM policies that block unmarked packets from and to the subnets of ``endpoints`` and of the
-    egress bridges. Returns none if no endpoint is on a known network.
+    """Returns the XFRM policies that keep the traffic of encrypted tasks from being forwarded unencrypted. They
+    block forwarded packets that lack the routing mesh's firewall marks, and come from or go to ``egress_subnets``
+    or the overlay network of one of the ``endpoints`` (the local encrypted tasks). Returns none if no endpoint is
+    on a network in ``state``.
     """
     subnets = {state.networks[e.network_id].subnet for e in endpoints if e.network_id in state.networks}
     blocked = _merged_subnets([*subnets, *egress_subnets]) if subnets else []
@@ -340,13 +364,15 @@ def _between_hosts(
 
 
 def probe_device(state: OverlayState, node_id: str) -> str:
-    """Returns the name of the mesh device through which this host probes all other hosts."""
+    """Returns the name of the routing mesh's VXLAN device through which the host ``node_id`` pings the other hosts
+    to test the tunnel: the encrypted device in an encrypted swarm, and otherwise the unencrypted device.
+    """
     return names.ENCRYPTED_DEVICE if _is_swarm_encrypted(state, node_id) else names.DEVICE
 
 
 def probe_addrs(state: OverlayState, node_id: str) -> dict[str, str]:
-    """Returns the address at which each other host is probed through `probe_device`, by node ID. The address is
-    empty if the other host or this host has no mesh index.
+    """Returns, by node ID, the address in the routing mesh at which the host ``node_id`` pings each other host to
+    test the tunnel. The address is empty if one of the two hosts has not been assigned a valid number in the mesh.
     """
     own_index = state.nodes[node_id].mesh_index if node_id in state.nodes else 0
     device = probe_device(state, node_id)
@@ -370,8 +396,11 @@ def _merged_subnets(subnets: Iterable[str]) -> list[str]:
 
 
 def _peers(state: OverlayState, here: MeshHost, transport: Transport) -> _Peers:
-    """Returns the other hosts that a transport reaches, by mesh index. Two hosts should never have the same index;
-    if they do, the lower node ID wins, so that the hosts agree.
+    """Returns the other hosts that this host reaches through the tunnel ``transport``, as a mapping from each
+    host's number in the routing mesh to its node ID and the tunnel's destination address.
+
+    Two hosts should never have the same number. If they do, the lower node ID wins, so that the hosts agree. A
+    host with this host's own number is left out.
     """
     peers: dict[int, tuple[str, str]] = {}
     hosts = transport.peers(state.nodes.values(), here.node_id, here.underlay.addr)
@@ -385,7 +414,8 @@ def _peers(state: OverlayState, here: MeshHost, transport: Transport) -> _Peers:
 
 
 def _ports_of(endpoint: EndpointEntry, services: Mapping[str, ServiceEntry]) -> tuple[PublishedPort, ...]:
-    """Returns the published ports that are forwarded to a task at this endpoint.
+    """Returns the published ports that are forwarded to ``endpoint``, which is one task's address on one overlay
+    network.
 
     An update changes the service before its tasks. Tasks that the update has not replaced yet, or never will
     because it failed, still listen on their old ports, and are reached on the network on which those ports were
@@ -439,10 +469,13 @@ def _holders(
 def _publications(
     services: dict[str, ServiceEntry], holders: dict[str, _Holder], local: dict[str, str]
 ) -> tuple[Publication, ...]:
-    """Returns one publication for each published TCP or UDP port, with the tasks behind the port. A local task
-    without an address on the egress bridge is left out.
+    """Returns a `Publication` for each published TCP or UDP port of ``services``: the port, and the tasks that
+    serve it.
 
-    Two services should never publish the same port; if they do, the service with the lower ID gets it.
+    ``holders`` has the tasks by their overlay addresses. ``local`` maps the overlay address of each task on this
+    host to its address on the egress bridge, through which containers reach the outside; a task for which that
+    address is empty is left out. Two services should never publish the same port; if they do, the service with the
+    lower ID gets it.
     """
     backends: dict[tuple[str, str, int], list[MeshBackend]] = {}
     for addr, (task, ports) in sorted(holders.items()):
@@ -467,11 +500,12 @@ def _publications(
 
 
 def _mark_rules(peers: Iterable[int]) -> frozenset[MeshRule]:
-    """Returns the routing rules that route packets by their mark, given the mesh indexes of the other hosts.
+    """Returns the routing rules (``ip rule``) that route the routing mesh's packets by their firewall mark.
+    ``peers`` are the other hosts' numbers in the mesh.
 
-    Packets that arrive on the mesh's device skip these rules. Packets for a task use the table of routes to tasks,
-    and replies use the table of their entry host. Packets without a host's mark leave after three rules, however
-    many hosts there are.
+    Packets that arrive on the mesh's VXLAN device skip these rules. Packets for a task use the routing table with
+    the routes to tasks. Replies use the routing table that leads back to the host at which the client's connection
+    arrived. Packets whose mark names no host pass at most three rules, however many hosts there are.
     """
     end = names.END_PRIORITY
     return frozenset(
@@ -495,12 +529,12 @@ def _mark_rules(peers: Iterable[int]) -> frozenset[MeshRule]:
 
 
 def _encryption_rules(peers: Iterable[int], *, is_only_device: bool) -> frozenset[MeshRule]:
-    """Returns the additional routing rules of a host with encryption, given the mesh indexes of the hosts on the
-    encrypted device.
+    """Returns the additional routing rules (``ip rule``) of a host with encrypted traffic in the routing mesh.
+    ``peers`` are the numbers in the mesh of the hosts that the encrypted VXLAN device reaches.
 
     A packet whose encrypted route is missing is dropped, as the next route would send it unencrypted. If the
-    encrypted device is the only device, it also carries the replies of connections that began before the swarm was
-    encrypted.
+    encrypted device is the mesh's only device, it also carries the replies of connections that began before the
+    swarm was encrypted.
     """
     end = names.END_PRIORITY
     bit = 0 if is_only_device else names.ENCRYPTED_MARK
@@ -527,11 +561,13 @@ def _encryption_rules(peers: Iterable[int], *, is_only_device: bool) -> frozense
 
 
 def _routes(peers: Mapping[str, _Peers], remote: Mapping[str, tuple[str, int]]) -> frozenset[MeshRoute]:
-    """Returns the routes back to each entry host, the routes to the tasks on other hosts, and a blackhole route
-    for each encrypted task among them.
+    """Returns the routing mesh's kernel routes: a route to each other host for replies to the connections which
+    that host has forwarded here, a route to each task on another host, and a blackhole route for each of these
+    tasks whose traffic is encrypted.
 
-    ``remote`` maps the address of each task on another host to the device and that host's mesh index. The
-    blackholes stop packets to and from an encrypted task that have lost their mark.
+    ``remote`` maps the address of each task on another host to the VXLAN device that reaches the task, and that
+    host's number in the mesh. The blackholes stop packets to and from an encrypted task that have lost their
+    firewall mark.
     """
     # Each host's address is computed once, as there are many more tasks than hosts.
     vias = {(device, index): names.mesh_addr(index, device) for device, hosts in peers.items() for index in hosts}

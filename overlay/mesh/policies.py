@@ -1,8 +1,10 @@
-"""Reads and changes the XFRM policies that stop unmarked packets of encrypted tasks, over raw netlink.
+"""Reads and changes, over raw netlink, the XFRM policies that keep packets of tasks on encrypted networks from
+being forwarded unencrypted. The policies block packets that lack the firewall marks which the routing mesh's
+nftables table sets.
 
 The policies still apply when all firewall rules are flushed. A routing rule would too, but the reverse path filter
 consults routing rules for packets in the other direction, without their mark, and would drop those packets. No
-IPsec is involved. Our policies are recognized by their priority and mark.
+IPsec is involved. pyswarm's policies are recognized by their priority and mark.
 """
 
 import ipaddress

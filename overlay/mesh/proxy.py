@@ -1,8 +1,9 @@
-"""Computes the routes by which this host's HTTPS proxy reaches tasks. Pure.
+"""Computes the routes of this host's HTTPS proxy: which tasks serve each domain, and at which addresses the proxy
+reaches them. Pure.
 
-The proxy connects to a local task at the task's address on the egress bridge. It connects to a task on another
-host from this host's address in the mesh, which selects the routes that published ports use. No port of the host
-is involved.
+The proxy connects to a local task at the task's address on the egress bridge (the counterpart of
+``docker_gwbridge``). It connects to a task on another host from this host's address in the routing mesh, which
+selects the kernel routes that published ports use. No port of the host is involved.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -29,8 +30,8 @@ PROXY_RULES: Final = frozenset(
 
 
 class _ReachableTask(NamedTuple):
-    """A task that the proxy can reach. ``ports`` has the task's port for each domain that specifies a port of its
-    own.
+    """A task that the HTTPS proxy can reach. ``server`` has the address and default port to connect to. ``ports``
+    has the task's port for each domain that specifies a port of its own.
     """
 
     server: ProxyServer
@@ -43,12 +44,14 @@ def proxy_routes(
     egress_addrs: Mapping[str, str],
     source_addrs: Mapping[str, str],
 ) -> tuple[ProxyRoute, ...]:
-    """Returns the proxy's routes for ``services``, which have domains. Tasks of any other service get a route
-    without domains, so that they can finish their requests.
+    """Returns the HTTPS proxy's routes for ``services``. A route has domains of one service, and the tasks that
+    serve them. Those ``tasks`` that have an HTTP port but belong to another service get a route without domains,
+    so that they can finish their requests.
 
     The keys of all mappings are the tasks' overlay addresses. ``egress_addrs`` has each local task's address on
-    the egress bridge, which is empty if its container does not run. ``source_addrs`` has, for each task on another
-    host, the address from which the proxy connects.
+    the bridge through which containers reach the outside; it is empty if the container does not run, and the task
+    is then left out. ``source_addrs`` has, for each task on another host, the address from which the proxy
+    connects.
     """
     reached: dict[str, list[_ReachableTask]] = {}
     for addr, task in tasks.items():
@@ -72,8 +75,8 @@ def proxy_routes(
 
 
 def _prefer_local(servers: list[ProxyServer]) -> list[ProxyServer]:
-    """Returns the servers with those on other hosts marked as not ready, if a local server is ready. Otherwise
-    returns them unchanged.
+    """Returns the HTTPS proxy's backend servers (tasks) with ``ready`` set to False for those on other hosts, if a
+    server on this host is ready. Otherwise returns them unchanged.
     """
     if not any(server.ready and not server.source_addr for server in servers):
         return servers
@@ -81,8 +84,9 @@ def _prefer_local(servers: list[ProxyServer]) -> list[ProxyServer]:
 
 
 def _routes(service: ServiceEntry, tasks: list[_ReachableTask]) -> Iterator[ProxyRoute]:
-    """Yields the proxy's routes for one service: one for the domains on its default port, one for each domain with
-    a port of its own, and one for the domains that redirect.
+    """Yields the HTTPS proxy's routes for one service, each of which says where the requests for some domains go.
+    There is one route for the domains on the service's default port, one for each domain with a port of its own,
+    and one for the domains that redirect. A route that would have no domain is left out.
     """
     domains, options = service.domains or (), service.domain_options or DomainOptions()
     servers = [task.server for task in tasks]

@@ -38,10 +38,10 @@ log = get_logger("overlay")
 
 
 class MeshOutcome(msgspec.Struct):
-    """The result of one reconciliation pass over the mesh.
+    """The result of one pass that brings the routing mesh in the kernel to its desired state.
 
-    ``operations`` counts the changes made in the kernel. ``repairs`` counts the repairs of changes by other
-    programs, and ``repaired`` describes them.
+    ``operations`` counts the changes made in the kernel, where a changed nftables table counts as one. ``repairs``
+    counts the repairs of changes by other programs, and ``repaired`` describes them.
     """
 
     operations: int = 0
@@ -51,8 +51,11 @@ class MeshOutcome(msgspec.Struct):
 
 
 class SeenHost(msgspec.Struct, frozen=True):
-    """The facts read from this host's kernel on which the desired mesh depends. ``egress`` has the subnets of each
-    egress bridge, and ``attached`` the VNIs of the networks that have a device here.
+    """The facts read from this host's kernel on which the desired state of the routing mesh depends.
+
+    ``underlay`` is the host's data-path address and interface. ``egress`` has the subnets of each bridge through
+    which containers reach the outside, by the bridge's name. ``attached`` has the VNIs of the networks that have a
+    VXLAN device here.
     """
 
     underlay: Underlay
@@ -86,7 +89,9 @@ class MeshReconciler:
         self._adopted: dict[str, str] | None = None
 
     def move(self, underlay_addr: str) -> None:
-        """Sets this host's new underlay address. The next pass updates the mesh's devices and the guard."""
+        """Records this host's new data-path address, from which tunnel packets are sent. The next `run` updates
+        the routing mesh's VXLAN devices and nftables rules for it.
+        """
         self._underlay_addr = underlay_addr
         self._seen = None
 
@@ -98,12 +103,13 @@ class MeshReconciler:
         *,
         compare: bool = True,
     ) -> MeshOutcome:
-        """Runs one pass that brings this host's mesh and port allowlists to the cluster's ``state``.
+        """Runs one pass that brings this host's routing mesh, and the allowlists of published ports, to the
+        cluster's ``state``.
 
-        ``egress_addrs`` has the address of each local task on the egress bridge, which is empty for a task that
-        has ended. ``guarded`` has the VNIs of networks that are about to get a device here. If ``compare`` is
-        false and only tasks have changed, the pass applies the difference without comparing the mesh with the
-        kernel.
+        ``egress_addrs`` maps the ID of each local task to its address on the bridge through which containers reach
+        the outside; the address is empty for a task that has ended. ``guarded`` has the VNIs of networks that are
+        about to get a VXLAN device here, and so already need their firewall rules. If ``compare`` is false and
+        only tasks have changed, the pass applies the difference without comparing the mesh with the kernel.
 
         Raises OverlayError; the next pass then continues the work.
         """
@@ -120,8 +126,10 @@ class MeshReconciler:
         return outcome
 
     def _apply_allowlists(self, ports: frozenset[RestrictedPort], *, compare: bool) -> list[Finding]:
-        """Applies the allowlists of ``ports`` to their nftables table. Returns the changes by other programs that
-        this has repaired.
+        """Writes the allowlists of the published ``ports`` (the client subnets that may connect) to their nftables
+        table. Returns the changes by other programs that this has repaired.
+
+        If ``ports`` have not changed, the table is checked only if ``compare`` is true and there are any ports.
         """
         if ports == self.restricted and not (compare and ports):
             return []
@@ -133,8 +141,9 @@ class MeshReconciler:
     def _run(
         self, state: OverlayState, egress_addrs: Mapping[str, str], guarded: frozenset[int], *, compare: bool
     ) -> MeshOutcome:
-        """Plans and applies the mesh itself, without the allowlists. Also replaces missing masquerade rules of the
-        engine.
+        """Brings this host's routing mesh to the cluster's ``state``, except for the allowlists of published
+        ports. Also adds substitutes for missing masquerade rules of the Docker Engine. The parameters are those of
+        `run`.
         """
         if self._adopted is None:
             self._adopted = _applied_egress_addrs()
@@ -172,8 +181,11 @@ class MeshReconciler:
         return outcome
 
     def _inspect(self, *, compare: bool) -> SeenHost:
-        """Returns this host's underlay, egress subnets and attached networks. They are cached, and read from the
-        kernel again if ``compare`` is true or an egress bridge had no address yet.
+        """Returns this host's data-path interface, the subnets of the bridges through which containers reach the
+        outside, and the VNIs of the networks that have a VXLAN device here.
+
+        The result is cached. It is read from the kernel again if ``compare`` is true, if the data-path address has
+        changed, or if one of the bridges had no address yet.
         """
         if compare or self._seen is None or not all(self._seen.egress.values()):
             with netlink(MeshNetlink) as kernel:
@@ -189,11 +201,11 @@ class MeshReconciler:
         return self._reconcile_all(Mesh()).operations + self._masquerade.remove() + self._allow.keep(None) > 0
 
     def _apply_task_changes(self, want: Mesh) -> MeshOutcome | None:
-        """Applies only the difference between the last applied state and ``want``. This avoids the comparison with
-        the kernel, whose time grows with the number of tasks.
+        """Applies only the difference between the routing mesh's last applied state and ``want``. This avoids the
+        comparison with the kernel, whose time grows with the number of tasks.
 
-        Returns None if a full pass is needed: the applied state is unknown, more than tasks have changed, or the
-        kernel refuses an operation.
+        Returns None if the full comparison is needed: the applied state is unknown, more than tasks have changed,
+        the changed state has no nftables table for the mesh, or the kernel refuses an operation.
         """
         known = self._applied
         if known == want:
@@ -253,8 +265,10 @@ class MeshReconciler:
         return outcome
 
     def _remove_unused(self, kernel: MeshNetlink, want: Mesh, ops: list[MeshOp]) -> tuple[list[MeshOp], Mesh]:
-        """Applies the operations that follow a change of the mesh's table, but keeps the routes that stale flows
-        may still use. Returns the applied operations, and the mesh that is then in the kernel.
+        """Applies ``ops``, the operations that are due after the routing mesh's nftables table has changed, which
+        are mostly removals. It skips the deletion of routes that conntrack flows to ended tasks may still use.
+
+        Returns the applied operations, and the state of the mesh that is then in the kernel.
         """
         if want.table is None or any(isinstance(op, DeleteLink) for op in ops):
             self.flows.forget()  # no route works without its rules and its device
@@ -265,13 +279,15 @@ class MeshReconciler:
 
     @property
     def publications(self) -> tuple[Publication, ...]:
-        """The published ports that are applied in the kernel; empty if that is not known."""
+        """The published ports that the routing mesh in the kernel is set up for, each with the tasks that serve
+        it; empty if the applied state is not known.
+        """
         return self._applied.publications if self._applied is not None else ()
 
     @property
     def proxy_routes(self) -> tuple[ProxyRoute, ...] | None:
-        """The routes from the HTTPS proxy to tasks, according to the mesh that is applied in the kernel; None if
-        that is not known.
+        """The HTTPS proxy's routes (domains, and the addresses of the tasks that serve them) that match the
+        routing mesh as last applied to the kernel; None if the applied state is not known.
         """
         return self._applied.proxy_routes if self._applied is not None else None
 
@@ -302,8 +318,9 @@ def _has_timeouts() -> bool:
 
 
 def _applied_egress_addrs() -> dict[str, str]:
-    """Reads from the mesh's table in the kernel the egress address of each local task, by its overlay address.
-    Returns an empty dict if the table cannot be listed.
+    """Reads from the routing mesh's nftables table in the kernel a mapping from each local task's overlay address
+    to its address on the bridge through which containers reach the outside. Returns an empty dict if the table
+    cannot be listed.
     """
     with Nft() as nft, contextlib.suppress(OverlayError):
         listed = nft.listing(f"list map ip {names.NFT_TABLE} ways_in")
@@ -313,14 +330,17 @@ def _applied_egress_addrs() -> dict[str, str]:
 
 
 def _is_of_new_bridge(op: MeshOp) -> bool:
-    """Returns whether the operation changes a setting of an egress bridge. That does not count as a repair, as the
-    engine may have just created the bridge.
+    """Returns whether the operation changes a sysctl setting of a bridge through which containers reach the
+    outside (``pswgw`` or ``docker_gwbridge``). That does not count as a repair, as the Docker Engine may have just
+    created the bridge.
     """
     return isinstance(op, SetSetting) and op.device in names.EGRESS_BRIDGES
 
 
 def _size(mesh: Mesh) -> int:
-    """Returns the number of rules, routes, policies, device entries and set elements in a mesh."""
+    """Returns the total number of routing rules, routes, XFRM policies, FDB and neighbour entries, nftables rules
+    and nftables set elements in a state of the routing mesh.
+    """
     tables = [table for table in (mesh.table, mesh.guard) if table is not None]
     count = sum(len(chain.rules) for table in tables for chain in table.chains.values())
     count += sum(len(named.elements) for table in tables for named in table.sets.values())

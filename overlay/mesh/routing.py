@@ -1,7 +1,8 @@
-"""Reads and changes the mesh's routing rules and routes over raw rtnetlink. They are recognized by their protocol
-number.
+"""Reads and changes the routing mesh's routing rules and routes over raw rtnetlink. They are recognized by their
+routing protocol number (``proto`` in ``ip route``).
 
-There is a route for each published task on another host, which is too many for a general encoder.
+The messages are packed by hand: there is a route for each task on another host that serves a published port, which
+is too many for a general netlink library.
 """
 
 import errno
@@ -37,8 +38,9 @@ _ANYWHERE = "0.0.0.0"  # noqa: S104 - a destination, not an address to listen on
 
 
 def our_rules(sock: rtnetlink.RouteSocket, protocol: int = ROUTE_PROTOCOL) -> tuple[MeshRule, ...]:
-    """Returns the kernel's IPv4 routing rules that have the protocol number ``protocol``. A rule that exists twice
-    is listed twice.
+    """Returns the kernel's IPv4 routing rules whose routing protocol number (``proto`` in ``ip rule``) is
+    ``protocol``. The default is the number that identifies the routing mesh's rules. A rule that exists twice is
+    listed twice.
     """
     found = []
     for data in sock.dump(RTM_GETRULE, RTM_NEWRULE, _RULE.pack(socket.AF_INET, 0, 0, 0, 0, 0, 0, 0, 0)):
@@ -82,8 +84,11 @@ def _rule(data: bytes) -> MeshRule:
 def our_routes(
     sock: rtnetlink.RouteSocket, indexes: Mapping[str, int], protocol: int = ROUTE_PROTOCOL
 ) -> tuple[MeshRoute, ...]:
-    """Returns the kernel's IPv4 routes that have the protocol number ``protocol``. ``indexes`` maps the names of
-    the mesh's devices to their interface indexes; a route through any other device gets the device ``?``.
+    """Returns the kernel's IPv4 routes whose routing protocol number (``proto`` in ``ip route``) is ``protocol``.
+    The default is the number that identifies the routing mesh's routes.
+
+    ``indexes`` maps device names to interface indexes. A route through any other device gets the device ``?``, and
+    a route without a device gets an empty string.
     """
     devices = {0: ""} | {index: name for name, index in indexes.items()}
     body = _RTMSG.pack(socket.AF_INET, 0, 0, 0, 0, protocol, 0, 0, 0)

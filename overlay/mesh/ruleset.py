@@ -55,10 +55,11 @@ _SET_TIMEOUTS = (
 
 
 class Encryption(NamedTuple):
-    """The additional input for the mesh's nftables table if the swarm has anything encrypted.
+    """The additional input for the routing mesh's nftables table if the swarm or any of its networks is encrypted.
 
-    ``mtu`` is the MTU of the encrypted device. ``addrs`` are the addresses of encrypted tasks: on their network if
-    the mesh forwards to them, and on the egress bridge if they run on this host.
+    ``mtu`` is the MTU of the mesh's encrypted VXLAN device. ``addrs`` are the addresses of the tasks whose traffic
+    must be encrypted: the overlay address if the mesh forwards to the task, and, if the task runs on this host,
+    its address on the bridge through which containers reach the outside.
     """
 
     mtu: int
@@ -77,14 +78,16 @@ def mesh_table(
     encryption: Encryption | None = None,
     has_timeouts: bool = False,
 ) -> NftTable:
-    """Returns the nftables table that forwards connections to published ports to ready tasks, and marks them for
-    routing.
+    """Returns the routing mesh's nftables table, which forwards connections to published ports to ready tasks, and
+    sets the firewall marks by which they are routed.
 
+    - ``publications`` are the published ports, each with its tasks.
     - ``origins`` maps each other host's MAC address in the mesh to the mark of connections from that host.
     - ``members`` are the addresses of the cluster's hosts.
     - ``inside`` has the subnets whose clients are masqueraded, as tasks would reply to them directly.
-    - ``targets`` has the address, protocol and port of everything on this host that may be reached through the
-      mesh. ``egress_addrs`` maps these addresses to the addresses on the egress bridge.
+    - ``targets`` has the overlay address, protocol and port of everything on this host that may be reached through
+      the mesh. ``egress_addrs`` maps these addresses to the same tasks' addresses on the bridge through which
+      containers reach the outside.
     - ``has_timeouts`` says whether the kernel supports conntrack timeouts for single flows.
     """
     served = [p for p in publications if p.ready]
@@ -134,11 +137,12 @@ def _chain_name(publication: Publication) -> str:
 
 
 def _task_maps(publications: Iterable[Publication]) -> dict[str, NftSet]:
-    """Returns, by name, the nftables maps from which a new connection to a published port draws its task. That
-    takes one lookup for any number of tasks.
+    """Returns, by name, the nftables maps from which a random task is chosen for a new connection to a published
+    port. That takes one lookup for any number of tasks.
 
-    A port with ready local tasks gets a second map, for packets from containers on the egress bridge. Such packets
-    go to the task's address on its network, because a bridge does not send a packet out of the port it came from.
+    A port's first map has local tasks by their address on the egress bridge, through which containers reach the
+    outside. A port with ready local tasks gets a second map, for packets from containers on that bridge. Such
+    packets go to the task's overlay address, because a bridge does not send a packet out of the port it came from.
     """
     found = {}
     for p in publications:
@@ -160,8 +164,9 @@ def _task_map(protocol: str, targets: Iterable[str]) -> NftSet:
 
 
 def _to_ready_tasks(publication: Publication, choices: Mapping[str, NftSet]) -> tuple[str, ...]:
-    """Returns the rules that mark a new connection to a published port and forward it to one of the ready tasks,
-    each with the same probability.
+    """Returns the nftables rules that set the routing mesh's conntrack mark on a new connection to a published
+    port, and forward the connection to one of the ready tasks, each with the same probability. ``choices`` has the
+    nftables maps of tasks, by name.
 
     The packet gets the mark too, as the host's own packets are routed again right after these rules, and may have
     no other route.
@@ -192,8 +197,9 @@ def _clamp_mss(mtu: int) -> str:
 
 
 def _encryption_rules(mtu: int) -> dict[str, tuple[tuple[str, ...], tuple[str, ...]]]:
-    """Returns the additional nftables rules of a host with encryption: for each affected chain, the rules to
-    prepend and the rules to append. ``mtu`` is the MTU of the encrypted device.
+    """Returns the rules that the routing mesh's nftables table additionally needs on a host with encrypted
+    networks: for each affected chain, the rules to prepend and the rules to append. ``mtu`` is the MTU of the
+    mesh's encrypted VXLAN device.
     """
     clear, encrypted = f'"{names.DEVICE}"', f'"{names.ENCRYPTED_DEVICE}"'
     checked = f"meta mark & {names.ENTRY_MARK | names.ORIGIN_MARK:#x} == 0 meta mark set meta mark | "
@@ -227,7 +233,9 @@ def _encryption_rules(mtu: int) -> dict[str, tuple[tuple[str, ...], tuple[str, .
 
 
 def _fixed_chains(mtu: int, devices: Sequence[str]) -> dict[str, NftChain]:
-    """Returns the chains of the mesh's table that do not depend on which ports are published, by name."""
+    """Returns, by name, the chains of the routing mesh's nftables table that do not depend on which ports are
+    published. ``devices`` are the mesh's VXLAN devices, and TCP connections are clamped to fit ``mtu``.
+    """
     mesh = names.matching(devices)
     arrives, leaves, other = f"iifname {mesh}", f"oifname {mesh}", f"iifname != {mesh}"
     return {

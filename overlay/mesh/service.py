@@ -1,5 +1,5 @@
-"""Connects the overlay's event loop to the mesh's reconciler, and tracks the egress addresses of this host's
-tasks.
+"""Lets asyncio code run the blocking `MeshReconciler`, which sets up the routing mesh in the kernel, in a worker
+thread. It also tracks the local tasks' addresses on the bridge through which containers reach the outside.
 """
 
 from collections.abc import Awaitable, Callable
@@ -12,8 +12,11 @@ from pyswarm.overlay.types.proxy import ProxyRoute
 
 
 class MeshService:
-    """Runs the mesh's reconciliation passes in a worker thread on behalf of the event loop. It keeps the local
-    inputs of a pass: the addresses of this host's tasks on the egress bridge, and the networks to guard.
+    """Updates the routing mesh in the kernel from a worker thread, on behalf of the event loop.
+
+    It keeps the inputs of an update that only this host knows: the local tasks' addresses on the bridge through
+    which containers reach the outside, and the overlay networks that need firewall rules because they are about to
+    get a VXLAN device here.
     """
 
     def __init__(
@@ -28,36 +31,43 @@ class MeshService:
         self.last = MeshOutcome()
 
     def set_egress_addr(self, client_id: str, egress_addr: str) -> bool:
-        """Records the address of a local container on the egress bridge, for the next pass. Returns whether the
-        address is new or has changed.
+        """Records the address of the local container ``client_id`` on the bridge through which containers reach
+        the outside. From the next `reconcile` on, published ports are forwarded to that address. Returns whether
+        the address is new or has changed.
         """
         known = self._egress_addrs.get(client_id)
         self._egress_addrs[client_id] = egress_addr
         return known != egress_addr
 
     def forget(self, client_id: str) -> None:
-        """Records that a local container has ended, so that from the next pass on nothing is forwarded to it, even
-        while the cluster's state still lists it.
+        """Records that the local container ``client_id`` has ended, so that from the next `reconcile` on the
+        routing mesh forwards nothing to it, even while the cluster's state still lists it.
         """
         self._egress_addrs[client_id] = ""
 
     def guard(self, vni: int) -> bool:
-        """Adds a network that is about to get a device here to the guard, which from the next pass on accepts the
-        network's frames only from the cluster's hosts. Returns whether the VNI was newly added.
+        """Records that the overlay network with this VNI is about to get a VXLAN device on this host. From the
+        next `reconcile` on, nftables rules accept the network's tunnel packets only from the cluster's hosts.
+        Returns whether the VNI was not recorded before.
         """
         known = vni in self._guarded
         self._guarded.add(vni)
         return not known
 
     def unguard(self, vni: int | None) -> None:
-        """Undoes `guard` for a network that no longer has a device on this host."""
+        """Removes an overlay network's VNI from those for which `guard` has requested firewall rules against
+        tunnel packets from outside the cluster. Call it when the network no longer has a VXLAN device on this
+        host.
+        """
         self._guarded.discard(vni or 0)
 
     async def reconcile(self, state: OverlayState | None, *, compare: bool = True) -> MeshOutcome | None:
-        """Runs a pass that brings this host's mesh to ``state``, and returns its outcome. For ``compare``, see
-        `MeshReconciler.run`.
+        """Brings this host's routing mesh to the cluster's ``state``, and returns the counts of changes and
+        repairs. If ``compare`` is false and only tasks have changed, the difference is applied without comparing
+        the mesh with the kernel.
 
-        Does nothing and returns None if ``state`` is None, and after `leave`. Raises OverlayError.
+        Does nothing and returns None if ``state`` is None, or once the host is leaving the swarm. Raises
+        OverlayError.
         """
         if state is None or self._leaving or (reconciler := self._reconciler) is None:
             return None
@@ -70,28 +80,38 @@ class MeshService:
 
     @property
     def has_stale_flows(self) -> bool:
-        """Whether searches for stale conntrack flows are queued for `forget_stale_flows`, or are still running."""
+        """Whether searches that delete stale conntrack flows, such as flows to tasks that are gone, are queued for
+        `forget_stale_flows` or are still running.
+        """
         return self._reconciler is not None and self._reconciler.flows.is_pending
 
     def forget_stale_flows(self) -> None:
-        """Runs the queued searches that delete stale flows from conntrack. Blocking. Raises OverlayError."""
+        """Runs the queued searches that delete stale conntrack flows, such as flows to tasks that are gone.
+        Blocking. Raises OverlayError.
+        """
         if (reconciler := self._reconciler) is not None:
             reconciler.flows.forget()
 
     def move(self, underlay_addr: str) -> None:
-        """Sets this host's new underlay address, which the next pass applies."""
+        """Records this host's new data-path address, from which tunnel packets are sent. The next `reconcile`
+        applies it to the routing mesh.
+        """
         if self._reconciler is not None:
             self._reconciler.move(underlay_addr)
 
     def leave(self) -> MeshReconciler | None:
-        """Prevents further passes because the host is leaving the swarm. Returns the reconciler, with which the
-        caller removes the mesh from the kernel, or None after `left`.
+        """Prevents further updates of the routing mesh because the host is leaving the swarm. Returns the
+        `MeshReconciler`, with which the caller removes the mesh from the kernel, or None if `left` has already
+        dropped it.
         """
         self._leaving = True
         return self._reconciler
 
     def left(self) -> None:
-        """Drops the reconciler. Call it after the mesh was removed from the kernel."""
+        """Drops the reference to the `MeshReconciler`, so that this object reports no published ports or proxy
+        routes any more. Call it after the host has left the swarm and the routing mesh was removed from the
+        kernel.
+        """
         self._reconciler = None
 
     def restricts(self, task_id: str) -> bool:
@@ -101,13 +121,15 @@ class MeshService:
 
     @property
     def publications(self) -> tuple[Publication, ...]:
-        """The published ports that are applied in the kernel."""
+        """The published ports that the routing mesh in the kernel is set up for, each with the tasks that serve
+        it; empty if the applied state is not known.
+        """
         return self._reconciler.publications if self._reconciler is not None else ()
 
     @property
     def proxy_routes(self) -> tuple[ProxyRoute, ...] | None:
-        """The routes from the HTTPS proxy to tasks, according to the mesh that is applied in the kernel; None if
-        that is not known.
+        """The HTTPS proxy's routes (domains, and the addresses of the tasks that serve them) that match the
+        routing mesh as last applied to the kernel; None if the applied state is not known.
         """
         return self._reconciler.proxy_routes if self._reconciler is not None else None
 

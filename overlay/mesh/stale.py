@@ -33,11 +33,12 @@ _Target = tuple[int, int, str, int]
 
 
 class FlowTargets(NamedTuple):
-    """The destinations to which conntrack flows may validly lead, given one state of the mesh.
+    """The destinations to which conntrack flows may validly lead, given one state of the routing mesh.
 
-    ``published`` has the targets of published ports, and ``proxied`` those of the HTTPS proxy. ``egress_addrs``
-    maps each local task's overlay address to its address on the egress bridge. ``udp_ports`` are the UDP ports
-    that have a ready task, and ``here`` are the addresses of this host.
+    ``published`` has the destinations of published ports, and ``proxied`` those of the HTTPS proxy, each as (IP
+    protocol, port that the client used, task's address, task's port). ``egress_addrs`` maps each local task's
+    overlay address to its address on the bridge through which containers reach the outside. ``udp_ports`` are the
+    published UDP ports that have a ready task, and ``here`` are the addresses of this host.
     """
 
     published: frozenset[_Target] = frozenset()
@@ -48,8 +49,11 @@ class FlowTargets(NamedTuple):
 
 
 class FlowScope(NamedTuple):
-    """The filter of one conntrack search. It selects the flows that have one of the mesh's marks, or none if
-    ``mark`` is 0, and optionally only one protocol and one address to which they are forwarded.
+    """The filter of one search in the conntrack table.
+
+    ``mark`` selects flows by their conntrack mark: ``ENTRY_MARK`` those that entered the routing mesh at this
+    host, ``ORIGIN_MARK`` those that another host forwarded here, and 0 those with neither mark. If set,
+    ``protocol`` limits the search to one IP protocol, and ``routed_to`` to one destination address after NAT.
     """
 
     mark: int
@@ -81,11 +85,13 @@ def targets_of(mesh: Mesh, here: Collection[str] = ()) -> FlowTargets:
 
 
 def scopes(before: FlowTargets, after: FlowTargets, *, in_doubt: bool = False) -> set[FlowScope]:
-    """Returns the scopes in which to search for stale flows once the targets ``after`` have replaced ``before``.
+    """Returns the filters of the conntrack searches that find the stale flows, once the routing mesh forwards to
+    the destinations ``after`` instead of ``before``.
 
-    ``in_doubt`` means that the mesh's table was not known, or was changed by another program, so that ports may
-    not have been forwarded for a while. Packets in transit at that moment may have been marked but not forwarded.
-    All flows that entered at this host are searched then.
+    ``in_doubt`` means that the content of the mesh's nftables table was not known, or was changed by another
+    program, so that ports may not have been forwarded for a while. Packets in transit at that moment may have got
+    the mesh's conntrack mark without being forwarded. All flows that entered the mesh at this host are searched
+    then.
     """
     found = {FlowScope(names.ENTRY_MARK)} if in_doubt else set()
     lost = before.published - after.published
@@ -102,8 +108,8 @@ def scopes(before: FlowTargets, after: FlowTargets, *, in_doubt: bool = False) -
 
 
 def merged(wanted: Collection[FlowScope]) -> list[FlowScope]:
-    """Returns a short list of search scopes that together cover all ``wanted`` scopes. UDP scopes come first, as
-    their clients still send to a task that is about to stop.
+    """Returns a short list of conntrack search filters that together select all flows which the ``wanted`` filters
+    select. Filters for UDP come first, as UDP clients still send to a task that is about to stop.
     """
     by_wide_scope: dict[FlowScope, list[FlowScope]] = {}
     for scope in wanted:
@@ -119,10 +125,11 @@ def merged(wanted: Collection[FlowScope]) -> list[FlowScope]:
 
 
 def search_of(scope: FlowScope, current: Callable[[], FlowTargets]) -> FlowSearch:
-    """Returns the conntrack search that finds the stale flows in ``scope``.
+    """Returns the conntrack search that finds, among the flows which the filter ``scope`` selects, those that no
+    longer lead where the routing mesh would forward them.
 
-    Each flow is judged by the ``current`` targets, as tasks come and go while the search runs, and a new task may
-    have the address of a task that is gone.
+    ``current`` returns the valid destinations. It is called for each flow, as tasks come and go while the search
+    runs, and a new task may have the address of a task that is gone.
     """
     mask = names.ENTRY_MARK if scope.mark == names.ENTRY_MARK else _BOTH_MARKS
     judge = {names.ENTRY_MARK: is_stale, names.ORIGIN_MARK: _leads_to_ended_local_task, 0: _predates_forwarding}[
@@ -141,26 +148,28 @@ def is_stale(flow: Flow, targets: FlowTargets) -> bool:
 
 
 def _leads_to_ended_local_task(flow: Flow, targets: FlowTargets) -> bool:
-    """Returns whether a flow from another host was forwarded to the egress address of a local task that is gone.
-    The next task may get that address.
+    """Returns whether a TCP or UDP flow from another host was forwarded (DNAT) to a local task that is gone, which
+    shows in that ``targets`` no longer maps the flow's original destination to its translated destination. The
+    next task may get that address.
     """
     is_kept = flow.routed_to in (flow.sent_to, targets.egress_addrs.get(flow.sent_to))
     return flow.protocol in _PROTOCOLS.values() and not is_kept
 
 
 def _predates_forwarding(flow: Flow, targets: FlowTargets) -> bool:
-    """Returns whether a flow without the mesh's mark went to a published UDP port of this host, and so began
-    before the port was forwarded.
+    """Returns whether a conntrack flow went to a published UDP port of this host that now has a ready task. The
+    caller passes only flows without the routing mesh's conntrack marks, so such a flow began before the port was
+    forwarded.
     """
     return was_not_forwarded(flow, targets.udp_ports, targets.here)
 
 
 def was_not_forwarded(flow: Flow, ports: Collection[int], here: Collection[str]) -> bool:
-    """Returns whether ``flow`` is a UDP flow to one of ``ports`` on a loopback address or one of this host's
-    addresses ``here``, except the resolver's.
+    """Returns whether ``flow`` is a UDP flow to one of ``ports``, on a loopback address or one of this host's
+    addresses ``here``, but not on the address of pyswarm's DNS resolver.
 
-    Callers ask only about flows without the mesh's mark, for which this means that the flow began before the port
-    was forwarded.
+    Callers ask only about flows without the routing mesh's conntrack marks, for which this means that the flow
+    began before the port was forwarded.
     """
     to_here = flow.sent_to in here or flow.sent_to.startswith("127.")
     return (

@@ -29,11 +29,12 @@ class TableReconciler:
         self.damage: list[Finding] = []
 
     def change(self, want: NftTable) -> int:
-        """Applies the difference between the last loaded table and ``want``, without listing the table, which is
-        slow for a large table. The next `keep` still finds changes by other programs.
+        """Changes the nftables table from the content that this object last wrote to ``want``. It does not list
+        the table in the kernel, which is slow for a large table. The next `keep` still finds changes by other
+        programs.
 
-        Returns 1 if something was changed, and 0 otherwise. Raises OverlayError, also if no table was loaded
-        before; nothing was changed then.
+        Returns 1 if something was changed, and 0 otherwise. Raises OverlayError, also if the table's content is
+        not known; nothing was changed then.
         """
         self.damage = []
         if (loaded := self._loaded) is None:
@@ -47,7 +48,9 @@ class TableReconciler:
         return int(bool(commands))
 
     def assume(self, loaded: NftTable) -> None:
-        """Notes that the caller has changed the table to ``loaded`` by other means."""
+        """Records that the nftables table in the kernel now has the content ``loaded``, because the caller has
+        changed the table without this object. Later updates start from that content.
+        """
         if loaded != self._loaded:  # the same object needs no second listing
             self._loaded = loaded
 
@@ -84,7 +87,10 @@ class TableReconciler:
             return 1
 
     def _compare(self, nft: Nft, loaded: NftTable, listing: str | None) -> list[Finding]:
-        """Returns a finding for each way in which the table's ``listing`` differs from the ``loaded`` table."""
+        """Returns descriptions of the differences between ``listing``, the nftables table as the kernel lists it
+        now, and ``loaded``, the content that was last written. The list is empty if nothing differs. If
+        ``listing`` is None, or there is no previous listing to compare with, the table is reported as missing.
+        """
         if self._seen is None or listing is None:
             return listing_findings(self._name, "", None)
         found = tables.listed(listing)

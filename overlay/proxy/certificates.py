@@ -23,8 +23,8 @@ _RSA_KEY = bytes.fromhex("06092a864886f70d010101")
 
 
 class CertificateFilter:
-    """Selects the certificates that haproxy can load. It remembers the refused versions, so that each version is
-    checked and logged only once.
+    """Selects the TLS certificates that haproxy can load. It remembers the digest of each domain name's refused
+    certificate, so that the same text is checked and logged only once.
     """
 
     def __init__(self) -> None:
@@ -34,10 +34,10 @@ class CertificateFilter:
         self, offered: Mapping[str, str], present: Mapping[str, str]
     ) -> tuple[dict[str, str], dict[str, str]]:
         """Validates the new certificates among ``offered``, which maps domain names to PEM texts. ``present`` maps
-        names to the versions (digests) that are served now.
+        names to the digests of the certificates that are served now.
 
-        Returns the version to serve for each name, and the PEM texts of the certificates that change. A name whose
-        new certificate is refused keeps its present certificate.
+        Returns the digest of the certificate to serve for each name, and the PEM texts of the certificates that
+        change. A name whose new certificate is refused keeps its present certificate.
         """
         versions = {name: present[name] for name in offered if name in present}
         pems = {}

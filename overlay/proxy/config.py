@@ -1,4 +1,5 @@
-"""Generates haproxy's files from a `ProxyState`: its configuration, its maps and the list of certificates. Pure.
+"""Generates haproxy's files from a `ProxyState`: its configuration, its maps, its Lua scripts and the list of
+certificates. Pure.
 
 The rules:
 
@@ -194,10 +195,11 @@ def maps(state: ProxyState) -> dict[str, dict[str, str]]:
 
 
 def route_map(state: ProxyState) -> dict[str, str]:
-    """Returns the entries of haproxy's map of routes.
+    """Returns the entries of the haproxy map that finds the backend for a request's domain name and path.
 
-    The map takes ``NAME/PATH/`` to ``BACKEND:SERVICE`` followed by the domain's options, or to ``-:SERVICE:NAME``
-    for a redirect. Every name has an entry for its root.
+    The map takes ``NAME/PATH/`` to ``BACKEND:SERVICE``, followed by the domain's encoded options such as an
+    allowlist, or to ``-:SERVICE:NAME`` for a redirect to another name. Every name has an entry for its root path,
+    with the value ``-`` if no service serves it.
     """
     routes: dict[str, str] = {}
     for number, backend in with_inherited_paths(state.backends).items():
@@ -217,8 +219,9 @@ def backend_name(number: int) -> str:
 
 
 def backend_names(number: int) -> tuple[str, str]:
-    """Returns the names of the two haproxy backends with this number: the regular backend, and its counterpart on
-    the direct path.
+    """Returns the names of the two haproxy backends with this number, such as ``b3`` and ``b3.direct``. The first
+    is the regular backend. The second is for GET and HEAD requests that go from the clients' frontend straight to
+    a task, without passing the second frontend.
     """
     return backend_name(number), f"{backend_name(number)}{_DIRECT}"
 
@@ -247,15 +250,22 @@ def server_names(name: str) -> tuple[str, str]:
 
 
 def server_refs(key: ServerKey) -> tuple[str, str, str]:
-    """Returns ``BACKEND/SERVER`` for each of the three haproxy servers that stand for one task: the server on the
-    direct path, the health-checked server, and the backup server.
+    """Returns ``BACKEND/SERVER`` for each of the three haproxy servers that stand for one task. ``key`` is the
+    backend's number and the server's name.
+
+    The first server is in the ``.direct`` backend, which the clients' frontend uses for plain GET and HEAD
+    requests. The other two are the health-checked server and the backup server in the regular backend.
     """
     (backend, direct_backend), (checked, backup) = backend_names(key[0]), server_names(key[1])
     return f"{direct_backend}/{checked}", f"{backend}/{checked}", f"{backend}/{backup}"
 
 
 def server_lines(key: ServerKey, server: ProxyServer) -> dict[str, str]:
-    """Returns the address and options for each of a task's three haproxy servers, keyed by ``BACKEND/SERVER``."""
+    """Returns the address and options, as in a ``server`` line, for each of the three haproxy servers that stand
+    for one task, keyed by ``BACKEND/SERVER``. They are the server in the ``.direct`` backend, and the
+    health-checked and the backup server in the regular backend. ``key`` is the backend's number and the server's
+    name.
+    """
     source = f" source {server.source_addr}" if server.source_addr else ""
     common = f"{server.addr}:{server.port}{source} {_POOL}{' proto h2' if server.is_h2c else ''}"
     lines = f"{common} {_PASSIVE_CHECK} weight 0", f"{common} {_PASSIVE_CHECK}", f"{common} backup"
@@ -366,8 +376,8 @@ def _web_frontend(settings: ProxySettings) -> Iterator[str]:
 
 
 def _tasks_frontend(settings: ProxySettings) -> Iterator[str]:
-    """Yields the configuration lines of the frontend ``tasks``, which applies a domain's options and chooses the
-    backend.
+    """Yields the configuration lines of haproxy's second frontend, ``tasks``, which receives requests from the
+    clients' frontend. It applies a domain's allowlist, password and sticky sessions, and chooses the backend.
     """
     yield f"bind {_TASKS_SOCKET} mode 600"
     yield from _FIND_ROUTE
@@ -407,8 +417,9 @@ def _client(trusted_proxies: tuple[str, ...]) -> Iterator[str]:
 
 
 def _servers(state: ProxyState, number: int, backend: str) -> Iterator[str]:
-    """Yields the ``server`` lines for the tasks in ``backend``, which is one of the two `backend_names` of
-    ``number``. Withdrawn servers are included as disabled.
+    """Yields haproxy's ``server`` lines for the tasks of the backend ``number``. ``backend`` says for which of
+    that number's two backend sections, such as ``b3`` or ``b3.direct``. Servers that get no new requests but are
+    not deleted yet are included as ``disabled``.
     """
     serving = state.backends[number].servers if number in state.backends else {}
     withdrawn = {name: entry.server for name, entry in state.withdrawn.get(number, {}).items()}

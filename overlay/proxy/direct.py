@@ -1,10 +1,11 @@
 """Generates haproxy's configuration for the direct path, on which a GET or HEAD request goes from the clients'
-frontend straight to a task. Pure.
+frontend straight to a task. Other requests pass a second frontend, ``tasks``. Pure.
 
-- Only haproxy 2.6.12 uses the direct path, and only for requests without a body to routes without options.
+- Only haproxy 2.6.12 uses the direct path, and only for requests without a body to domains without an allowlist,
+  password, sticky sessions or timeout.
 - Each service has a second backend for the direct path, in which a rule chooses the task.
 - The single retry takes the regular path through the frontend ``tasks``, as does each request whose task is down
-  or withdrawn.
+  or gets no new requests.
 """
 
 from collections.abc import Iterator, Mapping
@@ -51,11 +52,12 @@ TASK_RULES = (_COUNT_TASKS, _IF_RELEASE_RETRIES, *_CHOOSE_TASK, ".endif")
 
 
 def backend_lines(tasks_socket: str, retrying_socket: str) -> Iterator[str]:
-    """Yields the configuration lines of a backend on the direct path that precede its tasks' servers. Those
-    servers have no weight, so only a rule can choose them.
+    """Yields the configuration lines that precede the tasks' servers in a ``.direct`` backend of haproxy, which
+    takes GET and HEAD requests from the clients' frontend straight to a task. The tasks' servers have no weight,
+    so only a rule can choose them.
 
-    haproxy counts a failed connection as the single retry. Such a request has not run yet, so it goes to
-    ``retrying_socket``, where it gets another retry.
+    A request is retried once, through the second frontend at ``tasks_socket``. If the connection to the task has
+    failed, the request has not run yet, so it goes to ``retrying_socket`` instead, where it gets another retry.
     """
     new_connection = "pool-max-conn 0 max-reuse 0"
     yield _IF_RELEASE_RETRIES
@@ -73,11 +75,12 @@ def backend_lines(tasks_socket: str, retrying_socket: str) -> Iterator[str]:
 
 
 def tasks_map(backends: Mapping[str, ProxyBackend]) -> dict[str, str]:
-    """Returns the entries of the map by which the direct path chooses a task: each route's number of tasks, and
-    the server for each index.
+    """Returns the entries of the haproxy map by which the clients' frontend chooses a task for a GET or HEAD
+    request that skips the second frontend.
 
-    ``backends`` is keyed by each backend's value in the map of routes. Backends with options, with h2c tasks or
-    without tasks are left out.
+    ``backends`` is keyed by ``BACKEND:SERVICE``. The map takes that key to the number of tasks, and
+    ``BACKEND:SERVICE/INDEX`` to a task's server name. Backends without tasks, with h2c tasks, or with an
+    allowlist, password, sticky sessions or timeout are left out.
     """
     entries = {}
     for route, backend in backends.items():

@@ -1,6 +1,8 @@
-"""Decides what this host reports to the leader about withdrawn tasks that still have requests in flight. Pure.
+"""Decides what this host reports to the leader about withdrawn tasks, to which the HTTPS proxy sends no new
+requests, while they still have requests in flight. Pure.
 
-- The leader stops a task once all hosts have reported its withdrawal as applied, and no host names it as draining.
+- The leader stops a task once all hosts have reported its withdrawal as applied, and no host names it as draining
+  (still finishing requests).
 - The report of the withdrawal itself waits up to `SHORT_DRAIN_S` for the task's requests, as a leader of release
   0.3 knows nothing of draining tasks.
 """
@@ -28,21 +30,29 @@ class _Write(NamedTuple):
 
 
 class Drains:
-    """A queue of the leader's state updates (writes) that the proxy has applied and that are not yet reported as
-    applied. An update waits briefly for the requests of the servers that it withdrew.
+    """A queue of the leader's state updates that the HTTPS proxy has applied, but that this host has not yet
+    confirmed to the leader.
+
+    If an update has taken servers (tasks) out of load balancing, its confirmation waits up to `SHORT_DRAIN_S` for
+    their open requests, because the leader may stop these tasks afterwards.
     """
 
     def __init__(self) -> None:
         self._writes: deque[_Write] = deque()
 
     def add(self, synced: Synced | None, withdrawn: Iterable[ServerKey], now_s: float) -> None:
-        """Queues a state update that the proxy has applied, with the servers that the update withdrew."""
+        """Queues one of the leader's state updates, which the HTTPS proxy has applied, for a later confirmation to
+        the leader. ``synced`` identifies the update, and ``withdrawn`` are the haproxy servers that it has taken
+        out of load balancing.
+        """
         self._writes.append(_Write(synced, frozenset(withdrawn), now_s + SHORT_DRAIN_S))
 
     def finish(self, busy: Collection[ServerKey], now_s: float) -> list[Synced | None]:
-        """Removes and returns, oldest first, the queued updates that can be reported as applied now: those that
-        withdrew none of the ``busy`` servers, or whose deadline has passed. It stops at the first update that
-        still has to wait.
+        """Removes the queued state updates that this host can now confirm to the leader as applied, and returns
+        their ``synced`` identifiers, oldest first.
+
+        An update is due if none of the haproxy servers that it took out of load balancing is ``busy`` with
+        requests, or if its deadline has passed. The method stops at the first update that still has to wait.
         """
         finished = []
         while self._writes and (self._writes[0].withdrawn.isdisjoint(busy) or now_s >= self._writes[0].deadline_s):
@@ -51,8 +61,8 @@ class Drains:
 
 
 def being_replaced(state: ProxyState) -> set[ServerKey]:
-    """Returns the withdrawn servers whose tasks may still run, in the backends that hold new requests until a
-    replacement is ready.
+    """Returns the backend number and name of each haproxy server whose task is being replaced: the server gets no
+    new requests, its task may still run, and its backend delays new requests until another task is ready.
     """
     return {
         (number, name)
@@ -63,11 +73,13 @@ def being_replaced(state: ProxyState) -> set[ServerKey]:
 
 
 def draining_tasks(state: ProxyState, busy: Iterable[ServerKey], held: Mapping[int, int]) -> frozenset[str]:
-    """Returns the IDs of the withdrawn tasks that this host reports to the leader as draining.
+    """Returns the IDs of the tasks that this host reports to the leader as draining: the HTTPS proxy sends them no
+    new requests, but some requests depend on when they stop.
 
-    A plain ID means that the task is ``busy`` with requests, and the leader should wait before stopping it. An ID
-    followed by `AWAITED_MARK` or `URGENT_MARK` means that held requests wait for the task's replacement. The
-    leader weighs the two, as they may come from different hosts. ``held`` counts each backend's held requests.
+    A plain ID means that the task's server is ``busy`` with requests, so the leader should wait before stopping
+    the task. An ID followed by ``!`` means that delayed requests wait for the task's replacement, and ``!!`` that
+    there are at least `URGENT_HELD` of them. A task can be listed both with and without a suffix; the leader
+    weighs these reports from all hosts. ``held`` counts each backend's delayed requests.
     """
     marked = [(key, "") for key in busy]
     for number, name in being_replaced(state):

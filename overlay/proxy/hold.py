@@ -59,8 +59,8 @@ end)
 
 
 def client_rules(*, unless: str) -> Iterator[str]:
-    """Yields the rules for the clients' frontend that give each request a random number and track it in a stick
-    table, so that a held request can be ended when its client leaves.
+    """Yields the haproxy rules for the clients' frontend that give each request a random number and track it in a
+    stick table. A request that is delayed until a task is ready can then be ended when its client leaves.
 
     ``unless`` is the haproxy condition for requests that have no body and need no number.
     """
@@ -70,8 +70,8 @@ def client_rules(*, unless: str) -> Iterator[str]:
 
 
 def server_line(*, enabled: bool) -> str:
-    """Returns the ``server`` line by which a backend passes requests to ``listen hold``, where they wait. The
-    server is disabled unless ``enabled``.
+    """Returns the ``server`` line by which a haproxy backend passes requests to the section ``listen hold``, where
+    they wait until the service has a ready task again. The server is disabled unless ``enabled``.
     """
     line = f"server {SERVER} {_SOCKET} backup send-proxy-v2 maxconn 100000 pool-max-conn 0"
     return line if enabled else f"{line} disabled"

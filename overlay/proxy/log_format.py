@@ -1,9 +1,9 @@
 """Defines and parses the line that haproxy logs for each request, from which the metrics and the access log are
 made. Pure.
 
-A line begins with a summary: service, status, duration, and the termination states of both frontends. With the
-access log on, a tab and the details follow. haproxy's own statistics would not do: they have no histogram, and
-each reload resets them.
+A line begins with a summary: service, status, duration, and haproxy's termination states in the two frontends that
+a request passes. With the access log on, a tab and the details follow. haproxy's own statistics would not do: they
+have no histogram, and each reload resets them.
 """
 
 import re
@@ -70,8 +70,9 @@ class LoggedRequest(NamedTuple):
 
 
 def log_lines(access_log: bool) -> tuple[str, ...]:
-    """Returns the configuration lines that make the clients' frontend log each request, with details if
-    ``access_log`` is true. That frontend has to set ``txn.service``, ``txn.client`` and ``txn.failure``.
+    """Returns the haproxy configuration lines that make the clients' frontend log each request: service, status,
+    duration and termination states. If ``access_log`` is true, details such as the client, method and URI follow.
+    That frontend has to set ``txn.service``, ``txn.client`` and ``txn.failure``.
     """
     common = (f"log stdout len {_MAX_LINE_BYTES} format raw local0 info", "option dontlognull")
     if not access_log:
@@ -89,10 +90,11 @@ def log_lines(access_log: bool) -> tuple[str, ...]:
 
 
 def task_log_lines(access_log: bool) -> tuple[str, ...]:
-    """Returns the configuration lines by which the frontend that chooses the task names the chosen server in a
-    response header, for the access log. Returns none without ``access_log``.
+    """Returns the haproxy configuration lines by which the frontend that chooses the task puts the chosen server's
+    name into a response header, for the access log. Returns none without ``access_log``.
 
-    A request that was held passes that frontend twice, so the server that holds requests is not named.
+    A request that had to wait for a ready task passes that frontend twice, and goes to the server ``hold`` the
+    first time. That server is not put into the header.
     """
     if not access_log:
         return ()
@@ -114,8 +116,9 @@ def parse_summary(text: bytes) -> LoggedRequest | None:
 
 
 def _connection(status: int, state: bytes, second_state: bytes) -> TaskConnection:
-    """Returns whether the proxy connected to a task for a request, judged by its status and the termination states
-    of both frontends.
+    """Returns whether the proxy connected to a task for a request: MADE, FAILED or UNKNOWN. It judges by the HTTP
+    status, and by haproxy's termination states (such as ``SC``) in the clients' frontend and in the second
+    frontend, which chooses the task.
     """
     is_unconnected = state in _UNCONNECTED_STATES or second_state in _UNCONNECTED_STATES
     if is_unconnected and status == HTTPStatus.SERVICE_UNAVAILABLE:

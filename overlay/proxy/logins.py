@@ -17,8 +17,10 @@ MAX_CREDENTIALS_BYTES = 1024
 
 
 class LoginVerdict(StrEnum):
-    """The result of a password check, which the daemon sends to haproxy. haproxy asks with the line ``SECRET
-    CLIENT CREDENTIALS``, in which the last field is the ``Authorization`` header in base64.
+    """The result of a basic-authentication password check, which the daemon sends to haproxy.
+
+    haproxy asks with the line ``SECRET CLIENT CREDENTIALS``: the ID of the secret that lists the users, the
+    client's address or IPv6 network, and the ``Authorization`` header in base64.
     """
 
     RIGHT = "right"

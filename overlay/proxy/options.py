@@ -2,8 +2,8 @@
 and timeout. Pure.
 
 - The rules are the same for all services, so changing an option needs no reload.
-- A service's options are part of its value in the map of routes. So they change together with the route, and no
-  request finds a route without its options.
+- A service's options are part of its value in the haproxy map that takes a domain and path to a backend. So they
+  change together with that entry, and no request finds its backend without the options.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -79,15 +79,20 @@ BACKEND_RULES = (
 
 
 def option_of_route(field: str) -> str:
-    """Returns the haproxy expression that extracts the option ``field`` from the route in ``txn.route``."""
+    """Returns the haproxy expression that extracts one of a domain's options, such as ``timeout_s``, from the
+    variable ``txn.route``. That variable holds the backend, service and options that were looked up for the
+    request's domain and path.
+    """
     return f"var(txn.route),field(2,=),field({_FIELDS.index(field) + 1},/)"
 
 
 def task_rules() -> Iterator[str]:
-    """Yields the haproxy rules that read a route's options and apply its allowlist, password and sticky sessions.
+    """Yields the haproxy rules that read the options of a request's domain from ``txn.route``, and apply its
+    allowlist, password and sticky sessions.
 
-    They go into the frontend that chooses the task, after it has set ``txn.route``. The clients' frontend cannot
-    have them, because after a reload an old worker's frontend is not told of changes.
+    They go into the frontend that chooses the task, after it has looked up the domain and path and set
+    ``txn.route``. The clients' frontend cannot have them, because after a reload an old worker's frontend is not
+    told of changes.
     """
     yield "acl has_options var(txn.route) -m sub ="
     for field in _FIELDS:
@@ -97,8 +102,9 @@ def task_rules() -> Iterator[str]:
 
 
 def route_options(backend: ProxyBackend, passwords: Mapping[str, Mapping[str, str]]) -> str:
-    """Encodes a backend's domain options as the suffix of its value in the map of routes. Returns an empty string
-    if it has no allowlist, password, sticky sessions or timeout.
+    """Encodes a backend's domain options as ``:=ALLOWLIST/SECRET/USERS_DIGEST/COOKIE/TIMEOUT``. This is appended
+    to the backend's value in the haproxy map that takes a domain and path to a backend. Returns an empty string if
+    the backend has no allowlist, password, sticky sessions or timeout.
     """
     options = backend.options
     fields = (
@@ -130,11 +136,12 @@ def sticky_map(backends: Mapping[str, ProxyBackend]) -> dict[str, str]:
 
 
 def protected_paths_map(backends: Iterable[ProxyBackend], routes: Mapping[str, str]) -> dict[str, str]:
-    """Returns the entries of the haproxy map by which other spellings of a protected path find the protected
-    route. ``routes`` are the entries of the map of routes.
+    """Returns the entries of the haproxy map that keeps clients from bypassing a path's password or allowlist by
+    spelling the path differently, such as ``//Admin`` for ``/admin``. ``routes`` maps each ``NAME/PATH/`` to its
+    backend and options.
 
-    The map has, in lower case, all routes of each name that has both a protected route and a route with a path.
-    Unprotected routes have the value ``-``.
+    The result covers each domain name that has both a protected entry and an entry with a path. It has all of that
+    name's keys from ``routes``, in lower case. Protected keys keep their value, and the others get ``-``.
     """
     protected = [domain for backend in backends if backend.options.is_protected for domain in backend.domains]
     names = {domain.name for domain in protected}
@@ -152,8 +159,9 @@ def _list_name(networks: tuple[str, ...]) -> str:
 
 @lru_cache(maxsize=1024)
 def _allowed_keys(networks: tuple[str, ...]) -> tuple[str, ...]:
-    """Returns the map keys for one allowlist: the list's name followed by a hexadecimal address prefix, with one
-    or more keys for each network.
+    """Returns the keys of a haproxy map that stand for one allowlist, with one or more keys for each of the
+    ``networks``. A key is ``LIST:LENGTH:PREFIX``: a digest of the allowlist, the number of hexadecimal digits of a
+    whole address, and the digits with which an allowed address begins.
 
     Addresses are matched as text because a variable cannot choose one of haproxy's address lists, but can supply
     the beginning of a text prefix.

@@ -1,8 +1,10 @@
-"""Checks the passwords that haproxy asks about (`overlay.proxy.logins`).
+"""Checks the passwords of HTTP basic authentication for haproxy, which asks over a Unix socket (see
+`overlay.proxy.logins`).
 
-One thread computes all hashes. Secrets take turns in that thread, and so do the clients of each secret. So a
-client that guesses passwords delays another client's login by about one hash. The thread has normal priority: with
-a lower one, it could starve while it holds the GIL.
+Each protected domain has a swarm secret with its users' password hashes. One thread computes all hashes. The
+checks for different secrets take turns in that thread, and so do the clients of each secret. So a client that
+guesses passwords delays another client's login by about one hash. The thread has normal priority: with a lower
+one, it could starve while it holds the GIL.
 """
 
 import asyncio
@@ -75,8 +77,11 @@ class PasswordChecker:
             self._path.unlink(missing_ok=True)
 
     async def check(self, secret_id: str, client: str, authorization: bytes) -> LoginVerdict:
-        """Checks the value of a request's ``Authorization`` header against the users in a secret. Returns ``BUSY``
-        if too many checks wait or this one times out, and ``UNKNOWN`` if this host lacks the secret.
+        """Checks the value of a request's ``Authorization`` header against the users and password hashes in the
+        swarm secret ``secret_id``, and returns ``RIGHT`` or ``WRONG``.
+
+        Returns ``BUSY`` if too many checks wait for this ``client`` or this secret, or if this check times out.
+        Returns ``UNKNOWN`` if this host knows no users of the secret.
         """
         if not (users := self.passwords.get(secret_id)):
             return LoginVerdict.UNKNOWN

@@ -1,4 +1,5 @@
-"""Computes haproxy's next state from the routes, and the runtime API commands that lead there. Pure.
+"""Computes haproxy's next state from the routes (each service's domains and tasks), and the runtime API commands
+that lead there. Pure.
 
 The rules:
 
@@ -9,8 +10,8 @@ The rules:
   zero. Holding ends after `STOP_HOLDING_AFTER_S`.
 - Everything new is added before anything is removed, so that each request in between finds a certificate, a route
   and a task.
-- A change needs a reload only if it concerns the settings other than passwords, the number of backends, or the
-  names excluded from a wildcard's certificate.
+- The runtime API can make every change except those of the settings other than passwords, the number of backends,
+  and the names excluded from a wildcard's certificate. These need a reload.
 - A route with text that haproxy could read as syntax is left out.
 """
 
@@ -54,10 +55,12 @@ def next_state(
     certificates: dict[str, str],
     now_s: float,
 ) -> ProxyState:
-    """Returns the state in which haproxy serves ``routes`` with these settings and certificates. If ``routes`` is
-    None, they are not known yet, and the routes of ``present`` stay.
+    """Returns the state in which haproxy serves ``routes`` (each service's domains and tasks) with these settings
+    and certificates. If ``routes`` is None, they are not known yet, and the backends of ``present`` stay.
 
-    A service keeps its backend, and servers that are no longer ready become `Withdrawn`.
+    A service keeps its backend number. The servers of tasks that are no longer ready get no new requests, and are
+    kept in ``withdrawn`` until they can be deleted. Routes and settings with text that haproxy could read as
+    syntax are left out.
     """
     settings = words.plain_settings(settings)
     count = max(present.backend_count, MIN_BACKENDS)
@@ -122,7 +125,9 @@ def newly_withdrawn(present: ProxyState, desired: ProxyState) -> list[ServerKey]
 
 
 def expired(state: ProxyState, now_s: float) -> list[ServerKey]:
-    """Returns the withdrawn servers whose time for deletion has come."""
+    """Returns the backend number and name of each haproxy server that is due for deletion, because its task has
+    ended and the grace period for slow clients is over.
+    """
     keys = []
     for number, servers in state.withdrawn.items():
         for name, withdrawn in servers.items():
@@ -132,14 +137,18 @@ def expired(state: ProxyState, now_s: float) -> list[ServerKey]:
 
 
 def has_held_too_long(state: ProxyState, now_s: float) -> bool:
-    """Returns whether any backend has reached the deadline at which it stops holding requests for a new task."""
+    """Returns whether any haproxy backend without a ready task has reached the deadline after which it no longer
+    delays requests to wait for a new task.
+    """
     return any(
         backend.holds_until_s is not None and backend.holds_until_s <= now_s for backend in state.backends.values()
     )
 
 
 def without(state: ProxyState, deleted: Collection[ServerKey]) -> ProxyState:
-    """Returns ``state`` without the withdrawn servers in ``deleted``."""
+    """Returns a copy of haproxy's ``state`` from which the servers in ``deleted`` are removed. Only
+    ``state.withdrawn``, the servers that get no new requests, is affected.
+    """
     withdrawn = {}
     for number, servers in state.withdrawn.items():
         kept = {name: server for name, server in servers.items() if (number, name) not in deleted}
@@ -149,8 +158,11 @@ def without(state: ProxyState, deleted: Collection[ServerKey]) -> ProxyState:
 
 
 def _backend(route: ProxyRoute, before: ProxyBackend | None, now_s: float) -> ProxyBackend:
-    """Returns the backend that serves ``route`` with its ready tasks. ``before`` is the backend's previous state,
-    which decides whether it holds requests while no task is ready.
+    """Returns the haproxy backend that serves the domains of ``route`` with the route's ready tasks. ``before`` is
+    the backend's previous state.
+
+    If the backend has just lost its last ready task, and the service was not scaled to zero, the backend delays
+    new requests for up to `STOP_HOLDING_AFTER_S` to wait for another task.
     """
     servers = {server_name(server): server for server in route.servers if server.ready}
     until_s = None
@@ -165,8 +177,9 @@ def _backend(route: ProxyRoute, before: ProxyBackend | None, now_s: float) -> Pr
 def _withdrawn(
     present: ProxyState, backends: dict[int, ProxyBackend], task_ids: Collection[str], now_s: float
 ) -> dict[int, dict[str, Withdrawn]]:
-    """Returns the servers of ``present`` that do not serve in the new ``backends``, by backend number and name. A
-    server whose task is not among ``task_ids`` has ended, and gets a time for its deletion.
+    """Returns the haproxy servers of ``present`` that get no new requests in the new ``backends``, by backend
+    number and name. If a server's task is not among ``task_ids``, the task has ended, and the server gets a time
+    for its deletion.
     """
     known = {number: dict(servers) for number, servers in present.withdrawn.items()}
     for number, backend in present.backends.items():
@@ -184,8 +197,8 @@ def _withdrawn(
 
 
 def _add_servers(present: ProxyState, desired: ProxyState) -> Iterator[RuntimeCommand]:
-    """Yields the commands that add and enable the servers which begin to serve. A withdrawn server that returns is
-    only enabled again.
+    """Yields the runtime API commands that add and enable the haproxy servers which get requests in ``desired``
+    but not in ``present``. A server that was disabled but not deleted yet is only enabled again.
     """
     for number, backend in desired.backends.items():
         serving = present.backends[number].servers if number in present.backends else {}

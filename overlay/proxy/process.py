@@ -115,7 +115,9 @@ class HaproxyProcess:
 
     @property
     def running(self) -> bool:
-        """Whether the supervisor runs, and so holds the ports. An earlier daemon may have started it."""
+        """Whether the supervisor runs: the process that keeps haproxy running and holds its listening sockets. An
+        earlier run of the daemon may have started it.
+        """
         return proxy_runs(self.directory.parent)
 
     async def start(self) -> None:
@@ -133,8 +135,10 @@ class HaproxyProcess:
             raise
 
     async def reload(self) -> None:
-        """Reloads haproxy, so that a new worker reads the files, and returns once that worker serves. Raises
-        OverlayError if haproxy refuses the files; the previous worker then keeps serving.
+        """Reloads haproxy, so that a new worker reads the files, and returns once that worker serves.
+
+        Raises OverlayError if haproxy does not run, is still starting, or refuses the files. After a refusal the
+        previous worker keeps serving.
         """
         before = await self._status()
         os.truncate(self.directory / _ALERTS_FILE, 0)

@@ -101,8 +101,8 @@ class ProxyReconciler:
         self._in_sync, self._protected = True, _protected(desired)
 
     async def busy(self, keys: Collection[ServerKey]) -> set[ServerKey]:
-        """Returns the servers among ``keys`` that have requests in flight in any haproxy worker, or none if
-        haproxy does not answer.
+        """Returns the servers among ``keys`` (backend number and server name) that have requests in flight in any
+        haproxy worker, or none if haproxy does not answer. WebSockets do not count.
         """
         if not keys:
             return set()
@@ -128,7 +128,9 @@ class ProxyReconciler:
             return {}
 
     async def delete(self, keys: Collection[ServerKey]) -> set[ServerKey]:
-        """Deletes withdrawn servers from the running haproxy, and returns those that are gone."""
+        """Deletes the servers ``keys`` (backend number and server name), which must already be disabled, from the
+        running haproxy. Returns those that are gone, or none if haproxy does not answer.
+        """
         if not keys:
             return set()
         try:
@@ -143,8 +145,11 @@ class ProxyReconciler:
         await self._process.stop()
 
     async def _reload(self, desired: ProxyState) -> None:
-        """Reloads haproxy. If that fails and ``desired`` adds or changes the protection of a domain, stops haproxy
-        before the OverlayError is raised.
+        """Reloads haproxy. Raises OverlayError if that fails.
+
+        If ``desired`` adds a domain with an allowlist or password, or changes such a domain's options, a failed
+        reload first stops haproxy. Otherwise the previous worker would go on serving clients who should be shut
+        out.
         """
         try:
             await self._process.reload()

@@ -37,8 +37,11 @@ class RuntimeApi:
             raise OverlayError(f"haproxy refused `{command.line}`: {' '.join(answer.split())}")
 
     async def delete(self, key: ServerKey) -> bool:
-        """Ends the requests that still wait for a withdrawn server, and deletes the server. Returns whether it is
-        gone, as haproxy refuses the deletion until the server's connections are closed.
+        """Deletes a task's disabled servers from haproxy, after ending the requests that still use them. ``key``
+        is the backend's number and the server's name.
+
+        Returns whether the servers are gone, as haproxy refuses a deletion until the server's connections are
+        closed.
         """
         answers = []
         for server in config.server_refs(key):
@@ -73,8 +76,9 @@ async def busy_servers(ask: Callable[[str], Awaitable[str]], keys: Collection[Se
 
 
 async def connections(ask: Callable[[str], Awaitable[str]], number: int) -> dict[str, int]:
-    """Returns the number of connections in use for each server of the backend ``number``, by server name. The
-    regular and the direct path are added up.
+    """Returns the number of connections in use for each server of the haproxy backend ``number``, by server name.
+    The counts of that number's two backend sections, such as ``b3`` and ``b3.direct``, are added up. ``ask`` sends
+    a runtime API command and returns the answer.
     """
     counts: Counter[str] = Counter()
     for backend in config.backend_names(number):

@@ -1,5 +1,5 @@
-"""Keeps this host's haproxy in sync with the routes from etcd, and with the settings and certificates from the
-leader.
+"""Keeps this host's haproxy in sync with the services' domains and tasks, which come from etcd, and with the
+settings and certificates from the leader.
 """
 
 import asyncio
@@ -30,18 +30,18 @@ _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.25, 5.0
 
 
 class ProxyService:
-    """Runs this host's HTTPS proxy: a background loop that applies routes, settings and certificates to haproxy,
-    and reports the progress through callbacks.
+    """Runs this host's HTTPS proxy: a background loop that applies routes (each service's domains and tasks),
+    settings and certificates to haproxy, and reports the progress through callbacks.
 
-    - ``on_applied`` receives the ``synced`` value of an `update` once the update is applied and the tasks that it
-      withdrew have finished their requests, or had a short time for that. It does not wait for a proxy that does
-      not run.
-    - ``on_draining`` receives the `draining_tasks`, which need longer. It is called before ``on_applied``, and
-      whenever these tasks change.
+    - ``on_applied`` receives the ``synced`` value of an `update` once the update is applied, and the tasks that it
+      took out of load balancing have finished their requests or had a short time for that. It does not wait for a
+      proxy that does not run.
+    - ``on_draining`` receives the IDs of such tasks that still have requests, or for whose replacement requests
+      wait (see `draining_tasks`). It is called whenever these IDs change, and before ``on_applied``.
     - ``on_error`` receives the reason why the proxy does not run or cannot be changed, and an empty text once it
       works again.
 
-    Until `configure` is called, the settings and certificates of an earlier daemon stay.
+    Until `configure` is called, the settings and certificates from the daemon's previous run stay.
     """
 
     def __init__(
@@ -102,8 +102,9 @@ class ProxyService:
         await self._reconciler.stop()
 
     def configure(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
-        """Sets the proxy's settings, and the certificate (PEM) for each domain name; the background loop applies
-        them. If ``settings`` is None, the proxy is stopped once withdrawn tasks have finished their requests.
+        """Sets the HTTPS proxy's settings, and the certificate (PEM) for each domain name; the background loop
+        applies them. If ``settings`` is None, haproxy is stopped once the tasks that were taken out of load
+        balancing have finished their requests.
         """
         if settings is None and self._settings is not None:
             self._ending_since_s = self._ending_since_s or self._clock.monotonic()
@@ -113,8 +114,11 @@ class ProxyService:
         self._wake.set()
 
     def update(self, routes: tuple[ProxyRoute, ...], synced: Synced | None) -> None:
-        """Sets the newest routes, which the background loop then applies. This host must already be able to reach
-        their servers. ``synced`` is passed to ``on_applied`` afterwards.
+        """Sets the HTTPS proxy's newest routes (each service's domains and tasks), which the background loop then
+        applies. This host must already be able to reach these tasks.
+
+        ``synced`` identifies the leader's state update from which the routes come, and is passed to the callback
+        ``on_applied`` afterwards.
         """
         self._has_changed |= routes != self._routes
         self._routes = routes
@@ -150,8 +154,9 @@ class ProxyService:
         return bool(await self._reconciler.busy(keys))
 
     async def _update_draining(self, withdrawn: list[ServerKey]) -> None:
-        """Asks haproxy which withdrawn servers are still busy and how many requests are held, and calls
-        ``on_draining`` if the draining tasks have changed.
+        """Asks haproxy which servers that get no new requests still have open ones, and how many requests wait for
+        a replacement task. Calls ``on_draining`` with the IDs of the tasks concerned, if these have changed.
+        ``withdrawn`` are the servers that have just been taken out of load balancing.
         """
         state = self._reconciler.state or ProxyState(ProxySettings())
         self._busy = await self._reconciler.busy(self._busy.union(withdrawn) & withdrawn_keys(state))
@@ -182,7 +187,8 @@ class ProxyService:
 
     async def _pass(self) -> list[ServerKey]:
         """Applies the current settings, routes and certificates to haproxy, or stops it if the settings were
-        removed. Reports a changed error to ``on_error``. Returns the servers that this pass has withdrawn.
+        removed. Reports a changed error to ``on_error``. Returns the haproxy servers that this call has taken out
+        of load balancing.
         """
         self._has_changed = False
         withdrawn, error = [], ""

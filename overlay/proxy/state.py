@@ -17,8 +17,9 @@ RSA_MARK = "-rsa"
 class ProxyBackend(msgspec.Struct, frozen=True):
     """One of haproxy's backends, with the service that it serves.
 
-    ``servers`` are the service's ready tasks, by `server_name`. After the last ready task has gone, new requests
-    are held until ``holds_until_s``, a time of the monotonic clock.
+    ``servers`` are the service's ready tasks, by their server names in haproxy. After the last ready task has
+    gone, new requests wait for another task. The backend stops delaying requests at ``holds_until_s``, a time of
+    the monotonic clock, which is None while it delays none.
     """
 
     service_id: str
@@ -44,11 +45,12 @@ ServerKey = tuple[int, str]
 
 
 class ProxyState(msgspec.Struct, frozen=True):
-    """The whole state of haproxy: settings, backends with their servers, withdrawn servers, and certificates.
+    """The whole state of haproxy: settings, backends with their servers, and certificates. ``withdrawn`` has the
+    servers that get no new requests but are not deleted yet, by backend number and name.
 
     The backends are numbered from 0 to ``backend_count - 1``. haproxy cannot add a backend without a reload, so
-    the numbers that are not in ``backends`` are spares. ``certificates`` maps each domain name to the version
-    (digest) of its PEM text.
+    the numbers that are in neither ``backends`` nor ``withdrawn`` are spares. ``certificates`` maps each domain
+    name to a digest of its PEM text, followed by ``-rsa`` if the key is an RSA key.
     """
 
     settings: ProxySettings

@@ -38,8 +38,8 @@ def _drop_privileges(uid: int) -> None:
 
 
 def _record_alerts(haproxy: subprocess.Popen[bytes], alerts_fd: int) -> None:
-    """Copies haproxy's latest alerts from its stderr to ``alerts_fd``, until all its processes have ended. Kills
-    all of them if the current worker exits.
+    """Copies haproxy's latest alerts from its stderr to ``alerts_fd``, until all haproxy processes have ended.
+    Kills all these processes if haproxy reports that its current worker has exited.
     """
     alerts: deque[bytes] = deque(maxlen=_KEPT_ALERTS)
     for line in haproxy.stderr or ():

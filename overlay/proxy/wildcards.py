@@ -10,10 +10,12 @@ from pyswarm.overlay.proxy.state import RSA_MARK, ProxyBackend
 
 
 def with_inherited_paths(backends: dict[int, ProxyBackend]) -> dict[int, ProxyBackend]:
-    """Returns the backends with additional domains: a backend that serves a path of a wildcard also gets that path
-    on each exact name below the wildcard, unless one of the exact name's own paths covers it.
+    """Returns haproxy's backends with additional domains. A backend that serves a path of a wildcard, such as
+    ``*.example.com/api``, also gets that path on each exact name below the wildcard that some backend serves, such
+    as ``www.example.com``. The exception is a path that one of the exact name's own paths covers.
 
-    So a request is routed by the entries of a single name, and so are all spellings of a protected path.
+    So haproxy has to look up a request's path under a single name only, also when it checks for other spellings of
+    a password-protected path.
     """
     exact: dict[str, dict[str, list[str]]] = {}
     for domain in (domain for backend in backends.values() for domain in backend.domains):

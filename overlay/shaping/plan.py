@@ -59,8 +59,10 @@ class Ifb(msgspec.Struct, frozen=True):
 
 
 class ShapedVeth(msgspec.Struct, frozen=True):
-    """The host's end of a container's interface. ``redirects`` maps each direction to the index of the device to
-    which it is redirected, 0 if there is none."""
+    """The host's end of a container's veth pair. ``redirects`` maps each direction of the container's traffic
+    (``"in"`` or ``"out"``) to the index of the device to which tc redirects it to limit its bandwidth. A direction
+    that is not redirected has 0 or no entry.
+    """
 
     index: int
     redirects: dict[str, int]
@@ -110,7 +112,9 @@ def parse_alias(alias: str) -> ContainerNetns | None:
 
 
 def device_name(task_id: str, way: str) -> str:
-    """Returns the name of the ifb for one direction of a task."""
+    """Returns the name of the ifb device that limits the bandwidth of what a task receives (``way`` is ``"in"``)
+    or sends (``"out"``).
+    """
     return f"psw{'r' if way == IN else 's'}{hashlib.sha256(task_id.encode()).hexdigest()[:10]}"
 
 

@@ -94,8 +94,11 @@ class ShapingService:
         self._thread.stop()
 
     async def limit(self, task_id: str, pid: int, limits: BandwidthLimits) -> None:
-        """Applies bandwidth limits to the running container of a task, and returns once they are in effect. If
-        that fails, it raises OverlayError, and later passes keep trying.
+        """Applies bandwidth limits to the running container of a task, and returns once they are in effect.
+        ``pid`` is one of the container's processes. If that fails, it raises OverlayError, and the background loop
+        tries again whenever it runs.
+
+        Does nothing if the process has ended, or is in the host's network namespace.
         """
         space = space_of(pid)
         if space is None:

@@ -56,8 +56,8 @@ def space_of(pid: int) -> ContainerNetns | None:
 
 
 class Shaper:
-    """Reads the host's ifb and veth devices, and applies the operations that limit bandwidth. An instance serves a
-    single pass, as it caches what it has read.
+    """Reads the host's ifb and veth devices, and applies the operations that limit bandwidth. An instance caches
+    what it has read, so each comparison of the limits with the kernel needs a new one.
     """
 
     def __init__(self, ipr: IPRoute) -> None:
@@ -209,14 +209,18 @@ def is_limited() -> bool:
 
 @contextmanager
 def open_shaper() -> Iterator[Shaper]:
-    """Opens access to traffic control for one pass; errors are raised as OverlayError."""
+    """Yields a `Shaper`, which reads and changes bandwidth limits in the kernel's traffic control, with a netlink
+    socket that is open for the ``with`` block. OSError and netlink errors in the block are raised as OverlayError.
+    """
     with _translated_errors(), IPRoute() as ipr:
         yield Shaper(ipr)
 
 
 class TrafficMonitor(KernelNotifications):
-    """Calls ``on_change`` when traffic control of a watched device changes, or a device is added or removed. Runs
-    on the event loop, and listens only while there is something to watch."""
+    """Calls ``on_change`` when a watched network device is removed or its traffic control (tc) changes, and when
+    any other device is added or changed. Runs on the event loop, and listens only while there is something to
+    watch.
+    """
 
     _subject = "traffic control"
 

@@ -48,7 +48,9 @@ _META_KEY = 0
 
 
 def _userdata(fields: dict[int, int | bytes]) -> bytes:
-    """Encodes user data: for each field a byte for its type, a byte for its length, and its value."""
+    """Encodes ``fields`` as the user data of an nftables set, which the kernel only stores and ``nft list`` reads.
+    Each field becomes a byte for its type, a byte for its length, and its value.
+    """
     values = {kind: U32.pack(value) if isinstance(value, int) else value for kind, value in fields.items()}
     return b"".join(bytes([kind, len(value)]) + value for kind, value in values.items())
 

@@ -1,5 +1,6 @@
-"""Updates the tables of virtual IPs in a batch of containers, and deletes their stale conntrack flows. Blocking,
-for one worker thread.
+"""Updates, in a batch of containers, the nftables table that translates services' virtual IPs to task addresses.
+Then deletes the containers' conntrack flows to tasks that were removed from the table. Blocking, for one worker
+thread.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,13 +22,17 @@ NO_FLOWS: tuple[frozenset[str], frozenset[str]] = frozenset(), frozenset()
 
 
 class ClientContainer(msgspec.Struct):
-    """What this host knows of one container whose table of virtual IPs it maintains.
+    """What this host knows of one container in which it maintains the nftables table that translates services'
+    virtual IPs to task addresses.
 
     - ``have`` is the content of the table, or None if there is none. It can be relied on only while ``known`` is
       true.
-    - ``quiet_at`` is a value of the table's counter: see `Namespace.forget_stale`.
-    - ``stale`` has the virtual IPs, and the addresses of ended tasks, whose flows are still to be deleted.
-    - ``away`` has the network and address of the tasks on lost hosts that were already noted for ``stale``.
+    - ``quiet_at`` is the value that the table's counter of non-TCP flows had when the container last had no UDP or
+      ICMP flow to a virtual IP, or None. While the counter keeps that value, the search for such flows is skipped.
+    - ``stale`` has the virtual IPs, and the addresses of ended tasks, whose conntrack flows are still to be
+      deleted.
+    - ``away`` has the network and address of the tasks on hosts that have stopped reporting, as far as they were
+      already added to ``stale``.
     - ``complaint`` is the error of the last attempt to update the table.
     """
 
@@ -44,20 +49,22 @@ class ClientContainer(msgspec.Struct):
 
     @property
     def exists(self) -> bool:
-        """Whether the container has a known process or network namespace, so that a table can be loaded into
-        it.
+        """Whether the container has a known process or network namespace, so that the nftables table for virtual
+        IPs can be loaded into it.
         """
         return self.pid > 0 or self.namespace is not None
 
     @property
     def is_settled(self) -> bool:
-        """Whether the content of the container's table is known, and no stale flows are left to delete."""
+        """Whether the content of the container's nftables table for virtual IPs is known, and no conntrack flows
+        to tasks that were removed from the table are left to delete.
+        """
         return self.known and self.stale == NO_FLOWS
 
 
 class PairCache(Generic[T]):
-    """Caches the result of a function of two tables of virtual IPs, as many containers have the same tables.
-    Tables are compared by identity.
+    """Caches the result of a function of two tables, each of which maps virtual IPs to task addresses, as many
+    containers have the same tables. Tables are compared by identity.
     """
 
     def __init__(self, find: Callable[[VipTable, VipTable], T]) -> None:
@@ -72,9 +79,11 @@ class PairCache(Generic[T]):
 
 
 class TableJob(msgspec.Struct):
-    """The job of bringing one container's table of virtual IPs to ``want``, together with its result.
+    """A work item for the worker thread, together with its result: to bring one container's nftables table for
+    virtual IPs to ``want``, which maps each virtual IP to its tasks' addresses.
 
-    - ``doubts`` is the count of `VipService`'s requests to read all tables again, when the job was created.
+    - ``doubts`` is how often `VipService` had been asked to read all tables again when the item was created. If
+      that count has grown since, the table has to be read once more.
     - ``recreated`` says that the table was loaded whole.
     - ``withdrawn`` has the virtual IPs that have lost a task, and ``lost`` the addresses of such tasks that have
       ended.
@@ -103,11 +112,13 @@ def apply_batch(
     exit_stack: ExitStack,
     wait_for_load: Callable[[str], None],
 ) -> None:
-    """Updates the table of virtual IPs of each job's container, and then deletes the flows that these changes make
-    stale. Results and errors are stored in the jobs. Runs in the worker thread.
+    """Updates the nftables table for virtual IPs in the container of each of the ``jobs``, and then deletes the
+    conntrack flows that these changes make stale. Results and errors are stored in the jobs. Runs in the worker
+    thread.
 
     ``live_addrs`` has the addresses of all tasks that run or are ending. ``exit_stack`` receives the sockets that
-    the caller has to close. ``wait_for_load`` blocks until `EarlyLoader` is no longer loading a container's table.
+    the caller has to close. ``wait_for_load`` blocks while another thread is loading the table of a container that
+    is just starting.
     """
     changes = VipMessages()
     losses = PairCache(lambda have, want: (withdrawn(have, want), gone(have, want, live_addrs)))
@@ -140,8 +151,9 @@ def _reconcile_table(
     losses: PairCache[tuple[frozenset[str], frozenset[str]]],
     exit_stack: ExitStack,
 ) -> None:
-    """Brings one container's table to ``job.want``, reading it first if its content is not known. Records in the
-    job which virtual IPs have lost tasks.
+    """Brings one container's nftables table for virtual IPs to ``job.want``, reading the table first if its
+    content is not known. Records in ``job`` which virtual IPs have lost tasks, and whether another program had
+    changed the table.
     """
     client = job.client
     if job.namespace is None:
@@ -161,7 +173,10 @@ def _reconcile_table(
 
 
 def _forget_flows(job: TableJob, exit_stack: ExitStack) -> None:
-    """Deletes the conntrack flows in the job's container that the change of its table has made stale."""
+    """Deletes the conntrack flows in the container of ``job`` that are stale after the update of its nftables
+    table for virtual IPs: flows to tasks that were removed and, if the table was loaded whole, flows that began
+    without the table. Does nothing if the update has failed.
+    """
     if job.namespace is None or job.error:
         return
     if job.recreated:

@@ -1,5 +1,6 @@
-"""Builds the netlink messages that change containers' tables of virtual IPs. They are cached, as a task that
-starts or ends changes the tables of all containers on its networks.
+"""Builds the netlink messages that change the nftables table in a container which translates services' virtual IPs
+to task addresses. They are cached, as a task that starts or ends changes the tables of all containers on its
+networks.
 """
 
 import socket
@@ -53,16 +54,17 @@ _NUMGEN_DREG, _NUMGEN_MODULUS, _NUMGEN_TYPE, _NUMGEN_OFFSET = 1, 2, 3, 4
 
 
 class VipMessages:
-    """Builds and caches the netlink messages that turn one table of virtual IPs into another, for all containers
-    with the same two tables.
+    """Builds the netlink messages that change a container's nftables table for virtual IPs from one content to
+    another. It caches them for all containers that need the same change.
     """
 
     def __init__(self) -> None:
         self._made: dict[tuple[int, int], tuple[VipTable | None, VipTable, bytes]] = {}
 
     def between(self, have: VipTable | None, want: VipTable) -> bytes:
-        """Returns the packed netlink messages that turn the table ``have`` into ``want``. If ``have`` is None,
-        because the table is missing or not in our form, the messages create it from scratch.
+        """Returns the packed netlink messages that change a container's nftables table for virtual IPs from
+        ``have`` to ``want``. Both map virtual IPs to task addresses. If ``have`` is None, because the table is
+        missing or lacks the structure that pyswarm gives it, the messages create the table from scratch.
 
         The cache compares tables by identity, as comparing their content would take as long as sending a change.
         """
@@ -114,14 +116,18 @@ def _to_one_of(choices: bytes, count: int) -> Iterator[bytes]:
 
 
 def _goto(vip: str, chain: str) -> bytes:
-    """Returns the element of the map of virtual IPs that sends packets for ``vip`` to ``chain``."""
+    """Returns the netlink encoding of the element of an nftables verdict map that sends packets for the virtual IP
+    ``vip`` to ``chain``.
+    """
     verdict = number(_VERDICT_CODE, _GOTO) + attr(_VERDICT_CHAIN, name(chain))
     return element(_vip(vip) + attr(ELEMENT_DATA | NESTED, attr(_DATA_VERDICT | NESTED, verdict)))
 
 
 @lru_cache(maxsize=1 << 16)  # each task is in the table of every container that starts
 def _task(index: int, addr: str) -> bytes:
-    """Returns the element of a virtual IP's map of tasks that maps the number ``index`` to a task's address."""
+    """Returns the netlink encoding of the nftables map element that takes the number ``index`` to a task's
+    address. Each virtual IP has such a map, from which a random task is chosen.
+    """
     return element(value(ELEMENT_KEY, U32.pack(index)) + value(ELEMENT_DATA, rtnetlink.addr_bytes(addr)))
 
 

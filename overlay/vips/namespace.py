@@ -1,4 +1,6 @@
-"""Reads and changes containers' tables of virtual IPs. Blocking, for one worker thread."""
+"""Reads and changes, in a container's network namespace, the nftables table that translates services' virtual IPs
+to task addresses, and deletes stale conntrack flows there. Blocking, for one worker thread.
+"""
 
 import errno
 import os
@@ -89,8 +91,10 @@ class Namespace:
             os.close(opened)
 
     def still_holds(self, have: VipTable) -> bool:
-        """Returns whether the table of virtual IPs certainly still has the content ``have``: this object last
-        wrote or read that content, and no nftables table in the namespace has changed since.
+        """Returns whether the container's nftables table for virtual IPs certainly still has the content ``have``:
+        this object last wrote or read that content, and the kernel's nftables generation counter shows no other
+        change in the namespace since. Returns False if that counter was not recorded, as after the table was
+        loaded whole.
         """
         if self._nft_generation is None or self._last_content != have:
             return False
@@ -98,8 +102,8 @@ class Namespace:
             return tables.nft_generation() == self._nft_generation
 
     def read(self) -> VipTable | None:
-        """Reads the container's table of virtual IPs from the kernel. Returns None if the table is missing or not
-        in our form.
+        """Reads the container's nftables table for virtual IPs from the kernel, and returns the task addresses of
+        each virtual IP. Returns None if the table is missing, or lacks the structure that pyswarm gives it.
         """
         with self._entered():
             with _translated_errors(), TableSocket() as tables:
@@ -126,8 +130,9 @@ class Namespace:
             return True
 
     def _change(self, batch: bytes, exit_stack: ExitStack) -> bool:
-        """Applies an incremental change to the table, and returns True. Returns False, having changed nothing, if
-        the kernel refuses the change because the table is not as expected.
+        """Sends ``batch``, the netlink messages of an incremental change to the container's nftables table for
+        virtual IPs, and returns True. Returns False, having changed nothing, if the kernel refuses the change, for
+        example because the table is not as expected.
         """
         if not batch:
             return True
@@ -159,12 +164,13 @@ class Namespace:
         quiet_at: int | None,
         exit_stack: ExitStack,
     ) -> int | None:
-        """Deletes the container's stale conntrack flows to ``vips`` after tasks were withdrawn from them. ``lost``
-        has the addresses of those tasks that have ended, and ``want`` is the table's present content.
+        """Deletes the container's stale conntrack flows to the virtual IPs ``vips``, after tasks were removed from
+        them. ``lost`` has the addresses of those tasks that have ended, and ``want`` maps each virtual IP to its
+        present tasks.
 
-        Searching for flows is slow, so the search for UDP and ICMP flows is skipped if the table's counter of such
-        flows still has the value ``quiet_at``, at which there were none. Returns the ``quiet_at`` for the next
-        call, or None while such flows exist. Raises OverlayError.
+        Searching for flows is slow. So the search for UDP and ICMP flows is skipped if the nftables counter of
+        non-TCP flows to virtual IPs still has the value ``quiet_at``, at which there were none. Returns the
+        ``quiet_at`` for the next call, or None while such flows exist. Raises OverlayError.
         """
 
         def stale(flow: Flow) -> bool:
@@ -189,8 +195,9 @@ class Namespace:
             return None if any(flow.sent_to in want for flow in staying) else counted
 
     def forget_early(self, want: VipTable, exit_stack: ExitStack) -> None:
-        """Deletes the flows to virtual IPs that began before the table existed, or while it was damaged, so that
-        retransmitted packets are routed again. Raises OverlayError.
+        """Deletes the container's conntrack flows to the virtual IPs in ``want`` that began while the nftables
+        table that translates these addresses was missing or damaged, so that retransmitted packets are translated.
+        Also drops the packets to these addresses that wait for an ARP reply. Raises OverlayError.
         """
         with self._entered():
             conntrack = exit_stack.enter_context(Conntrack())

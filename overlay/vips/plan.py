@@ -77,8 +77,9 @@ class ReadyTasks:
 def tables(
     state: OverlayState, network_sets: Iterable[frozenset[str]], tasks: ReadyTasks | None = None
 ) -> dict[frozenset[str], VipTable]:
-    """Returns the desired table of virtual IPs for each of ``network_sets``, the sets of networks that containers
-    are on. Passing the ``tasks`` index from an earlier call saves work.
+    """Returns, for each of ``network_sets`` (the sets of networks that containers are on), a mapping from each
+    service's virtual IP on these networks to the addresses of its ready tasks. This is the desired content of such
+    a container's nftables table. Passing the ``tasks`` index from an earlier call saves work.
 
     Addresses from etcd become part of commands, so only IPv4 addresses in their usual form are accepted.
     """
@@ -100,8 +101,9 @@ def tables(
 
 
 class VipAction(Enum):
-    """The kinds of change to a container's table of virtual IPs. Each virtual IP with ready tasks has a chain and
-    a map of tasks, besides its entry in the map of virtual IPs.
+    """The kinds of change to the nftables table in a container that translates services' virtual IPs to task
+    addresses. Each virtual IP with ready tasks has a chain and a map of tasks there, besides its entry in the
+    verdict map of all virtual IPs.
     """
 
     UNMAP = auto()  # removes entries from the map of virtual IPs
@@ -116,10 +118,12 @@ class VipAction(Enum):
 
 
 class VipStep(msgspec.Struct, frozen=True):
-    """One change to a table of virtual IPs: the action ``what``, applied to ``vips``.
+    """One change to the nftables table in a container that translates virtual IPs to task addresses: the action
+    ``what``, applied to ``vips``.
 
-    ``tasks`` has the numbers and addresses to add to or remove from a virtual IP's map of tasks. ``count`` is the
-    number of tasks in that map when the chain is filled.
+    Each virtual IP with ready tasks has a map from numbers to task addresses. ``tasks`` has the entries to add to
+    or remove from that map. ``count`` is the map's size, for the action that adds the rule which picks a random
+    entry.
     """
 
     what: VipAction
@@ -129,8 +133,9 @@ class VipStep(msgspec.Struct, frozen=True):
 
 
 def steps(have: VipTable, want: VipTable) -> Iterator[VipStep]:
-    """Yields the steps from the table ``have`` to the table ``want``, in an order in which nothing is removed
-    while it is used."""
+    """Yields the steps that change a container's nftables table from ``have`` to ``want``, each of which maps
+    virtual IPs to task addresses. In their order, no chain or map is removed while something refers to it.
+    """
     changed = [vip for vip in {**have, **want} if have.get(vip) != want.get(vip)]
     had_tasks = [vip for vip in changed if have.get(vip)]
     has_tasks = [vip for vip in changed if want.get(vip)]
@@ -162,18 +167,18 @@ def _renumbered(vip: str, have: tuple[str, ...], want: tuple[str, ...]) -> Itera
 
 
 def chain_of(vip: str) -> str:
-    """Returns the name of a virtual IP's chain."""
+    """Returns the name of the nftables chain that forwards connections to the virtual IP ``vip`` to a task."""
     return f"v{int(ipaddress.IPv4Address(vip)):08x}"
 
 
 def map_of(vip: str) -> str:
-    """Returns the name of a virtual IP's map of tasks."""
+    """Returns the name of the nftables map that holds the addresses of the tasks behind the virtual IP ``vip``."""
     return f"t{int(ipaddress.IPv4Address(vip)):08x}"
 
 
 def parse(objects: Iterable[Mapping[str, Any]]) -> VipTable | None:
-    """Returns the content of a table of virtual IPs from its listing in nftables' JSON, or None if the table is
-    not in our form.
+    """Returns the task addresses of each virtual IP, read from the JSON listing of a container's nftables table.
+    Returns None if the table lacks the structure that pyswarm gives it.
 
     A container that may change its own network can put anything into the table.
     """
@@ -245,8 +250,9 @@ def _table_of(listing: _TableListing) -> VipTable | None:
 
 
 def _addresses(rules: list[Any], name: str, choices: Mapping[str, Mapping[int, str]]) -> tuple[str, ...]:
-    """Returns the task addresses to which a virtual IP's chain with these ``rules`` forwards, read from the map
-    ``name``. Raises LookupError or ValueError if the chain is not in our form.
+    """Returns the task addresses to which a virtual IP's nftables chain with these ``rules`` forwards, read from
+    the map ``name`` in ``choices``. Raises an exception, such as LookupError or ValueError, if the chain lacks the
+    structure that pyswarm gives it.
     """
     counting, ((forwarding,),) = rules[0], rules[1:]
     target, tasks = forwarding["dnat"]["addr"]["map"], choices[name]

@@ -1,9 +1,10 @@
-"""Keeps every container's table of virtual IPs equal to the desired state in etcd.
+"""Keeps the nftables table in every container, which translates services' virtual IPs to task addresses, equal to
+the desired state in etcd.
 
-- A dedicated thread loads the tables, so that thousands of forwarding entries do not delay a container that has
-  just started.
-- The content of the tables is remembered, and read again at each ``resync``. A pass compares only the tables that
-  a change concerns.
+- A dedicated thread loads the tables, so that other network work, such as writing thousands of FDB entries, does
+  not delay a container that has just started.
+- The content of the tables is remembered, and read again at each ``resync``. An update compares only the tables
+  that a change concerns.
 - Containers are updated in batches. A change takes a third of a millisecond, but the kernel then needs 15 ms to
   clean up. That wait happens once for a whole batch, when its changes are already applied.
 - Every task that starts or ends changes the table of every container on its networks. Adding tasks to a service
@@ -55,11 +56,11 @@ BATCH = 100
 
 
 class VipService:
-    """Maintains the table of virtual IPs in each container of this host, through which the container reaches
-    services.
+    """Maintains, in each container of this host, the nftables table that translates services' virtual IPs to task
+    addresses.
 
-    ``on_loaded`` receives the ID of each container whose virtual IPs work. ``on_repaired`` receives the outside
-    changes to tables that were repaired.
+    ``on_loaded`` receives the ID of each container whose virtual IPs work. ``on_repaired`` receives descriptions
+    of the changes by other programs that were repaired.
     """
 
     def __init__(
@@ -167,11 +168,12 @@ class VipService:
         self._due.discard(client_id)
 
     async def apply(self, state: OverlayState, away: Iterable[EndpointEntry] = ()) -> None:
-        """Brings all containers' tables to ``state``, and returns once every virtual IP leads only to tasks that
-        are ready in that state. Additional tasks may be added later, and tables that fail are retried.
+        """Brings all containers' nftables tables for virtual IPs to the cluster's ``state``, and returns once
+        every virtual IP leads only to tasks that are ready in that state. The exception is a table whose update
+        fails, which is retried later. Additional tasks may be added later too.
 
-        ``away`` are the tasks of lost hosts, which ``state`` lacks; connections to them are deleted from
-        conntrack.
+        ``away`` are the tasks on hosts that have stopped reporting, which ``state`` lacks; connections to them are
+        deleted from conntrack.
         """
         self._state = state
         self._away = frozenset((endpoint.network_id, endpoint.addr) for endpoint in away)
@@ -183,8 +185,9 @@ class VipService:
         self._passes.wake()
 
     async def check(self) -> tuple[int, list[Finding]]:
-        """Compares every container's table with its desired content, and repairs it. Returns how many virtual IPs
-        were compared, and a finding for each table that cannot be repaired.
+        """Compares every container's nftables table for virtual IPs with its desired content, and repairs it.
+        Returns the total number of virtual IPs in these tables, and a `Finding` that describes the error for each
+        table that cannot be repaired.
         """
         self._mark_all_unknown()
         await self._pass()
@@ -198,7 +201,9 @@ class VipService:
         ]
 
     def pids(self) -> dict[str, int]:
-        """Returns the ID of a process in each running container, by the container's client ID."""
+        """Returns the ID of a process in each running container, by the ID under which the container was
+        registered with `set_client`.
+        """
         return {client_id: client.pid for client_id, client in self._clients.items() if client.pid}
 
     def idle_addrs(self) -> tuple[str, ...]:
@@ -215,13 +220,15 @@ class VipService:
         return client_id
 
     def damaged(self) -> None:
-        """Requests that all containers' tables be read and repaired, at most once in `CHECK_PAUSE_S`. Call it when
-        another program has changed some container's table.
+        """Requests that all containers' nftables tables for virtual IPs be read and repaired, at most once in
+        `CHECK_PAUSE_S` seconds. Call it when another program has changed some container's table.
         """
         self._damages.wake()
 
     def _mark_all_unknown(self) -> None:
-        """Marks every container's table as unknown, so that the next pass reads it again."""
+        """Marks the content of every container's nftables table for virtual IPs as unknown, so that the next
+        update checks it in the kernel again.
+        """
         self._resync_count += 1
         self._due |= self._clients.keys()
         for client in self._clients.values():
@@ -263,8 +270,9 @@ class VipService:
             self._passes.wake()
 
     def _follow(self, state: OverlayState) -> None:
-        """Computes the desired tables for ``state``. Marks the containers whose table has to change now as due,
-        and notes the tables that only gain tasks and can wait.
+        """Computes the desired content of the containers' nftables tables for virtual IPs from the cluster's
+        ``state``. Queues the containers whose table has to change now for an update, and notes separately the
+        tables that only gain tasks and can wait.
         """
         if self._wanted_by is state and all(
             self._clients[client_id].networks in self._wanted for client_id in self._due
@@ -282,10 +290,12 @@ class VipService:
                 self._due |= self._clients_on({networks})
 
     def _note_losses(self, state: OverlayState) -> None:
-        """Marks the conntrack flows to newly lost tasks for deletion, in each container on their networks.
+        """Marks for deletion, in each container on their networks, the conntrack flows to tasks that have just
+        been lost: tasks that were not ready and have now vanished from ``state``, and tasks whose host has stopped
+        reporting.
 
-        This is needed even if no table changes, because a task already leaves the tables while its host is
-        suspect, or when it is told to stop.
+        This is needed even if no nftables table changes, because a task is already removed from its virtual IP
+        while its host's heartbeats are overdue, or when it is told to stop.
         """
         vanished = {(key[0], addr) for key, addr in self._unready.items() if key not in state.endpoints}
         self._unready = {
@@ -299,8 +309,8 @@ class VipService:
                 self._due.add(client_id)
 
     def _schedule_additions(self) -> None:
-        """Marks the containers whose tables lack only additional tasks as due, or schedules that for later if the
-        rate limit demands a pause.
+        """Queues for an update the containers whose nftables table lacks only additional tasks behind its virtual
+        IPs. If the rate limit for such updates demands a pause, it schedules this for later instead.
         """
         if not self._pending_additions:
             return
@@ -320,8 +330,11 @@ class VipService:
         return {client_id for client_id, client in self._clients.items() if client.networks in network_sets}
 
     def _jobs(self) -> list[TableJob]:
-        """Returns a job for each due container whose table or flows need work. The other containers are no longer
-        due, and those with a correct table are reported to ``on_loaded``.
+        """Returns a work item for each container that is queued for an update and needs one: its nftables table
+        for virtual IPs is unknown or outdated, or stale conntrack flows remain.
+
+        The other containers are removed from the queue, and those with a correct table are reported to
+        ``on_loaded``.
         """
         jobs: list[TableJob] = []
         is_same = PairCache(operator.eq)
@@ -340,8 +353,8 @@ class VipService:
         return sorted(jobs, key=lambda job: job.client.have is not None)
 
     def _expect_starts(self) -> None:
-        """Tells `EarlyLoader` which containers are about to start, so that it loads their tables before they run.
-        Containers whose table is empty or not computed yet are left out.
+        """Tells `EarlyLoader` which containers are about to start, so that it loads their nftables tables for
+        virtual IPs before they run. Containers whose table is empty or not computed yet are left out.
         """
         starts = {}
         for client_id, client in self._clients.items():
@@ -350,7 +363,9 @@ class VipService:
         self._starts.expect(starts)
 
     def _loaded_early(self, client_id: str, namespace: Namespace, have: VipTable) -> None:
-        """Passes a table that `EarlyLoader` has loaded to the event loop. It is called in the loader's thread."""
+        """Tells the event loop that the nftables table for virtual IPs was loaded, with the content ``have``, into
+        a container that is just starting. It is called in the thread of `EarlyLoader`, which has loaded the table.
+        """
         if self._loop is not None and not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._record_early_load, client_id, namespace, have)
 
@@ -362,8 +377,9 @@ class VipService:
             self._passes.wake()
 
     async def _in_thread(self, batch: Sequence[TableJob], live_addrs: frozenset[str]) -> None:
-        """Runs a batch of jobs in the worker thread. Returns once the changes are applied, while the thread still
-        closes the sockets.
+        """Updates the nftables tables for virtual IPs of a ``batch`` of containers in the worker thread. Returns
+        once the changes are applied, while the thread still closes the netlink sockets. ``live_addrs`` has the
+        addresses of all tasks that run or are ending.
         """
         exit_stack = ExitStack()
         await self._thread.run(
@@ -371,8 +387,8 @@ class VipService:
         )
 
     def _take(self, job: TableJob) -> None:
-        """Stores the result of a finished job in its container's record, and reports success, repairs and
-        errors.
+        """Stores the result of an update of one container's nftables table for virtual IPs in the container's
+        `ClientContainer`. Reports success to ``on_loaded`` and repairs to ``on_repaired``, and logs new errors.
         """
         client = job.client
         if (job.error and not client.complaint) or (job.flows_error and client.stale == NO_FLOWS):

@@ -20,7 +20,9 @@ from pyswarm.overlay.vips.plan import VipTable
 
 
 class ExpectedStart(msgspec.Struct, frozen=True):
-    """A container that is about to start: its addresses, and the table of virtual IPs to load into it."""
+    """A container that is about to start: its addresses, and in ``want`` the content of the nftables table to load
+    into it, which maps services' virtual IPs to task addresses.
+    """
 
     addrs: frozenset[str]
     want: VipTable
@@ -45,28 +47,31 @@ class EarlyLoader:
         self._closer = ThreadPoolExecutor(max_workers=1, thread_name_prefix="overlay-starts-close")
 
     def start(self) -> None:
-        """Starts watching for addresses that are added in containers. If the kernel does not allow that, tables
-        are loaded only once containers run.
+        """Starts watching for addresses that are added in containers, to load a starting container's nftables
+        table for virtual IPs at that moment. If the kernel does not allow that, tables are loaded only once
+        containers run.
         """
         self._watcher.start()
 
     def stop(self) -> None:
-        """Stops watching for addresses, and loads no more tables."""
+        """Stops watching for addresses that are added in containers, and loads no more nftables tables for virtual
+        IPs into starting containers.
+        """
         self.expect({})
         self._watcher.stop()
         self._closer.shutdown(wait=False)
 
     def expect(self, starts: Mapping[str, ExpectedStart]) -> None:
-        """Replaces the set of containers that are about to start, whose tables are loaded when they get their
-        addresses.
+        """Replaces the set of containers that are about to start, by container ID. When one of them gets its
+        address, its nftables table for virtual IPs is loaded.
         """
         with self._turn:
             self._expected = dict(starts)
             self._by_addr = {addr: client_id for client_id, start in starts.items() for addr in start.addrs}
 
     def cancel_and_wait(self, client_id: str) -> None:
-        """Cancels the early loading of a container's table. If the table is just being loaded, blocks until that
-        has finished.
+        """Cancels the loading of a container's nftables table for virtual IPs before the container runs. If the
+        table is just being loaded, blocks until that has finished.
         """
         with self._turn:
             self._expected.pop(client_id, None)

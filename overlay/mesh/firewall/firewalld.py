@@ -17,11 +17,11 @@ _DISPATCH_CHAINS = ("filter_INPUT_ZONES", "filter_INPUT_POLICIES")
 
 
 def trust_device(device: str) -> None:
-    """Puts a device into firewalld's zone ``trusted`` until firewalld stops, unless the admin has chosen a zone
-    for the device. Raises OverlayError.
+    """Puts a network device into firewalld's zone ``trusted`` until firewalld stops, unless the admin has chosen a
+    zone for the device. Raises OverlayError.
 
-    Does nothing unless firewalld runs with its nftables backend. With its iptables backend, firewalld is opened
-    like any other firewall.
+    Does nothing unless firewalld runs with its nftables backend. With the iptables backend, pyswarm inserts accept
+    rules into the iptables chains, as for any other firewall.
     """
     program = find_program("firewall-cmd")
     if program is None or not (rules := _dispatch_rules()) or f'"{device}"' in rules:
@@ -38,7 +38,7 @@ def trust_device(device: str) -> None:
 
 def _dispatch_rules() -> str:
     """Returns the text of the nftables rules by which firewalld assigns devices to zones, or an empty string if
-    firewalld does not run. Asking ``firewall-cmd`` would take half a second.
+    firewalld does not run with its nftables backend. Asking ``firewall-cmd`` would take half a second.
     """
     rules = ""
     with Nft() as nft:

@@ -63,10 +63,12 @@ def base_chains(listing: Sequence[Json]) -> list[BaseChain]:
 
 
 def _rules(rule: Json, sets: Json) -> Iterator[Rule]:
-    """Converts one rule in nftables' JSON to `Rule` objects, and yields them.
+    """Converts one rule in nftables' JSON to `Rule` objects, and yields them. ``sets`` has the table's named sets
+    and maps.
 
     A verdict map becomes one rule for each of its elements. A verdict that cannot be known, such as a target of
-    iptables, becomes two rules, of which one may accept and one may drop. A rule without a verdict yields nothing.
+    iptables, becomes two rules, of which one may accept and one may drop. A rule without a verdict yields nothing,
+    and so does a rule that applies only to packets above a rate limit.
     """
     matches: list[Match] = []
 
@@ -102,8 +104,9 @@ def _resolved(value: Any, sets: Json) -> Any:
 
 
 def _matches(left: Any, operator: str, right: Any, sets: Json) -> Iterator[Match]:
-    """Yields the matches that one comparison in a rule stands for. A comparison that is not understood yields
-    `UNKNOWN`.
+    """Yields the `Match` conditions that one comparison in an nftables rule stands for. For example, ``tcp dport
+    22`` yields one condition on the protocol and one on the port. A comparison that is not understood yields the
+    placeholder `UNKNOWN`.
     """
     key = _key(left)
     if header := _HEADERS.get(key.partition(" ")[0]):
@@ -118,8 +121,9 @@ def _matches(left: Any, operator: str, right: Any, sets: Json) -> Iterator[Match
 
 
 def _key(expression: Any) -> str:
-    """Returns the packet field that a JSON expression reads, in nft's syntax such as ``tcp dport``, or an empty
-    string for any other expression.
+    """Returns the packet field that an expression in nftables' JSON reads, in nft's syntax such as ``tcp dport``.
+    Understands named header fields, ``meta``, ``ct`` and ``fib daddr type``, and returns an empty string for any
+    other expression.
     """
     match expression:
         case {"payload": {"protocol": protocol, "field": field}}:

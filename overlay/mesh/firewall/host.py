@@ -1,7 +1,7 @@
 """Reads and changes the host's firewall: nftables, and both backends of iptables. Blocking.
 
-Errors are collected and returned instead of raised, so that one firewall that cannot be read or changed does not
-prevent opening the others.
+`read_firewalls` and `change_firewalls` collect errors and return them instead of raising them, so that one
+firewall that cannot be read or changed does not prevent adding rules to the others.
 """
 
 import json
@@ -38,8 +38,8 @@ def is_firewall_table(name: str) -> bool:
 
 @dataclass
 class Firewalls:
-    """The result of reading or changing the admin's firewalls: their base chains, descriptions of the chains that
-    were changed, and the errors.
+    """The result of reading or changing the firewalls that the host's admin has set up in iptables and nftables:
+    their base chains (such as INPUT), descriptions of the chains that were changed, and the error messages.
     """
 
     chains: list[BaseChain] = field(default_factory=list)
@@ -129,8 +129,8 @@ def outer_interfaces() -> tuple[str, ...]:
 
 
 def has_replication_device() -> bool:
-    """Returns whether this host has the network device for replicating synchronous volumes, which shows that the
-    swarm has such volumes.
+    """Returns whether this host has the network device ``pswrepl``, through which DRBD replicates volumes to other
+    hosts. The device shows that the swarm has synchronously replicated volumes.
     """
     return index_of(REPLICATION_DEVICE) is not None
 

@@ -43,13 +43,15 @@ class Opening(NamedTuple):
     name: str
 
     def label(self, chain: BaseChain) -> str:
-        """Returns the `Rule.label` by which this rule is recognized in ``chain``."""
+        """Returns the text by which this rule is recognized among the rules of ``chain``: its comment in nftables,
+        and the whole rule in iptables.
+        """
         return f"pyswarm {self.name}" if chain.program == "nft" else f"{self.iptables} -j ACCEPT"
 
 
 def _openings() -> Iterator[Opening]:
-    """Yields the accept rules that every host needs: for DNS queries to the resolver, for probes between hosts,
-    and for the HTTPS proxy's connections.
+    """Yields the accept rules that every host's firewall needs: for DNS queries to pyswarm's resolver, for the
+    pings with which hosts probe each other, and for the HTTPS proxy's connections to tasks.
     """
     bridges = {"psw*": (EGRESS_DEVICE, bridge_name(4096)), "docker_gwbridge": ("docker_gwbridge",)}
     for pattern, devices in bridges.items():
@@ -109,8 +111,8 @@ def _openings() -> Iterator[Opening]:
 
 
 def _replication_opening(hook: Hook, direction: Literal["i", "o"]) -> Opening:
-    """Returns the rule that accepts all incoming (``"i"``) or outgoing (``"o"``) traffic of the replication
-    device. The device's own nftables table decides what may really pass.
+    """Returns the firewall rule that accepts all incoming (``"i"``) or outgoing (``"o"``) traffic of the network
+    device through which DRBD replicates volumes. The device's own nftables table decides what may really pass.
     """
     device = names.REPLICATION_DEVICE
     packet: Packet = {**_NEW, "state": ("untracked",), "protocol": ("tcp",), "dport": (REPLICATION_PORTS[0],)}
@@ -129,8 +131,12 @@ _WITH_REPLICATION = (*_OPENINGS, _replication_opening("input", "i"), _replicatio
 
 
 def additions(chain: BaseChain, *, replicates: bool = False) -> list[str]:
-    """Returns the nft or iptables commands that add the accept rules which ``chain`` lacks, for the traffic that
-    the chain may drop. ``replicates`` says that the host has the replication device for synchronous volumes.
+    """Returns the nft or iptables commands that add to a firewall chain the accept rules which pyswarm needs, for
+    example for containers' DNS queries. A rule is added only if ``chain`` lacks the rule and may drop the rule's
+    traffic.
+
+    ``replicates`` says that the host has the network device through which DRBD replicates volumes, whose traffic
+    must be accepted too.
     """
     present = {rule.label for rule in chain.chains.get(chain.name, ())}
     commands = []
@@ -196,8 +202,11 @@ def _remedy(chain: BaseChain, commands: Sequence[str]) -> str:
 
 
 def local_blocks(chains: Sequence[BaseChain], *, replicates: bool = False) -> Iterator[BlockedTraffic]:
-    """Yields a finding for each chain that drops traffic which is needed between the host and its containers. It
-    is meant for a host whose daemon has already run the commands of `additions`.
+    """Yields a description, with a remedy, for each firewall chain that certainly drops traffic which pyswarm
+    needs to or from the host itself: DNS queries to its resolver, pings between hosts, the HTTPS proxy's
+    connections and, if ``replicates``, the replication of volumes.
+
+    It is meant for a host whose daemon has already inserted its accept rules (see `additions`).
     """
     openings = _WITH_REPLICATION if replicates else _OPENINGS
     for chain in chains:
@@ -221,8 +230,12 @@ def _is_blocked(chain: BaseChain, opening: Opening) -> bool:
 
 
 def forward_blocks(chains: Sequence[BaseChain], interfaces: Sequence[str]) -> Iterator[BlockedTraffic]:
-    """Yields a finding for each forward chain that drops containers' egress traffic, or connections to published
-    ports, through the host's ``interfaces``. A finding counts as a fault only if both are dropped.
+    """Yields a description, with a remedy, for each forward chain of a firewall that certainly drops containers'
+    egress traffic, or connections to published ports, through the host's ``interfaces``. ``is_fault`` is true only
+    if both are dropped.
+
+    A FORWARD chain whose table has the chain DOCKER is skipped, as the Docker Engine adds the necessary rules
+    there.
     """
     outside, inside = tuple(interfaces), (EGRESS_DEVICE,)
     packets: dict[str, Packet] = {
@@ -286,8 +299,8 @@ def port_blocks(
 
 
 def _packets(port: RequiredPort, interfaces: Sequence[str]) -> list[Packet]:
-    """Returns a description of the incoming packets to ``port`` for each of its sources, or a single one if no
-    source is known.
+    """Returns descriptions of the incoming packets to ``port``, against which firewall rules can be evaluated: one
+    for each address in ``port.sources``, or a single one without a source address if there is none.
     """
     packet: Packet = {**_INCOMING, "iif": tuple(interfaces), "protocol": (port.protocol,), "dport": (port.number,)}
     if port.protocol == "udp":  # WireGuard sends from its own port

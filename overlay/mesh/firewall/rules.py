@@ -34,7 +34,8 @@ class RuleAction(Enum):
 
 class Match(NamedTuple):
     """One condition of a firewall rule: that a packet's ``field`` has one of the ``values``, or none of them if
-    ``is_negated``. A name that ends with ``*`` is a prefix.
+    ``is_negated``. A value is a range of numbers or a string. A string that ends with ``*``, such as ``psw*``,
+    matches by prefix.
     """
 
     field: Field
@@ -96,18 +97,22 @@ _LOOPBACK = subnet("127.0.0.0/8")
 
 
 def may_drop(chain: BaseChain, packet: Packet) -> bool:
-    """Returns whether the chain may drop or reject some packets of this kind."""
+    """Returns whether the firewall chain may drop or reject some of the packets that fit the description
+    ``packet``.
+    """
     return RuleAction.DROP in _verdicts(chain, packet)
 
 
 def drops(chain: BaseChain, packet: Packet) -> bool:
-    """Returns whether the chain certainly drops or rejects all packets of this kind."""
+    """Returns whether the firewall chain certainly drops or rejects all packets that fit the description
+    ``packet``.
+    """
     return RuleAction.ACCEPT not in _verdicts(chain, packet)
 
 
 def _verdicts(base: BaseChain, packet: Packet) -> set[RuleAction]:
-    """Returns every verdict that the base chain may give a packet of this kind, following jumps and applying the
-    chain's policy.
+    """Returns every verdict that the base chain may give a packet that fits the description ``packet``, following
+    jumps and applying the chain's policy.
     """
 
     @cache
@@ -128,8 +133,9 @@ def _verdicts(base: BaseChain, packet: Packet) -> set[RuleAction]:
 
 
 def _matches(match: Match, packet: Packet) -> bool | None:
-    """Returns whether packets of this kind satisfy the match, or None if that cannot be decided. An address that
-    the packet does not specify is assumed not to be a loopback address.
+    """Returns whether the packets that fit the description ``packet`` satisfy one condition of a firewall rule, or
+    None if that cannot be decided. An address that the description does not specify is assumed not to be a
+    loopback address.
     """
     if match.field in packet:
         results = {any(_has(wanted, value) for wanted in match.values) for value in packet[match.field]}

@@ -21,8 +21,8 @@ _PAUSE_S = 1.0
 
 
 class HostFirewall:
-    """Adds the rules that containers need to the host's firewall, and records in ``faults`` what is still blocked.
-    It does so in a background pass, at the start and after each `resync`.
+    """Adds the accept rules that containers need to the host's firewall, and describes in ``faults`` the necessary
+    traffic that is still blocked. A background loop does so after `start`, and again after each call of `resync`.
     """
 
     def __init__(self, clock: Clock, on_failure: Callable[[str, BaseException], None] | None = None) -> None:
@@ -34,7 +34,9 @@ class HostFirewall:
         self.faults: tuple[str, ...] = ()
 
     def start(self) -> None:
-        """Starts the background loop and requests a first pass over the firewall."""
+        """Starts the background loop that adds missing accept rules to the host's firewall, and requests its first
+        run.
+        """
         self._thread.start()
         self._passes.start()
         self.resync()
@@ -45,12 +47,16 @@ class HostFirewall:
         self._thread.stop()
 
     def resync(self) -> None:
-        """Requests a pass over the firewall, which begins soon."""
+        """Asks the background loop to read the host's firewall again soon, and to add the accept rules that are
+        missing.
+        """
         self._passes.wake()
 
     async def check(self) -> tuple[int, list[Finding]]:
-        """Adds missing firewall rules now, for ``network check``. Returns 0 as the number of compared entries, and
-        a finding for each fault that remains.
+        """Adds missing firewall rules now, for the command ``network check``.
+
+        Returns the number of compared kernel entries, which that command sums up and which is always 0 here, and a
+        `Finding` for each firewall problem that remains.
         """
         await self._reconcile()
         advice = "'pyswarm doctor' on this host says what to allow"
