@@ -52,8 +52,8 @@ def parse_args(argv: Sequence[str]) -> argparse.Namespace:
 
 
 def main(argv: Sequence[str] | None = None) -> None:
-    """Runs the manager process. On a failure it writes the reason into a file for the daemon, and exits with
-    ``exit_code``.
+    """Runs the manager process. If the manager fails with a PyswarmError, it writes the error's message into a
+    file for the daemon, and exits with a code that tells the daemon whether to restart the manager.
     """
     args = parse_args(sys.argv[1:] if argv is None else argv)
     configure_logging("manager", args.log_level)
@@ -76,14 +76,16 @@ def exit_code(failure: PyswarmError) -> int:
     """Returns the process's exit code for a failure: 1 if the daemon should restart the manager, and otherwise
     ``EXIT_FATAL``.
 
-    A restart follows a failure that passes by itself, such as a swarm without a leader, and a failure with an
-    unknown outcome, because joining twice does no harm.
+    The manager is restarted after a temporary failure, such as a swarm without a leader. It is also restarted if
+    the outcome of its request to join the other managers is unknown, because joining twice does no harm.
     """
     return 1 if failure.retryable or isinstance(failure, OutcomeUnknown) else EXIT_FATAL
 
 
 def _write_failure_file(path: str, exc: PyswarmError) -> None:
-    """Writes the reason into a file for the daemon, which shows it to users."""
+    """Writes the message of ``exc``, the reason why the manager cannot run, into the file ``path``. The daemon
+    shows it to users. A failed write is only logged.
+    """
     try:
         Path(path).write_text(str(exc))
     except OSError as failure:
@@ -93,8 +95,8 @@ def _write_failure_file(path: str, exc: PyswarmError) -> None:
 async def run(args: argparse.Namespace) -> None:
     """Runs the manager until it is signalled to stop, the daemon is gone, or it fails.
 
-    A manager process that is being replaced, such as for a new certificate, stays until its users' connections to
-    other nodes have ended.
+    A manager process that is being replaced, such as for a new certificate, stays until the connections that it
+    tunnels to other nodes' Docker engines, as for ``service exec``, have ended.
     """
     stop, terminated = asyncio.Event(), asyncio.Event()
 

@@ -1,4 +1,6 @@
-"""Puts the parts of a manager together: Raft, the store, the services on 2377 and 2378, and the leader's loops."""
+"""Puts the parts of a manager together: Raft, the replicated store, the gRPC server and the server for joining
+hosts (by default on the ports 2377 and 2378), and the leader's loops.
+"""
 
 import asyncio
 import math
@@ -84,7 +86,7 @@ _GRACE_S = 0.2
 class ManagerConfig:
     """The directories and addresses of a manager process. Addresses are ``ip:port``.
 
-    ``peers`` are the managers that a new manager asks to join. ``run_dir`` is a folder in memory.
+    ``peers`` are the managers that a new manager asks to join. ``run_dir`` is a folder on a file system in memory.
     ``serves_service_metrics`` adds the metrics of services and nodes, which are costly in a large swarm.
     """
 
@@ -191,7 +193,8 @@ class Manager:
         """Stops the leader's loops, the servers, Raft and the store, in that order. Acknowledged changes are on
         disk already.
 
-        With ``drain``, users' connections to other engines stay open until ``close_connections``.
+        With ``drain``, the connections that this manager tunnels to other nodes' Docker engines, as for ``service
+        exec``, stay open until ``close_connections``.
         """
         if self._leader is not None:
             await self._leader.stop()
@@ -219,14 +222,14 @@ class Manager:
         await self._owner.stop()
 
     async def drained(self) -> None:
-        """Waits until the users' connections to other engines, which ``stop(drain=True)`` has left open, have
-        ended.
+        """Waits until the users' connections to other nodes' Docker engines, which ``stop(drain=True)`` has left
+        open, have ended.
         """
         await self._engines.drained()
 
     async def close_connections(self) -> None:
-        """Closes the users' connections to other engines that ``stop(drain=True)`` has left open, and stops the
-        gRPC server.
+        """Closes the users' connections to other nodes' Docker engines that ``stop(drain=True)`` has left open,
+        and stops the gRPC server.
         """
         await self._engines.stop()
         if self._server is not None:
@@ -234,7 +237,12 @@ class Manager:
         await self._draining.stop()
 
     def _open_log(self, order: rescue.RescueOrder | None, members: Sequence[Member] | None) -> RaftNode:
-        """Creates the Raft node and connects the peer network's callbacks to it. The node is not started yet."""
+        """Creates and returns this manager's RaftNode, without starting it, and arranges that it is told when
+        another manager connects or ends.
+
+        ``order`` is a pending ``--force-new-cluster`` request, or None. ``members`` is the initial membership for
+        a new Raft log, or None if this manager has joined before.
+        """
         raft = RaftNode(
             RaftConfig(
                 data_dir=str(self._raft_folder),
@@ -284,9 +292,11 @@ class Manager:
         return LogPace(given.snapshot_interval, given.log_entries_for_slow_followers)
 
     def _rescue_order(self) -> rescue.RescueOrder | None:
-        """Returns the pending ``--force-new-cluster`` order, or None.
+        """Returns the pending request to make this node the only manager, which ``--force-new-cluster`` or ``swarm
+        restore`` has left in a file, or None if there is no such file.
 
-        If this manager never became a member, it removes the order and raises FailedPrecondition.
+        If there is a request but this manager never became a Raft member, it removes the file and raises
+        FailedPrecondition.
         """
         order = rescue.load_order(self._rescue_path)
         if order is not None and not self._membership.counted_in:
@@ -298,8 +308,11 @@ class Manager:
         return order
 
     async def _prepare_leadership(self) -> None:
-        """Stores a new swarm's first objects, or carries out a pending rescue. Raises Unavailable if the store has
-        no cluster afterwards.
+        """Prepares the replicated store before the leader's loops start. It adds a new swarm's cluster object and
+        first node, and makes this node the only manager if ``--force-new-cluster`` or ``swarm restore`` has
+        requested that.
+
+        Raises Unavailable if the store has no cluster object afterwards.
         """
         await store_bootstrap(self._store, self._bootstrap_path, self._keys)
         await rescue.carry_out(self._store, self._rescue_path, self._identity.node_id, self._config.advertise)
@@ -397,7 +410,12 @@ class Manager:
         self._join_server = join_server
 
     def _guard(self, method: str, metadata: Mapping[str, str]) -> None:
-        """Refuses a Raft stream from a manager of another generation. All other calls pass."""
+        """Raises an error if the gRPC call opens a Raft stream and its ``metadata`` names another Raft generation
+        than this manager's. All other calls pass.
+
+        A generation identifies one history of the Raft group, and each ``--force-new-cluster`` starts a new
+        generation.
+        """
         if method == "/pyswarm.v1.Raft/Stream":
             check_generation(metadata.get(GENERATION_KEY, ""), self._generation)
 

@@ -1,4 +1,4 @@
-"""Builds the parts of a manager that depend on its log, and lists the loops that the leader runs."""
+"""Builds the parts of a manager that depend on its Raft log, and lists the loops that the leader runs."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -58,7 +58,7 @@ from pyswarm.manager.volume_data.synchronous.loop import SynchronousLoop
 class Parts:
     """Builds and holds the manager's components that both the leader's loops and the gRPC services use.
 
-    ``restored`` is the file that marks a restored swarm.
+    ``restored`` is the file that marks a swarm that was restored from a backup.
     """
 
     def __init__(
@@ -122,8 +122,8 @@ class Parts:
         self.image_loop = ImageLoop(store, clock, queries)
 
     def leaders_loops(self) -> Sequence[tuple[str, Component]]:
-        """Returns the named components that run while this manager leads, in the order in which they are
-        started.
+        """Returns (name, component) for each of the background loops that run while this manager leads, in the
+        order in which they are started.
         """
         store, clock = self._store, self._clock
         replacement = RootReplacement(

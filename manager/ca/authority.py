@@ -43,7 +43,7 @@ def create_root(cluster_id: str, now: datetime | None = None, serial: str = "") 
     (O) is the cluster ID.
 
     A root that replaces another needs a ``serial`` of its own in its name. TLS libraries choose a certificate's
-    root by name, and certificates of the first release do not say which key signed them.
+    root by name, and certificates that pyswarm's first release issued do not say which key signed them.
     """
     now = now or datetime.now(UTC)
     key = ec.generate_private_key(ec.SECP256R1())
@@ -75,7 +75,8 @@ def create_root(cluster_id: str, now: datetime | None = None, serial: str = "") 
 def cross_sign(old_cert_pem: bytes, old_key_pem: bytes, new_cert_pem: bytes) -> bytes:
     """Cross-signs the new root: returns a CA certificate with the new root's name and key, signed by the old root.
 
-    ``common.security.roots`` explains how nodes use it to come to trust the new root.
+    With this certificate, a node that trusts only the old root can verify the new root
+    (``common.security.roots``).
     """
     old, new = (x509.load_pem_x509_certificate(pem) for pem in (old_cert_pem, new_cert_pem))
     builder = (
@@ -109,8 +110,8 @@ def sign_node_certificate(
     ``role``.
 
     Nothing but the key is taken from the request. A manager's certificate also names ``addr``, because etcd's
-    members connect to each other by IP address. Raises InvalidArgument if the request is invalid, or is not signed
-    by its own key.
+    members connect to each other by IP address. Raises InvalidArgument if the request is invalid or is not signed
+    by its own key, and FailedPrecondition if ``root_key_pem`` is empty, as when only an external CA has the key.
     """
     public_key = requested_key(csr_pem)
     now = now or datetime.now(UTC)
@@ -134,8 +135,10 @@ def sign_node_certificate(
 
 
 def requested_key(csr_pem: bytes) -> ec.EllipticCurvePublicKey:
-    """Returns the public key of a certificate request. Raises InvalidArgument unless it is a P-256 key that has
-    signed the request.
+    """Returns the public key of a PEM certificate signing request.
+
+    Raises InvalidArgument if the request is too large or unreadable, is not signed by its own key, or does not
+    hold a P-256 key.
     """
     if len(csr_pem) > MAX_CSR_BYTES:
         raise InvalidArgument(f"the certificate request is too large: at most {MAX_CSR_BYTES} bytes are allowed")
@@ -166,7 +169,7 @@ def node_subject(node_id: str, role: str, cluster_id: str) -> x509.Name:
 
 def node_names(node_id: str, role: str, cluster_id: str, addr: str) -> x509.SubjectAlternativeName:
     """Returns the subject alternative names of a node's certificate: DNS names for its role and for the node, and
-    for a manager also its IP address.
+    for a manager also the IP address ``addr``, unless ``addr`` is empty.
     """
     manager = role == "manager"
     names: list[x509.GeneralName] = [

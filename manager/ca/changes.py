@@ -44,11 +44,17 @@ class CAChanges:
         self._clock = clock
 
     async def prepare(self, cluster: Cluster, spec: ClusterSpec, cert_pem: bytes, key_pem: bytes) -> Change:
-        """Validates the requested CA settings and root, and returns a function that applies them to the cluster in
-        a transaction.
+        """Validates a request to change the CA's settings or root certificate, and returns a function that makes
+        the change. The function takes a view of the replicated store and the cluster object, and returns the
+        changed cluster object.
 
-        Generates a new root if ``spec`` forces a rotation and no certificate is given. Raises FailedPrecondition,
-        and InvalidArgument, also when an external CA does not sign.
+        ``spec`` holds the requested settings. ``cert_pem`` and ``key_pem`` are the requested root certificate and
+        its private key, and may be empty. A new root is generated if ``spec`` has a new ``force_rotate`` value and
+        no certificate is given.
+
+        Raises InvalidArgument if the request is invalid, or if an external CA is needed and none signs a test
+        certificate. Raises FailedPrecondition instead of generating a root if the user runs the swarm's etcd with
+        TLS, because that etcd would not trust the root.
         """
         if key_pem and not cert_pem:
             raise InvalidArgument("if a signing CA key is provided, the signing CA cert must also be provided")
@@ -86,7 +92,7 @@ class CAChanges:
         """Raises InvalidArgument unless an external CA signs test certificates with the root ``cert``.
 
         The test covers a worker's certificate and a manager's, which needs an IP address in it. Neither is used
-        afterwards. ``which`` describes the root in the error.
+        afterwards. ``which`` is the word for the root in the error message: "desired" or "current".
         """
         text = (
             f"there must be at least one valid, reachable external CA corresponding to the {which} CA certificate"
@@ -104,10 +110,11 @@ class CAChanges:
 
 
 def settled(cluster: Cluster, spec: ClusterSpec) -> Cluster:
-    """Returns the cluster with ``spec`` as its settings, after validating the external CAs and filling in their
-    defaults.
+    """Returns a copy of the cluster object with ``spec`` as its settings, after validating the external CAs in
+    ``spec`` and filling in their defaults.
 
-    A ``force_rotate`` of 0 keeps the current value. Raises InvalidArgument.
+    If ``force_rotate``, the counter whose change requests a new root certificate, is 0 in ``spec``, the cluster's
+    current value is kept. Raises InvalidArgument for an invalid external CA.
     """
     cas = tuple(_checked_external_ca(ca, cluster) for ca in spec.ca.external_cas)
     # Clients leave out a value of zero, so zero can only mean "unchanged".
@@ -121,8 +128,8 @@ def _with_ca_settings(current: Cluster, settings: Cluster) -> Cluster:
 
 
 def _keep_current_root(cluster: Cluster, view: View, cert: bytes, key: bytes) -> Cluster:
-    """Returns the cluster with ``key`` as the key of its current root, and with a rotation away from that root
-    reversed.
+    """Returns a copy of the cluster object with ``key`` as the private key of its current root certificate,
+    ``cert``. An unfinished rotation from that root to another root is reversed.
 
     Raises FailedPrecondition if ``cert`` is no longer the cluster's root.
     """

@@ -135,8 +135,8 @@ def _errors_in(text: bytes) -> str:
 def certificate_from(text: bytes, wanted: CertificateSubject) -> bytes:
     """Returns the PEM certificate in a cfssl response.
 
-    Raises ValueError if the CA refused, or if the certificate's issuer, key, subject, names or usages are not
-    those wanted.
+    Raises ValueError if the response cannot be decoded, if the CA refused, or if the certificate's issuer, key,
+    subject, names or usages are not those wanted.
     """
     try:
         answer = msgspec.json.decode(text, type=_Answer)

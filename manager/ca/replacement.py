@@ -1,5 +1,5 @@
-"""The leader's loop that rotates the swarm's root certificate, by storing the steps that ``rotation`` decides
-on.
+"""The leader's loop that replaces the swarm's root certificate step by step. The module ``rotation`` computes each
+step, and this loop writes the step to the replicated store.
 """
 
 from collections.abc import Callable
@@ -20,7 +20,8 @@ STEP_TIMEOUT_S = 60.0
 
 
 class RootReplacement:
-    """The leader's loop that advances a rotation of the root certificate through its stages.
+    """The leader's loop that advances a rotation of the root certificate through its three stages: all nodes trust
+    the new root, get certificates from it, and stop trusting the old root.
 
     ``is_reachable`` tells whether the leader is connected to a manager, and ``etcd_healthy_at_s`` when that
     manager's etcd member was last found healthy.
@@ -52,7 +53,11 @@ class RootReplacement:
             await self._clock.sleep(POLL_INTERVAL_S)
 
     async def _step(self) -> bool:
-        """Stores the next step of the root rotation, if one is possible now. Returns whether a step was stored."""
+        """Writes the next step of the root certificate's rotation to the replicated store, if a step is possible
+        now. Returns whether a step was written.
+
+        A step tells one more manager to enter the current stage, begins the next stage, or ends the rotation.
+        """
         before = self._store.view.cluster
         if before is None or before.root_rotation is None:
             return False
@@ -80,10 +85,12 @@ class RootReplacement:
         return True
 
     def _is_ready(self, node_id: str) -> bool:
-        """Returns whether a manager that has completed the current stage is reachable and has a healthy etcd
-        again, or was waited for long enough.
+        """Returns whether a manager that has completed the current stage of the root certificate's rotation is
+        reachable and has a healthy etcd again. Also returns True once the manager was waited for longer than
+        ``STEP_TIMEOUT_S``.
 
-        Health checks from before the manager's report do not count, because its etcd had yet to restart.
+        Health checks from before the first call for this manager and stage do not count, because the manager's
+        etcd may not have restarted by then.
         """
         now_s = self._clock.monotonic()
         since_s = self._followed_at_s.setdefault(node_id, now_s)

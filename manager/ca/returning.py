@@ -10,9 +10,10 @@ while the clocks were ahead. It proves with its private key that it is the node 
   alone is not enough, because the root may have been replaced after somebody got its key.
 - A node that was removed is never admitted.
 
-Whoever has the disk of a locked manager has the key with which its host acts as a worker, and could sign a
-certificate with any name for that key. So the managers recognize that key by what the node had reported, and it
-never gets a manager's certificate. Once the manager is unlocked, the manager's own key gets it back in.
+With autolock, a restarted manager is locked until an operator enters the unlock key. Whoever has the disk of a
+locked manager has the key with which its host acts as a worker, and could sign a certificate with any name for
+that key. So the managers recognize that key by what the node had reported, and it never gets a manager's
+certificate. Once the manager is unlocked, the manager's own key gets it back in.
 """
 
 import base64
@@ -39,8 +40,10 @@ READMISSION = timedelta(hours=1)
 
 
 class ReturningNode(NamedTuple):
-    """A node that may get a new certificate. ``is_locked`` is set if the request came from the host of a locked
-    manager, which gets only a worker's certificate.
+    """A node that may get a new certificate although managers no longer accept its old certificate.
+
+    ``is_locked`` is set if the request came from the host of a locked manager, that is, a manager that waits for
+    ``swarm unlock``. Such a host gets only a worker's certificate.
     """
 
     node: Node
@@ -48,10 +51,11 @@ class ReturningNode(NamedTuple):
 
 
 def proven_certificate(cluster_id: str, request: ReturnRequest) -> x509.Certificate:
-    """Returns the old certificate in a returning node's request, after verifying that the request was signed with
-    that certificate's key.
+    """Returns the old certificate in a node's request for a new certificate, after verifying that the request was
+    signed with the old certificate's key.
 
-    Raises PermissionDenied. It does not check who issued the certificate.
+    Raises PermissionDenied if the certificate cannot be read or the signature is wrong. Who issued the certificate
+    is not checked.
     """
     try:
         (certificate,) = certificates_in(request.certificate_pem.encode())
@@ -66,10 +70,12 @@ def proven_certificate(cluster_id: str, request: ReturnRequest) -> x509.Certific
 
 
 def returning_node(view: View, certificate: x509.Certificate, now: datetime) -> ReturningNode:
-    """Returns the node that an old certificate belongs to, if the node may get a new certificate now.
+    """Returns the node that an old certificate belongs to, if the node may get a new certificate now. The result
+    also says whether the certificate is that of a host whose manager waits for ``swarm unlock``.
 
-    Raises NodeRemoved, PermissionDenied if the certificate is not that of a member, and FailedPrecondition if an
-    operator has to readmit the node first.
+    Raises NodeRemoved for a node that was removed from the swarm, and PermissionDenied if the certificate is not
+    that of a member. Raises FailedPrecondition if an operator has to run ``node readmit`` first, because the
+    certificate has expired or the managers do not know its key.
     """
     cluster, peer = view.cluster, identity_of(certificate)
     node = view.nodes.get(peer.node_id)

@@ -9,11 +9,11 @@ A rotation has three stages:
 These rules hold:
 
 - A stage ends when every node that is up has reported completing it.
-- A node that has fallen silent is waited for until ``NODE_TIMEOUT``. If it returns later, it gets back in through
-  ``manager.ca.returning``.
+- A node that has fallen silent is waited for until ``NODE_TIMEOUT``. If it returns later, it asks for a new
+  certificate with its old key (``manager.ca.returning``).
 - Managers enter each stage one at a time, the leader last. They have to restart for it, because a manager process
   and its etcd read the trusted roots only at their start.
-- Only one rotation runs at a time, and none starts while a node of the first release is up.
+- Only one rotation runs at a time, and none starts while a node that runs pyswarm's first release is up.
 - A rotation can be undone until the stage RETIRE begins.
 """
 
@@ -35,8 +35,8 @@ MAX_SUCCESSORS = 16
 
 
 def roots_for(cluster: Cluster, node: Node) -> bytes:
-    """Returns the PEM bundle of the roots that a node should trust now. The node's certificate should come from
-    the first of them.
+    """Returns the PEM bundle of the root certificates that a node should trust now. The node's own certificate
+    should be signed by the first root in the bundle.
     """
     rotation = cluster.root_rotation
     if rotation is None:
@@ -53,8 +53,8 @@ def roots_for(cluster: Cluster, node: Node) -> bytes:
 
 
 def signer(cluster: Cluster) -> tuple[bytes, bytes]:
-    """Returns the root certificate and key that sign nodes' certificates now. The key is empty if only an external
-    CA has it.
+    """Returns the root certificate and its private key, both as PEM, that sign nodes' certificates now. The key is
+    empty if only an external CA has it.
     """
     rotation = cluster.root_rotation
     if rotation is not None and rotation.stage is RotationStage.RENEW:
@@ -63,17 +63,18 @@ def signer(cluster: Cluster) -> tuple[bytes, bytes]:
 
 
 def all_roots(cluster: Cluster) -> bytes:
-    """Returns the PEM bundle of all roots that nodes' certificates may have now: the swarm's root, or both roots
-    during a rotation.
+    """Returns the PEM bundle of all root certificates that may have signed a valid node certificate: the swarm's
+    root, or the new and the old root while the root is being rotated.
     """
     rotation = cluster.root_rotation
     return cluster.root_ca_cert if rotation is None else rotation.new_cert + rotation.old_cert
 
 
 def begin(cluster: Cluster, nodes: Iterable[Node], new_cert: bytes, new_key: bytes, now: datetime) -> Cluster:
-    """Returns the cluster with a rotation to the root ``new_cert`` started.
+    """Returns a copy of the cluster object in which a rotation to the root certificate ``new_cert`` has started.
 
-    Raises FailedPrecondition if a rotation is in progress, or if a node of the first release is up.
+    Raises FailedPrecondition if a rotation is in progress, or if a node that is up runs pyswarm's first release,
+    which cannot change its root certificate.
     """
     nodes = tuple(nodes)
     if (rotation := cluster.root_rotation) is not None:
@@ -103,12 +104,13 @@ def begin(cluster: Cluster, nodes: Iterable[Node], new_cert: bytes, new_key: byt
 
 
 def undo(cluster: Cluster, nodes: Iterable[Node], key: bytes) -> Cluster:
-    """Returns the cluster with an unfinished rotation reversed, and with ``key`` as the key of its current root.
+    """Returns a copy of the cluster object in which an unfinished rotation of the root certificate is reversed,
+    and ``key`` is the private key of the current root.
 
-    If there is no rotation, or the rotation already leads to the current root, only the key is set.
-
-    The reversal is itself a rotation, from the new root to the old. It skips the stages that are not needed: all
-    nodes still trust the old root, and before the stage RENEW they all have certificates from it.
+    If there is no rotation, or the rotation already leads to the current root, only the key is set. The reversal
+    is itself a rotation, from the new root to the old. It skips the stages that are not needed. All nodes still
+    trust the old root, so the stage TRUST is always skipped. The stage RENEW, in which nodes get new certificates,
+    is skipped unless the reversed rotation had reached that stage.
     """
     rotation = cluster.root_rotation
     if rotation is None or not _can_be_undone(rotation, cluster):
@@ -135,11 +137,13 @@ def next_step(
     tokens: JoinTokens,
     now: datetime,
 ) -> Cluster | None:
-    """Returns the cluster after the rotation's next step, or None if there is no rotation or it has to wait.
+    """Returns a copy of the cluster object after the next step in the rotation of the root certificate, or None if
+    there is no rotation or the rotation has to wait.
 
-    A step tells one more manager to enter the stage, begins the next stage, or ends the rotation. ``is_ready``
-    tells whether a manager that has completed the stage is healthy again. ``tokens`` are the join tokens for the
-    new root.
+    A rotation has three stages: all nodes trust the new root, get certificates from it, and stop trusting the old
+    root. A step tells one more manager to enter the current stage, begins the next stage, or ends the rotation.
+    ``is_ready`` tells whether a manager that has completed the stage is healthy again. ``tokens`` are the join
+    tokens for the new root.
     """
     rotation = cluster.root_rotation
     if rotation is None:
@@ -168,7 +172,12 @@ def next_step(
 
 
 def follows(rotation: RootRotation, node: Node) -> bool:
-    """Returns whether the node has reported that it completed the rotation's current stage."""
+    """Returns whether the node has reported that it completed the current stage of the root certificate's
+    rotation.
+
+    Depending on the stage, the node must trust the new root (TRUST), have a certificate from the new root (RENEW),
+    or trust only the new root (RETIRE).
+    """
     credentials = credentials_of(node.description)
     if credentials is None:
         return False
@@ -183,8 +192,8 @@ def follows(rotation: RootRotation, node: Node) -> bool:
 
 
 def unfinished(cluster: Cluster, nodes: Iterable[Node], now: datetime) -> list[Node]:
-    """Returns the nodes that have not completed the rotation's current stage and are still waited for; empty
-    without a rotation.
+    """Returns the nodes that have not completed the current stage of the root certificate's rotation and are still
+    waited for. The list is empty if no rotation is in progress.
     """
     rotation = cluster.root_rotation
     if rotation is None:
@@ -193,15 +202,17 @@ def unfinished(cluster: Cluster, nodes: Iterable[Node], now: datetime) -> list[N
 
 
 def is_manager(node: Node) -> bool:
-    """Returns whether the node is a manager, or is being promoted or demoted. A locked manager's host counts as a
-    worker.
+    """Returns whether the node is a manager, or is being promoted or demoted. A node whose manager is locked, and
+    waits for ``swarm unlock``, counts as a worker.
     """
     is_meant = node.spec.role is NodeRole.MANAGER or node.manager_status is not None
     return is_meant and not is_locked(node.description)
 
 
 def _can_be_undone(rotation: RootRotation, cluster: Cluster) -> bool:
-    """Returns whether the rotation can still be undone, because its new root is not the swarm's root yet."""
+    """Returns whether the rotation of the root certificate can still be undone, because its new root is not the
+    swarm's root yet.
+    """
     return rotation.new_cert != cluster.root_ca_cert
 
 
@@ -210,8 +221,10 @@ def _is_up(node: Node) -> bool:
 
 
 def _is_awaited(node: Node, now: datetime) -> bool:
-    """Returns whether a rotation waits for the node: it is up or has only just fallen silent, and its release can
-    follow a rotation.
+    """Returns whether a rotation of the root certificate waits for the node.
+
+    The node must be up, or have stopped reporting less than ``NODE_TIMEOUT`` ago. It must also have reported which
+    roots it trusts, which pyswarm's first release does not do.
     """
     fell_silent = node.status.since if node.status.is_away else None
     is_up = _is_up(node) or (fell_silent is not None and fell_silent + NODE_TIMEOUT > now)

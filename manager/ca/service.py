@@ -21,8 +21,8 @@ class CAServicer(ca_pb2_grpc.CAServicer):
         self._identity = identity
 
     async def Renew(self, request: ca_pb2.RenewRequest, context: Any) -> Any:
-        """Returns a new certificate for the calling node, and the roots that it should trust. Only the key is
-        taken from the request.
+        """Returns a new certificate for the calling node, and the root certificates that the node should trust.
+        Only the public key is taken from the certificate signing request.
         """
         try:
             return await self._renew(peer_identity(context), request.csr_pem)

@@ -13,11 +13,12 @@ from pyswarm.manager.ca.rotation import signer
 async def certify(
     cluster: Cluster, identity: TLSIdentity | None, *, csr_pem: bytes, node_id: str, role: str, addr: str
 ) -> bytes:
-    """Returns a PEM certificate for a node, signed by an external CA if one is set for the signing root, and
-    otherwise with the stored key.
+    """Returns a PEM certificate for a node. An external CA signs it if one is configured for the root certificate
+    that currently signs; otherwise the root's private key in the cluster object does.
 
     ``identity`` is this manager's client certificate for external CAs, or None while it has no certificate. Raises
-    InvalidArgument for an invalid request, and Unavailable if no external CA signs.
+    InvalidArgument for an invalid request, Unavailable if none of the configured external CAs signs, and
+    FailedPrecondition if there is neither an external CA nor a private key.
     """
     root_cert, root_key = signer(cluster)
     if cas := external_cas(cluster, root_cert):
@@ -47,8 +48,9 @@ async def recertify(
 ) -> bytes:
     """Returns a new certificate for an existing node, with the role that the node has in the store.
 
-    ``is_locked`` says that the request came from the host of a locked manager. Such a host gets only a worker's
-    certificate, because whoever has its disk could make the request. Only the unlock key makes it a manager again.
+    ``is_locked`` says that the request came from the host of a locked manager, which waits for ``swarm unlock``.
+    Such a host gets only a worker's certificate, because whoever has its disk could make the request. Only the
+    unlock key makes it a manager again.
     """
     locked = is_locked and node.spec.role is NodeRole.MANAGER
     return await certify(

@@ -1,1 +1,3 @@
-"""The managers as a group: their membership, autolock, and the overlay map in their etcd."""
+"""The managers as a group: their membership, the autolock of their disks, and the overlay map, which is the data
+in etcd from which hosts set up overlay networks.
+"""

@@ -1,3 +1,3 @@
-"""What managers exchange with nodes apart from their sessions: queries, byte streams, tunnels to their engines,
-and logs. Also recognizes nodes behind NAT.
+"""What managers exchange with nodes apart from heartbeats and task assignments: queries, byte streams, tunnels to
+their Docker engines, and logs. Also recognizes nodes behind NAT.
 """

@@ -1,7 +1,8 @@
 """Nodes behind NAT: how the leader recognizes them, and what they cannot do.
 
 A node is behind NAT if its connection comes from an address that it does not have. The leader records that public
-address among the node's plugins, which managers of every release store.
+address as a pseudo-plugin in the node's list of engine plugins, because managers of every release of pyswarm store
+that list.
 """
 
 from collections.abc import Collection
@@ -22,17 +23,18 @@ def translated_addr(source: str, local_addrs: Collection[str]) -> str:
     ``local_addrs``; otherwise an empty string.
 
     Such a host is behind NAT. Without a local address of the same IP version that cannot be told, and the result
-    is empty. Earlier releases report no local addresses.
+    is empty. Hosts with older releases of pyswarm report no local addresses.
     """
     comparable = [addr for addr in local_addrs if (":" in addr) == (":" in source)]
     return source if comparable and source not in comparable else ""
 
 
 def with_public_addr(description: NodeDescription, addr: str) -> NodeDescription:
-    """Returns the node's description with ``addr`` recorded as its public NAT address, or with no such record if
-    ``addr`` is empty.
+    """Returns a copy of the node's description with ``addr`` as its public NAT address, or without such an address
+    if ``addr`` is empty.
 
-    A record that the node itself has reported is discarded.
+    The address is kept as a pseudo-plugin in the list of engine plugins. Any such entry that the description
+    already has, even from the node itself, is discarded.
     """
     plugins = [plugin for plugin in description.engine.plugins if not _is_record(plugin)]
     if addr:
@@ -41,7 +43,9 @@ def with_public_addr(description: NodeDescription, addr: str) -> NodeDescription
 
 
 def public_addr(description: NodeDescription) -> str:
-    """Returns the address of the node's router; empty unless the node is behind NAT."""
+    """Returns the public address from which the managers see the node's connections if the node is behind NAT, and
+    otherwise an empty string.
+    """
     return next((p.name.removeprefix(_PREFIX) for p in description.engine.plugins if _is_record(p)), "")
 
 
@@ -62,11 +66,11 @@ def unencrypted_warning(addr: str, public: str) -> str:
 
 async def require_reachable(hostname: str, addr: str, port: int, public: str, *, encrypted: bool) -> None:
     """Raises FailedPrecondition if a future manager is behind NAT, so that other nodes may not reach it.
-    ``public`` is empty without NAT.
+    ``public`` is the address from which the managers see the host's connections, and is empty without NAT.
 
-    In an unencrypted swarm the host is probed, and passes if it answers: a router that translates only outgoing
-    connections is no obstacle. In an encrypted swarm several nodes may have the same private address, so an answer
-    would prove nothing.
+    In an unencrypted swarm a TCP connection to ``addr`` and ``port`` is tried, and the host passes if it accepts
+    or refuses the connection: a router that translates only outgoing connections is no obstacle. In an encrypted
+    swarm several nodes may have the same private address, so an answer would prove nothing.
     """
     if not public:
         return

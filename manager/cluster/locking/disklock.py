@@ -1,10 +1,11 @@
-"""Locks or unlocks this manager's data to match the swarm's autolock setting.
+"""Locks or unlocks this manager's data to match the swarm's autolock setting. Locked data can be read after a
+restart only with the swarm's unlock key.
 
 Every manager does this for itself when the settings or the unlock key change. A manager that was offline does it
 once it has caught up; until then, its previous key unlocks it.
 
-A disk that the first release has written stays unencrypted as long as the log has nothing that the first release
-cannot read, so that the manager can still be downgraded.
+A disk that pyswarm's first release has written stays unencrypted as long as the log has nothing that the first
+release cannot read, so that the manager can still be downgraded.
 """
 
 import asyncio
@@ -28,8 +29,10 @@ RETRY_S = 2.0
 
 
 class DiskLock:
-    """Keeps this manager's Raft keys and certificate locked or unlocked, according to the unlock key in the
-    store.
+    """Applies the swarm's autolock setting to this manager's disk.
+
+    While the cluster object has an unlock key, the keys that encrypt the Raft log, and the manager's certificate,
+    can be read from disk only with that key. Without an unlock key, the manager can read both unattended.
     """
 
     def __init__(
@@ -63,8 +66,11 @@ class DiskLock:
             await self._settle()
 
     async def _settle(self) -> None:
-        """Applies the cluster's current unlock key to the disk if the cluster object has changed, and retries
-        after an error.
+        """Applies the swarm's current autolock setting and unlock key to this manager's disk if the cluster object
+        has changed, and retries after an error.
+
+        Does nothing while the cluster object is older than the settings on disk, as just after a start. An
+        unencrypted disk is also left alone while pyswarm's first release can still read the whole Raft log.
         """
         while (cluster := self._store.view.cluster) is not None and cluster.version.index > self.as_of:
             if cluster.version.index < self._keys.as_of:
@@ -79,8 +85,8 @@ class DiskLock:
                 await self._clock.sleep(RETRY_S)
 
     async def _apply(self, cluster: Cluster) -> None:
-        """Locks the Raft keys and the manager's certificate with the cluster's unlock key, or unlocks them if
-        there is no key.
+        """Protects the keys that encrypt the Raft log, and the manager's certificate, with the cluster's unlock
+        key. If the cluster has no unlock key, because autolock is off, it removes that protection.
         """
         key = cluster.unlock_key
         if key != self._keys.unlock_key:
@@ -96,8 +102,8 @@ class DiskLock:
         self.as_of = cluster.version.index
 
     async def _new_worker_identity(self, cluster: Cluster) -> TLSIdentity:
-        """Returns a new worker's key and certificate, with which this host goes on as a worker while its manager
-        is locked.
+        """Returns a new private key and a worker's certificate for this host. With them, the host goes on as a
+        worker while its manager waits for ``swarm unlock``.
         """
         key_pem, csr_pem = new_key_and_request()
         name = locked_name(self._identity.node_id)

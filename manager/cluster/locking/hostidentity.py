@@ -3,11 +3,11 @@
 Whoever has the certificate's key can act as a manager. So with autolock, the key must not be on disk in
 ``certs/node.crt``, where all programs of this host look for it. That file is a symbolic link instead:
 
-- While the manager is unlocked, it points to ``RUN/certs/node.crt``, which is in memory.
-- While the manager is locked, it points to ``certs/worker.crt``, a worker's certificate (``tls.locked_name``). So
-  the host continues as a worker.
+- While the manager is unlocked, it points to ``certs/node.crt`` below the run directory, which is in memory.
+- While the manager is locked, and waits for ``swarm unlock``, it points to ``certs/worker.crt``, a worker's
+  certificate (``tls.locked_name``). So the host continues as a worker.
 
-``manager/identity`` holds the manager's certificate and key, encrypted like the log.
+``manager/identity`` holds the manager's certificate and key, encrypted like the Raft log.
 """
 
 from pathlib import Path
@@ -24,7 +24,8 @@ _PURPOSE = "identity"
 class HostIdentity:
     """Switches a host's certificate file between the manager's certificate and a worker's, for autolock.
 
-    ``run`` is a folder in memory.
+    The host uses the worker's certificate while its manager waits for ``swarm unlock``. ``certs`` is the host's
+    certificate folder, ``run`` a folder on a file system in memory, and ``manager`` the manager's data folder.
     """
 
     def __init__(self, certs: Path, run: Path, manager: Path) -> None:
@@ -49,8 +50,11 @@ class HostIdentity:
         self._use_from_memory(content)
 
     def show(self) -> None:
-        """Turns autolock off: stores the host's current certificate as a plain file again, and removes the files
-        of ``hide``. Raises OSError.
+        """Turns autolock off for the host's certificate: replaces the symbolic link at the certificate's path with
+        a plain file of the same content.
+
+        Also removes the files that ``hide`` has made: the manager's certificate in memory, its encrypted copy on
+        disk, and the worker's certificate. Raises OSError.
         """
         if self._file.is_symlink():
             write_durably(self._file, self._file.read_bytes())
@@ -59,16 +63,17 @@ class HostIdentity:
                 remove_durably(path)
 
     def lock(self) -> None:
-        """Switches this host to its worker's certificate if autolock is on. Call it before any of the host's
-        processes is started.
+        """Switches this host from the manager's certificate to a worker's certificate if autolock is on, and
+        deletes the decrypted manager's certificate from memory. Call it before any of the host's processes is
+        started.
         """
         if self._file.is_symlink():
             link_durably(self._file, self._worker.name)
             self._in_memory.unlink(missing_ok=True)
 
     def unlock(self, keys: Keyring) -> None:
-        """Decrypts the manager's certificate into memory and switches this host back to it. Does nothing if the
-        host is not locked.
+        """Decrypts the manager's certificate into memory and switches this host back to it. Does nothing unless
+        the host currently uses the worker's certificate, to which ``lock`` switches.
 
         Raises FailedPrecondition if the certificate cannot be read.
         """

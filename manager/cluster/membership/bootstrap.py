@@ -1,4 +1,6 @@
-"""Hands the first objects of a new cluster from ``swarm init`` to the manager that it starts."""
+"""Hands the cluster object and the first node of a new swarm from ``swarm init`` to the manager that it starts, in
+an encrypted file.
+"""
 
 from pathlib import Path
 
@@ -33,13 +35,15 @@ class BootstrapFile(msgspec.Struct, frozen=True):
 
 
 def save_bootstrap(path: Path, bootstrap: BootstrapFile, keys: Keyring) -> None:
-    """Writes the bootstrap file, encrypted because the cluster object holds the CA's key. Raises OSError."""
+    """Writes the file in which ``swarm init`` passes a new swarm's cluster object and first node to the manager.
+    The file is encrypted, because the cluster object holds the CA's private key. Raises OSError.
+    """
     write_durably(path, keys.encrypted(msgspec.msgpack.encode(bootstrap), _PURPOSE))
 
 
 def load_bootstrap(path: Path, keys: Keyring) -> BootstrapFile | None:
-    """Returns the bootstrap file's content, or None if there is no file. Raises FailedPrecondition if it is
-    damaged.
+    """Returns the cluster object and first node that ``swarm init`` has left in the file ``path``, or None if
+    there is no file. Raises FailedPrecondition if the file cannot be decrypted or decoded.
     """
     try:
         return msgspec.msgpack.decode(keys.decrypted(path.read_bytes(), _PURPOSE), type=BootstrapFile)
@@ -50,10 +54,11 @@ def load_bootstrap(path: Path, keys: Keyring) -> BootstrapFile | None:
 
 
 async def store_bootstrap(store: Store, path: Path, keys: Keyring) -> None:
-    """Stores the cluster and first node from the bootstrap file, unless the store has a cluster already, and
-    removes the file.
+    """Adds the cluster object and first node that ``swarm init`` has left in the file ``path`` to the replicated
+    store, unless the store has a cluster already, and removes the file.
 
-    Must run on the leader. Does nothing if there is no file.
+    The ingress network is created with them if the first subnet is reserved for it. Must run on the leader. Does
+    nothing if there is no file.
     """
     bootstrap = load_bootstrap(path, keys)
     if bootstrap is None:

@@ -1,4 +1,5 @@
-"""Decides which data formats may be stored while managers of two releases work side by side.
+"""Decides which data formats may be stored while managers of two releases of pyswarm work side by side. A format
+is a version number of stored data, and each release can read the formats up to its own.
 
 - A new format is stored only after every manager has said that it can read that format.
 - Once a format is in the store, the managers are not asked again. A manager that was offline either can read it,
@@ -36,10 +37,11 @@ UPGRADE_CHECK_S = 10.0
 
 class Formats:
     """Keeps the leader from storing data that some manager cannot read, and keeps managers out that cannot read
-    the log.
+    the Raft log.
 
-    ``reads`` returns the newest format that a manager reads, or 0 while it is not connected. ``hostname`` returns
-    a manager's name for errors.
+    A format is a version number of stored data, and each release of pyswarm can read the formats up to its own.
+    ``reads`` returns the newest format that a manager can read, or 0 while it is not connected. ``hostname``
+    returns a manager's name for errors.
     """
 
     def __init__(
@@ -60,8 +62,8 @@ class Formats:
 
     @asynccontextmanager
     async def admit(self, newest: int) -> AsyncIterator[None]:
-        """Checks that all managers can read the format ``newest``, and keeps older managers from joining while the
-        ``with`` block stores it.
+        """Checks that all managers can read data of the format version ``newest``. While the ``with`` block stores
+        such data, managers whose release of pyswarm cannot read it are kept from joining.
 
         Raises NotLeader, and FailedPrecondition with the names of the managers that cannot read the format or do
         not answer.
@@ -86,10 +88,11 @@ class Formats:
 
     @contextmanager
     def joining(self, node_id: str, reads: int) -> Iterator[None]:
-        """Checks that a joining manager can read the log, and counts it among the managers while the ``with``
+        """Checks that a joining manager can read the Raft log, and counts it among the managers while the ``with``
         block adds it.
 
-        ``reads`` is the newest format that the manager reads. Raises FailedPrecondition if that is too old.
+        ``reads`` is the newest version of the data format that the manager's release of pyswarm can read. Raises
+        FailedPrecondition if that is too old.
         """
         require_reader(reads, self._store.log_format, *self._being_stored)
         self._joining[node_id] = reads
@@ -99,15 +102,19 @@ class Formats:
             self._joining.pop(node_id, None)
 
     def common_format(self) -> int:
-        """Returns the newest format that all managers are known to read, or 0 while a manager is not connected."""
+        """Returns the newest version of the stored data's format that all managers are known to be able to read,
+        or 0 while a manager is not connected.
+        """
         return min([NEWEST_FORMAT, *self._others().values()])
 
     async def record_upgrades(self, is_disk_plain: Callable[[], bool]) -> None:
-        """Periodically records in the cluster object which format all managers read, while this manager leads.
-        Returns once the newest format is recorded.
+        """Periodically records in the cluster object the newest version of the data format that all managers can
+        read, while this manager leads. Returns once the newest version that this release of pyswarm knows is
+        recorded.
 
-        A single manager records nothing, so that a manager of an earlier release can still join it. The exception
-        is a manager whose disk is unencrypted, because encryption waits for that record.
+        A swarm's only manager records nothing, so that a manager with an older release can still join it. The
+        exception is a manager whose disk is unencrypted (``is_disk_plain``), because the disk is encrypted only
+        after all managers are known to support that.
         """
 
         def build(tx: Transaction) -> None:
@@ -124,16 +131,19 @@ class Formats:
             await self._clock.sleep(UPGRADE_CHECK_S)
 
     def _others(self) -> Mapping[str, int]:
-        """Returns the newest format that each other manager reads, by node ID, including joining managers. 0 means
-        not connected.
+        """Returns, by node ID, the newest version of the data format that each other manager can read. Managers
+        that are joining are included. 0 means that the manager is not connected.
         """
         ids = {member.node_id for member in self._raft.members} - {self._raft.node_id}
         return {**{node_id: self._reads(node_id) for node_id in ids}, **self._joining}
 
 
 def _upgraded(cluster: Cluster, common_format: int) -> Cluster:
-    """Returns the cluster with the record that all managers read ``common_format``. Format 2 is recorded as
-    ``encrypts_disks``, and later formats also in ``manager_format``.
+    """Returns the cluster object, updated to say that all managers can read version ``common_format`` of the data
+    format.
+
+    Version 1 or lower changes nothing. Version 2 sets ``encrypts_disks``, and later versions also raise
+    ``manager_format``, which never decreases.
     """
     if common_format < features.ENCRYPTED_DISKS:
         return cluster
@@ -142,8 +152,11 @@ def _upgraded(cluster: Cluster, common_format: int) -> Cluster:
 
 
 def require_reader(reads: int, *formats: int) -> None:
-    """Raises FailedPrecondition if a future manager, whose newest readable format is ``reads``, cannot read all of
-    ``formats``.
+    """Raises FailedPrecondition if a host that is to become a manager runs a release of pyswarm that is too old
+    for the swarm's data.
+
+    ``reads`` is the newest version of the data format that the host can read, and ``formats`` are the versions
+    that it has to read.
     """
     if reads < max(formats):
         raise FailedPrecondition(

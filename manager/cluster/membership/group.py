@@ -56,7 +56,9 @@ class ManagerGroup:
         return {m.node_id: m.addr for m in self._raft.members}
 
     def is_reachable(self, node_id: str) -> bool:
-        """Returns whether this manager has a stream to the given manager. It always counts itself as reachable."""
+        """Returns whether this manager has an open stream for Raft's messages to the manager ``node_id``. For this
+        manager's own ID, the result is always True.
+        """
         return node_id == self._raft.node_id or self._is_connected(node_id)
 
     def require_removable(self, node_id: str) -> None:
@@ -83,8 +85,8 @@ class ManagerGroup:
     def no_leader(self) -> str:
         """Returns the error message that explains why there is no leader.
 
-        It names this manager's disk trouble, or else the unreachable managers and the reasons of those that refuse
-        this manager.
+        If this manager's disk is full or hangs, the message says that. Otherwise it names the unreachable
+        managers, with the error of each manager that has refused this manager's connection.
         """
         if self._raft.trouble:
             return f"{self._raft.trouble} (another manager may be the leader by now: try there)"
@@ -108,7 +110,8 @@ class ManagerGroup:
 
 
 class RoleReconciler:
-    """A loop of the leader that makes the store and Raft agree about who is a manager, and where.
+    """A loop of the leader that makes the replicated store and Raft's membership agree about which nodes are
+    managers, and at which addresses.
 
     A demotion is stored first, and then the manager is removed from Raft's members. A new address is stored in
     Raft first. This loop finishes such changes that were interrupted in between.

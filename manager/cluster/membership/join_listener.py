@@ -76,8 +76,8 @@ class JoinListener:
             self._admit(connection, str(peer[0]))
 
     def _admit(self, connection: socket.socket, host: str) -> None:
-        """Starts a new connection's TLS handshake in a task, which may be cancelled if too many handshakes are
-        open.
+        """Starts a new connection's TLS handshake in an asyncio task, which may be cancelled if too many
+        handshakes are open.
         """
         # The transport gets a duplicate of the socket, so the original can be closed however the task ends.
         task = self._tasks.spawn(self._handshake(connection), "greet")
@@ -87,7 +87,7 @@ class JoinListener:
 
     async def _handshake(self, connection: socket.socket) -> None:
         """Waits for the client's first byte and for the rate limit, then performs the TLS handshake and hands the
-        connection over.
+        connection to a new asyncio protocol, which serves it.
         """
         # Errors are ignored: the client is silent, does not speak TLS, does not trust this manager, or is gone.
         with suppress(OSError, EOFError):

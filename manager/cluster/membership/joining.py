@@ -83,8 +83,9 @@ FOLLOWS_ROOTS = 2
 
 
 class GuessLimit:
-    """Limits wrong tokens per client address with a token bucket, which makes guessing slow. Right tokens are not
-    counted, so that many hosts behind one address can join at once.
+    """Limits the rate of wrong join tokens per client address, which makes guessing slow. An address may send
+    ``burst`` wrong tokens at once, and ``per_s`` each second in the long run. Valid tokens are not counted, so
+    that many hosts behind one address can join at once.
 
     At most ``max_clients`` addresses are remembered; the oldest is forgotten first.
     """
@@ -97,11 +98,13 @@ class GuessLimit:
         self._buckets: dict[str, tuple[float, float]] = {}
 
     def may_try(self, client: str) -> bool:
-        """Returns whether ``client`` may send a token now, or has sent too many wrong tokens recently."""
+        """Returns True if the address ``client`` may send a join token now, and False if it has sent too many
+        wrong tokens recently.
+        """
         return self._level(client) >= 1.0
 
     def count_wrong(self, client: str) -> None:
-        """Charges one wrong token to the rate limit of the address ``client``."""
+        """Charges one wrong join token to the rate limit of the address ``client``."""
         level = self._level(client)
         self._buckets.pop(client, None)
         self._buckets[client] = (level - 1.0, self._clock.monotonic())
@@ -115,8 +118,10 @@ class GuessLimit:
 
 
 class JoinServer:
-    """Serves the HTTPS requests of joining and returning hosts, with this manager's certificate, on the port after
-    the manager's gRPC port.
+    """Serves the HTTPS requests of hosts that join the swarm, and of nodes that need a new certificate because
+    their old one is no longer accepted.
+
+    It uses this manager's certificate, and listens on the port after the manager's gRPC port.
     """
 
     def __init__(self, *, identity: TLSIdentity, store: Store, raft: RaftLeadership, clock: Clock) -> None:
@@ -210,8 +215,8 @@ class JoinServer:
     def _cluster_if_leader(self) -> Cluster:
         """Returns the cluster object if this manager leads.
 
-        Raises NotLeader with the leader's join address otherwise, and Unavailable while the store has no cluster
-        yet.
+        Raises NotLeader with the address of the leader's server for joining hosts otherwise, and Unavailable while
+        the store has no cluster yet.
         """
         if not self._raft.is_leader:
             leader = self._raft.leader
@@ -326,7 +331,9 @@ def _is_loopback(addr: str) -> bool:
 
 
 def role_of_token(cluster: Cluster, token: str) -> NodeRole:
-    """Returns the role that a join token grants. Raises PermissionDenied for a token that is not valid."""
+    """Returns the role, manager or worker, that a join token grants. Raises PermissionDenied for a token that is
+    not valid.
+    """
     if same_token(token, cluster.join_tokens.manager):
         return NodeRole.MANAGER
     if same_token(token, cluster.join_tokens.worker):

@@ -1,8 +1,8 @@
 """Adds this manager to the Raft group, and announces its address to the other members.
 
-Joining has two steps. The manager first asks the leader for the members and the generation, with which it sets up
-its log. Once it listens, it asks again to be made a member. A marker file records that, so that later starts skip
-both steps.
+Joining has two steps. The manager first asks the leader for the members and the generation (the ID of the group's
+history, which ``--force-new-cluster`` changes), with which it sets up its Raft log. Once it listens, it asks again
+to be made a member. A marker file records that, so that later starts skip both steps.
 """
 
 from collections.abc import Iterable, Sequence
@@ -52,10 +52,13 @@ class OwnMembership:
         return self._counted_in.exists()
 
     async def initial_members(self, peers: Sequence[str], *, founds: bool) -> Sequence[Member] | None:
-        """Returns the membership with which Raft should set up its log, or None if this manager has joined before.
+        """Returns the list of members with which Raft should set up its log, or None if this manager has joined
+        before.
 
-        A manager that ``founds`` a cluster is the only member. Any other asks the leader, through the managers at
-        ``peers``, and also adopts the group's generation and unlock key.
+        A manager that ``founds`` a new swarm is the only member. Any other manager asks the leader for the list,
+        through the managers at the addresses ``peers``. From the reply it also adopts the autolock unlock key, if
+        there is one, and the Raft generation (the ID of the group's history, which ``--force-new-cluster``
+        changes).
         """
         if self.counted_in:
             return None
@@ -73,7 +76,8 @@ class OwnMembership:
         """Asks the leader to make this manager a Raft member, and records on disk that it has joined. Call it once
         this manager listens.
 
-        A founding manager has no leader to ask, and only writes the record.
+        If ``members`` has no other manager, as in a new swarm, there is no leader to ask, and only the marker file
+        is written.
         """
         if addrs := self._others(members):
             await self._ask_to_join(addrs, confirm=True)
@@ -84,9 +88,9 @@ class OwnMembership:
         """Updates this manager's address in the Raft membership if it has changed, retrying until the membership
         agrees and a leader is known.
 
-        After two moves in a short time, the local log may lack the first move. The local membership then looks
-        right, but the leader sends to an outdated address. So a manager that knows no leader asks the other
-        managers which address they have for it.
+        After two changes of address in a short time, the local Raft log may lack the first change. The local
+        membership then looks right, but the leader sends to an outdated address. So a manager that knows no leader
+        asks the other managers which address they have for it.
         """
         members = raft.members
         if not self._has_moved(members) and not self._others(members):

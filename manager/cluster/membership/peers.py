@@ -65,7 +65,8 @@ class PeerNetwork:
     The callbacks run on the event loop. ``on_connected`` gets the node ID of a peer that accepted the stream.
     ``on_ended`` gets the ID of a peer whose process ended: its stream broke, and nothing listens at its address.
     ``on_left_behind`` is called when a peer says that this manager's Raft group is no longer the swarm's.
-    ``generation`` returns this manager's generation.
+    ``generation`` returns this manager's Raft generation: the ID of its group's history, which
+    ``--force-new-cluster`` changes.
 
     The first messages wait until every peer has accepted or refused its stream, or a second has passed. Otherwise
     several managers that ``--force-new-cluster`` left behind could come back together, and elect a leader before
@@ -89,32 +90,40 @@ class PeerNetwork:
         self._calls.bind()
 
     async def stop(self) -> None:
-        """Closes every stream."""
+        """Closes the streams to all other managers, and discards the queued Raft messages."""
         self._calls.unbind()
         await self._owner.stop()
         self._peers.clear()
 
     def send(self, node_id: str, addr: str, payload: bytes) -> bool:
-        """Queues one message. Thread-safe, and never blocks. Returns False once stopped."""
+        """Queues one Raft message for the manager ``node_id`` at ``addr``. Thread-safe, and never blocks.
+
+        Returns False before ``start`` and after ``stop``. True does not mean that the message arrives: it is
+        dropped if the queue is full, for example.
+        """
         return self._calls.soon(self._enqueue, node_id, addr, payload)
 
     def forget(self, node_id: str) -> None:
-        """Closes the stream of a member that was removed. Thread-safe."""
+        """Closes the stream of Raft messages to a manager that was removed from the Raft group. Thread-safe."""
         self._calls.soon(self._drop, node_id)
 
     def is_connected(self, node_id: str) -> bool:
-        """Returns whether the manager has accepted this manager's stream, and the stream is still open."""
+        """Returns whether the manager ``node_id`` has accepted this manager's stream of Raft messages, and the
+        stream is still open.
+        """
         peer = self._peers.get(node_id)
         return peer is not None and peer.connected
 
     def reads(self, node_id: str) -> int:
-        """Returns the newest format of entries that a manager reads, or 0 while no stream to it is open."""
+        """Returns the newest format version of Raft log entries that the manager ``node_id`` can read, or 0 while
+        no stream to that manager is open.
+        """
         peer = self._peers.get(node_id)
         return peer.reads if peer is not None and peer.connected else 0
 
     def refusal_of(self, node_id: str) -> str:
-        """Returns the error with which a manager last refused this manager's stream; empty if it never has, or has
-        accepted one since.
+        """Returns the error message with which the manager ``node_id`` last refused this manager's stream of Raft
+        messages. The result is empty if that manager has never refused a stream, or has accepted one since.
         """
         peer = self._peers.get(node_id)
         return peer.refusal if peer is not None else ""
@@ -141,8 +150,8 @@ class PeerNetwork:
         peer.queue.put_nowait(payload)
 
     async def _greet(self) -> None:
-        """Lets the first messages out once every peer has accepted or refused its stream or proved unreachable, or
-        after ``GREETING_S``.
+        """Holds back the first outgoing Raft messages until every other manager has accepted or refused this
+        manager's stream or proved unreachable, but for ``GREETING_S`` at most.
         """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(GREETING_S):
@@ -230,7 +239,8 @@ class PeerReceiver:
 
 
 def check_generation(given: str, ours: RaftGeneration) -> None:
-    """Raises an error unless ``given``, a sender's encoded Raft generation, is the same as ``ours``.
+    """Raises an error unless ``given``, a sending manager's encoded Raft generation, is the same as ``ours``. A
+    generation identifies one history of the Raft group, and each ``--force-new-cluster`` starts a new generation.
 
     A sender of an earlier generation gets LeftBehind, which says how to rejoin. Any other mismatch is a
     FailedPrecondition.

@@ -7,10 +7,11 @@ hold:
 - Services, tasks, networks, secrets, tokens and the CA stay as they are.
 - The other managers become workers, so that their certificates are no longer accepted as those of managers.
 - etcd is bootstrapped again, because its quorum was that of the managers.
-- The hosts of synchronous volumes have to confirm their records, because committed changes may have been lost.
-- After a restore from a backup, the former managers are marked as down, unfinished operations are ended, and DNS
-  zones are paused.
-- The file with the order is removed last, so that the rescue is repeated after a crash.
+- The hosts of volumes that DRBD replicates have to confirm what the store says about those volumes, because
+  committed changes may have been lost.
+- After a restore from a backup, the former managers are marked as down, unfinished operations on volumes are
+  ended, and the swarm stops updating its DNS zones.
+- The file that requests the rescue is removed last, so that the rescue is repeated after a crash.
 """
 
 from datetime import datetime
@@ -43,8 +44,8 @@ RESTORED_GRACE_S = 600.0
 
 
 class RescueOrder(msgspec.Struct, frozen=True):
-    """The stored request to make this node the swarm's only manager. ``id`` lets a start after a crash continue
-    the same rescue.
+    """The request, kept in a file, to make this node the swarm's only manager after ``--force-new-cluster`` or
+    ``swarm restore``. ``id`` lets a start after a crash continue the same request.
 
     ``addr`` is this node's address. ``newcomer`` is this node's object if the swarm does not know the node,
     because a backup was restored on a new host. ``restored`` means that the swarm comes from a backup and its
@@ -59,14 +60,15 @@ class RescueOrder(msgspec.Struct, frozen=True):
 
 
 def load_order(path: Path) -> RescueOrder | None:
-    """Returns the rescue order stored at ``path``, or None if there is no file. Raises FailedPrecondition if it is
-    damaged.
+    """Returns the request to make this node the swarm's only manager that is stored at ``path``, or None if there
+    is no file. Raises FailedPrecondition if the file is damaged.
     """
     return read_struct(path, RescueOrder, "remove it and run the command again")
 
 
 def grace_left_s(restored: Path, now_s: float) -> float:
-    """Returns how many more seconds a restored swarm waits for its workers; 0 or less if it does not wait.
+    """Returns for how many more seconds a swarm that was restored from a backup waits for its workers to
+    reconnect, before it replaces their tasks. The result is 0 or less if the swarm does not wait.
 
     ``restored`` is the marker file of a restore, whose modification time starts the grace period.
     """
@@ -78,8 +80,10 @@ def grace_left_s(restored: Path, now_s: float) -> float:
 
 
 def has_begun(raft_folder: Path, order: RescueOrder) -> bool:
-    """Returns whether the Raft folder already has the generation of this rescue, so that the rescue cannot be
-    cancelled any more.
+    """Returns whether ``order``, a request to make this node the only manager, has already been applied to the
+    Raft data folder, so that it cannot be cancelled any more.
+
+    Returns False if the folder's meta file is missing or damaged.
     """
     try:
         meta = load_meta(raft_folder, Disk())
@@ -89,10 +93,12 @@ def has_begun(raft_folder: Path, order: RescueOrder) -> bool:
 
 
 async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -> None:
-    """Makes this node the only manager in the store if there is a rescue order at ``path``, and then removes the
-    order.
+    """Makes this node the only manager in the replicated store, if the file ``path`` holds such a request from
+    ``--force-new-cluster`` or ``swarm restore``, and then removes the file. Must run on the leader.
 
-    Must run on the leader. The module's docstring lists all that changes.
+    The other managers become workers, the swarm's own etcd is set up again, and the hosts of volumes that DRBD
+    replicates have to confirm those volumes' state. After a restore from a backup, the former managers are also
+    marked as down, unfinished operations on volumes are ended, and updates of DNS zones are paused.
     """
     order = load_order(path)
     if order is None:
@@ -135,7 +141,12 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
 
 
 def _demoted(node: Node, order: RescueOrder, now: datetime) -> Node:
-    """Returns another node as the rescue leaves it: a worker, and marked as down if it is known to be gone."""
+    """Returns another node's object as it should be once this node is the swarm's only manager: with the role
+    worker, and marked as down if its host is known to be lost.
+
+    That is known of the former managers of a swarm that was restored from a backup, of all nodes if
+    ``order.hosts_lost`` is set, and of a node whose address a newly added node takes over.
+    """
     worker = replace(node, spec=replace(node.spec, role=NodeRole.WORKER), manager_status=None)
     if order.restored and node.manager_status is not None:
         message = RESTORED_MESSAGE
@@ -151,8 +162,11 @@ def _demoted(node: Node, order: RescueOrder, now: datetime) -> Node:
 
 
 def _end_operations(tx: Transaction) -> None:
-    """Ends the operations that were running when the swarm's backup was made: finishes volume backups that lack
-    only their record, and aborts the rest.
+    """Ends the operations on volumes, such as backups and moves, that were running when the swarm's backup was
+    made.
+
+    A volume backup whose data is complete, and which only waits for its description to be written to the backup
+    store, is marked as finished. All other operations are aborted.
     """
     # Such a volume backup was complete except for its record, which is written if its data is still there.
     for operation_ids in records.awaiting_records(tx.view).values():

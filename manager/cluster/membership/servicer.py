@@ -1,6 +1,7 @@
 """The gRPC service ``Raft``: carries messages between managers, and lets managers join and leave.
 
-- Only a node with the role manager in the store may join, and only if it can read the log's format.
+- Only a node with the role manager in the store may join, and only if its release of pyswarm can read the Raft
+  log.
 - A member whose data directory is empty may not join again, because it has lost its votes and entries.
 - A new member is added only if the leader can connect to it, and no firewall drops connections to its etcd ports.
 - A manager that leaves is demoted in the store first. The last manager cannot leave.
@@ -63,8 +64,9 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
         return await self._receiver.stream(request_iterator, context)
 
     async def Join(self, request: raft_pb2.RaftJoinRequest, context: Any) -> Any:
-        """Returns the Raft members, generation and unlock key. With ``confirm``, it first adds the caller as a
-        member or updates its address.
+        """Returns the Raft group's members, its generation (the ID of its history, which ``--force-new-cluster``
+        changes), and the autolock unlock key. If the request has ``confirm`` set, it first adds the calling
+        manager as a member or updates its address.
 
         A joining manager calls it without ``confirm`` to learn the members, and again with it once it listens.
         """
@@ -159,8 +161,8 @@ async def _require_open_ports(request: raft_pb2.RaftJoinRequest, cluster: Cluste
     """Raises an error if a firewall keeps the leader from a joining manager's port, or from the ports of the
     swarm's own etcd there.
 
-    The manager listens by now, so even a refused connection to it counts. Its etcd starts later, so for those
-    ports only an unreachable address counts.
+    The manager listens by now, so anything but a successful connection to its port is an error. Its etcd starts
+    later, so for etcd's ports a refused connection is fine, and only an unreachable address is an error.
     """
     host = request.addr.rpartition(":")[0]
     etcd_ports = () if cluster is not None and cluster.etcd_endpoints else (CLIENT_PORT, PEER_PORT)
@@ -175,7 +177,9 @@ async def _require_open_ports(request: raft_pb2.RaftJoinRequest, cluster: Cluste
 
 
 def _set_manager_status(tx: Transaction, node_id: str, addr: str) -> None:
-    """Gives a promoted node its manager status, with which it is shown as a manager."""
+    """Sets a node's ``manager_status`` to the address ``addr``, so that the node is shown as a manager. Does
+    nothing unless the node exists and has the role manager.
+    """
     node, status = tx.view.nodes.get(node_id), ManagerStatus(addr=addr)
     if node is not None and node.spec.role is NodeRole.MANAGER and node.manager_status != status:
         tx.update(msgspec.structs.replace(node, manager_status=status))

@@ -1,1 +1,3 @@
-"""The overlay's map in etcd: the leader keeps etcd running and writes there what hosts need for their networks."""
+"""The overlay map: the data in etcd from which hosts set up overlay networks, such as which host has each
+container address. The leader keeps etcd running, and writes the map.
+"""

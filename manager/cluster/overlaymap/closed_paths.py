@@ -1,8 +1,9 @@
-"""Builds the overlay map's entry for closed paths: protected URL paths that have lost their service, and answer
-403. Pure.
+"""Builds the entry for closed paths in the overlay map, the data in etcd from which hosts configure their networks
+and HTTP proxies. Pure.
 
-They are in the map as a service that has no tasks and allows no client. So proxies treat every spelling of such a
-path as protected, and proxies of release 0.4 keep it closed too.
+A closed path is a URL path that was protected by a password or a list of allowed clients, has lost its service,
+and now answers 403. Closed paths are in the map as a service that has no tasks and allows no client. So proxies
+treat every spelling of such a path as protected, and proxies of release 0.4 keep it closed too.
 """
 
 from pyswarm.common.types import DomainOptions, DomainTarget
@@ -16,7 +17,9 @@ _NOBODY = DomainOptions(allow=("0.0.0.0/32",))
 
 
 def closed_paths_entry(view: View) -> ServiceEntry | None:
-    """Returns the map entry of a pseudo-service that denies all clients access to the closed URL paths.
+    """Returns a pseudo-service's entry for etcd, which makes the hosts' HTTP proxies deny all clients access to
+    the closed URL paths. A path is closed if it was protected, for example by a password, and its service no
+    longer serves it.
 
     Returns None if no path is closed, or if no service has a domain.
     """

@@ -1,4 +1,6 @@
-"""Makes the entries of the overlay's map from the store's objects. Pure."""
+"""Converts the replicated store's nodes, networks, services and tasks into entries of the overlay map, the data in
+etcd from which hosts set up overlay networks. Pure.
+"""
 
 from collections.abc import Collection, Hashable, Iterable, Mapping, Set
 
@@ -58,8 +60,11 @@ def node_entry(
     replicates: tuple[ReplicatedPort, ...] = (),
     restricted: tuple[RestrictedPort, ...] = (),
 ) -> NodeEntry:
-    """Returns a node's entry in the overlay map, which tells other hosts how to reach it. ``encrypted`` says
-    whether the swarm is encrypted.
+    """Returns a node's entry in the overlay map (the network data in etcd), which tells other hosts how to reach
+    the node.
+
+    ``encrypted`` says whether the swarm is encrypted. ``replicates`` are the DRBD ports of the node's replicated
+    volumes, and ``restricted`` the host ports of its tasks that only certain client networks may reach.
     """
     return NodeEntry(
         node_id=node.id,
@@ -79,12 +84,13 @@ def node_entry(
 def restricted_ports(
     task: Task, service: Service | None, known: tuple[RestrictedPort, ...]
 ) -> tuple[RestrictedPort, ...]:
-    """Returns the task's ports in mode ``host`` that only certain client networks may reach, each with its allow
-    list. Empty once the task has ended.
+    """Returns the task's published ports in mode ``host`` that only certain client networks may reach, each with
+    the list of those networks. The result is empty once the task has ended.
 
-    A port that the service no longer publishes keeps its list, from the ``known`` earlier result or else from the
+    The list is the service's current list. If the service has no list and no longer publishes the port, the port
+    keeps its former list: that in ``known``, which is the previous result for this task, or else that in the
     task's labels. If the task was created with a list, its ports are returned even when the list is empty now,
-    because its agent waits for them.
+    because the node's agent waits for them.
     """
     if not task.ports or task.status.state.ended:
         return ()
@@ -109,11 +115,12 @@ def service_entry(
     *,
     has_ipv6: bool = False,
 ) -> ServiceEntry:
-    """Returns a service's entry in the overlay map, with the names, virtual IPs, ports and domains by which it is
-    reached.
+    """Returns a service's entry in the overlay map (the network data in etcd), with the names, virtual IPs, ports
+    and domains by which the service is reached.
 
     ``isolated`` are the stacks that have or had an operator who is limited to certain stacks. ``protected_names``
-    are the host names that have a protected path. ``has_ipv6`` is the swarm's setting for published ports.
+    are the host names that have a URL path with restricted access, for example by a password. ``has_ipv6`` says
+    whether the swarm publishes ports over IPv6 too.
     """
     vips = {vip.network_id: vip.addr.partition("/")[0] for vip in service.endpoint.virtual_ips}
     attached, replicated = service.spec.task_template.networks, service.spec.mode.replicated
@@ -155,7 +162,9 @@ def _ipv6_ports(service: Service) -> tuple[tuple[PublishedPort, ...], tuple[Publ
 
 
 def _stack_among(stacks: Collection[str], labels: Mapping[str, str]) -> str | msgspec.UnsetType:
-    """Returns the stack that ``labels`` name if it is one of ``stacks``, and otherwise UNSET."""
+    """Returns the stack name in the label ``com.docker.stack.namespace`` if it is one of ``stacks``, and otherwise
+    UNSET.
+    """
     return stack if (stack := labels.get(STACK_LABEL, "")) in stacks else msgspec.UNSET
 
 
@@ -170,10 +179,10 @@ def _ingress(ports: Iterable[PortConfig]) -> tuple[PublishedPort, ...]:
 def _mesh_ports(
     task: Task, network_id: str, service: ServiceEntry | None
 ) -> tuple[PublishedPort, ...] | msgspec.UnsetType:
-    """Returns the ingress ports that the routing mesh forwards to the task on this network, which are none unless
-    it is the task's mesh network.
+    """Returns the ingress ports that the routing mesh forwards to the task on the network ``network_id``. The
+    tuple is empty unless that is the one network through which the routing mesh reaches the task.
 
-    Returns UNSET if the service publishes no ingress ports.
+    Returns UNSET if there is no service, or the service publishes no ingress ports.
     """
     if service is None or not service.ports:
         return msgspec.UNSET
@@ -181,7 +190,8 @@ def _mesh_ports(
 
 
 def _http_port(task: Task, network_id: str) -> int | msgspec.UnsetType:
-    """Returns the port on which the proxy reaches the task, if this is the task's first network; otherwise UNSET.
+    """Returns the container port to which the hosts' HTTP proxy sends the requests for the task's domains. Returns
+    UNSET if the task has no such port, or if ``network_id`` is not the task's first network.
 
     The proxy uses a task's first network, as published ports do.
     """
@@ -195,7 +205,9 @@ def _domain_target(task: Task, network_id: str) -> DomainTarget | msgspec.UnsetT
 
 
 def network_entry(network: Network) -> NetworkEntry:
-    """Returns a network's entry in the overlay map, with what hosts need to set the network up."""
+    """Returns a network's entry in the overlay map (the network data in etcd), with what hosts need to set the
+    network up.
+    """
     return NetworkEntry(
         network_id=network.id,
         name=network.spec.name,
@@ -209,23 +221,28 @@ def network_entry(network: Network) -> NetworkEntry:
 
 
 def _marked_away(endpoint: EndpointEntry) -> EndpointEntry:
-    """Returns the endpoint marked as away and not ready, for a task whose node does not report."""
+    """Returns a copy of a task's endpoint (its address on one network) with ``away`` set, ``ready`` False and
+    ``started`` unset. It is used while the task's node does not report to the managers, so that the task gets no
+    new connections.
+    """
     return msgspec.structs.replace(endpoint, ready=False, started=msgspec.UNSET, away=True)
 
 
 def _has_started(task: Task) -> bool:
-    """Returns whether a service's task is starting or further on, is not unhealthy, and was not told to stop.
-    False for a network attachment.
+    """Returns whether a service's task is in the state ``starting`` or a later state, is not unhealthy, and was
+    not told to stop.
+
+    Returns False for a task that only stands for a standalone container's attachment to a network.
     """
     begun = task.status.state.rank >= TaskState.STARTING.rank
     return begun and task.is_wanted and not task.status.unhealthy and not task.is_attachment
 
 
 def _hostnames(task: Task, node: Node) -> tuple[str, ...]:
-    """Returns the container's hostname and short ID, as far as they are known and short enough to be used as
+    """Returns the container's hostname and short ID, as far as they are known and short enough to be used as DNS
     names.
 
-    The ID is left out before the start, which saves a write to etcd.
+    The ID is left out until the task reaches the state ``starting``, which saves a write to etcd.
     """
     hostname = task.spec.container_spec.hostname
     if has_template(hostname):
@@ -246,11 +263,11 @@ def is_ready(task: Task) -> bool:
 
 
 def reached_by(task: Task) -> Hashable:
-    """Returns a key for the ways in which the task is reached: its networks, its ingress ports, and whether the
-    proxy reaches it.
+    """Returns a hashable value that describes how clients reach the task: its networks, its ingress ports, the
+    network that the routing mesh uses for it, and whether it has a port for the HTTP proxy.
 
-    A replica with the same key can take all of the task's connections. An update of the service may change the
-    key.
+    A replica with an equal value can take all of the task's connections. An update of the service may change the
+    value.
     """
     return frozenset(task.network_ids), _ingress(task.ports), task.mesh_network_id, bool(task.http_port)
 
@@ -263,10 +280,12 @@ def endpoints_of(
     isolated: Collection[str] = (),
     is_spared: bool = False,
 ) -> dict[tuple[str, str], EndpointEntry]:
-    """Returns the overlay map's entries for a task's addresses, by (network ID, task ID). Empty before the task is
-    assigned and after it has ended.
+    """Returns the task's endpoints, which are the entries in etcd for its addresses on overlay networks, by
+    (network ID, task ID). The result is empty before the task is assigned to a node and after it has ended.
 
-    With ``is_spared``, the endpoints are marked as not ready, so that other replicas get the connections.
+    With ``is_spared``, the endpoints are marked as not ready, so that other replicas get the connections. They are
+    also marked as not ready if the node has stopped reporting to the managers. ``isolated`` are the stacks that
+    have or had an operator who is limited to certain stacks.
     """
     if not TaskState.ASSIGNED.rank <= task.status.state.rank <= TaskState.RUNNING.rank:
         return {}

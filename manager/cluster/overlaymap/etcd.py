@@ -49,17 +49,19 @@ class Controller(Protocol):
     """
 
     async def tick(self, plan: EtcdPlan, managers: EtcdHosts, roles: Mapping[str, str]) -> EtcdStep:
-        """Takes the next step to bring etcd in line with the managers and roles. Returns Settled if there was
-        nothing to do.
+        """Takes the next step to make etcd's members match ``managers``, and etcd's users match ``roles``.
+        ``plan`` is the stored list of the nodes that run etcd. Returns Settled if there was nothing to do.
         """
         ...
 
 
 class EtcdManagement:
-    """Manages the swarm's etcd and writes the overlay map to it, and tells nodes which etcd endpoints to use.
+    """Manages the swarm's etcd, writes the overlay map (the data from which hosts set up overlay networks) to it,
+    and tells nodes which etcd endpoints to use.
 
-    ``run`` is a component of the leader; the methods that tell which etcd to use work on every manager. ``reads``
-    returns the newest format that another manager reads, or 0 while that manager is not connected.
+    Only the leader calls ``run``; the methods that tell which etcd to use work on every manager. ``reads`` returns
+    the newest version of the data format that another manager can read, which tells its release of pyswarm, or 0
+    while that manager is not connected.
     """
 
     def __init__(
@@ -103,11 +105,15 @@ class EtcdManagement:
             self._releases[node_id] = release
 
     def info_for(self, node_id: str) -> tuple[Sequence[str], bytes, str]:
-        """Returns a node's etcd configuration: the endpoints to watch, its own member's encoded assignment, and
-        why it cannot have a member.
+        """Returns a node's etcd configuration as (endpoints, assignment, reason).
 
-        The last two are empty if they do not apply. Workers watch through the managers' relays, and so do the
-        hosts of locked managers.
+        - ``endpoints`` are the addresses from which the node reads etcd. With the swarm's own etcd, workers get
+          the addresses of managers that relay etcd's data, if there are any. So do hosts whose manager waits for
+          ``swarm unlock``.
+        - ``assignment`` holds the settings with which the node has to run its own etcd member, as MessagePack. It
+          is empty if the node is no member.
+        - ``reason`` is a message for a manager that runs no member because its etcd is too new for the other
+          members, and otherwise empty.
         """
         cluster = self._store.view.cluster
         if cluster is None:
@@ -124,10 +130,12 @@ class EtcdManagement:
         return endpoints, told, why_no_member(plan, self._releases, node_id)
 
     def _relays(self, plan: EtcdPlan, node_id: str) -> tuple[str, ...]:
-        """Returns the addresses of the managers through which a node reads the overlay map.
+        """Returns the addresses of the managers that relay etcd's data to the node ``node_id``, in the order in
+        which the node should try them.
 
         This manager, which is the leader, comes last, and the order of the other managers varies from node to
-        node. Managers of the first release, and managers that are not connected, are left out.
+        node. Managers are left out if they run no etcd member, are not connected, or run pyswarm's first release,
+        which cannot relay.
         """
         own_id, nodes = self._identity.node_id, self._store.view.nodes
         others = [
@@ -145,8 +153,8 @@ class EtcdManagement:
         return member.client_endpoint if member is not None else ""
 
     async def run(self) -> None:
-        """Keeps the overlay map in etcd up to date while this manager leads. Also manages etcd's members, unless
-        the user runs etcd.
+        """Keeps the overlay map (the data from which hosts set up overlay networks) in etcd up to date while this
+        manager leads. Also manages etcd's members, unless the user runs etcd.
         """
         cluster = self._store.view.cluster
         if cluster is not None and cluster.etcd_endpoints:
@@ -155,7 +163,9 @@ class EtcdManagement:
             await self._run_with_own()
 
     async def _run_with_given(self, endpoints: Sequence[str]) -> None:
-        """Keeps the overlay map up to date in an etcd that the user runs."""
+        """Keeps the overlay map (the data from which hosts set up overlay networks) up to date in an etcd that the
+        user runs.
+        """
         tls = EtcdTLS(self._identity.ca_pem, self._identity.cert_pem, self._identity.key_pem)
         client = EtcdClient(tuple(endpoints), tls)
         try:
@@ -164,8 +174,8 @@ class EtcdManagement:
             await client.close()
 
     async def _run_with_own(self) -> None:
-        """Runs the controller of the swarm's own etcd and the writer of the overlay map, until either fails or
-        this is cancelled.
+        """Runs two loops for the swarm's own etcd, until either fails or this call is cancelled. One loop manages
+        etcd's members and users, and the other writes the overlay networks' data to etcd.
         """
         collectors = CollectorRegistry()
         controller = EtcdController(self._identity, self._persist, clock=self._clock, collectors=collectors)
@@ -213,8 +223,10 @@ class EtcdManagement:
 async def run_controller(
     controller: Controller, store: Store, self_id: str, clock: Clock, releases: Mapping[str, Release]
 ) -> None:
-    """Runs the etcd controller until cancelled: every second while it has work, or after the managers, roles or
-    plan have changed, and otherwise as a periodic check.
+    """Calls ``controller.tick``, which manages etcd's members and users, until cancelled.
+
+    The call is made every second while the controller has work left, and when the managers, the nodes' roles or
+    the stored list of etcd members have changed. Otherwise it is made every ``CHECK_INTERVAL_S``.
     """
     settled: object = None
     checked_s = clock.monotonic()

@@ -1,11 +1,12 @@
-"""Derives the overlay map from the store, and updates it incrementally.
+"""Derives the overlay map from the replicated store, and updates it incrementally. The map is the data in etcd
+from which hosts set up overlay networks: nodes, networks, services, and endpoints, which are the tasks' addresses.
 
 With 100,000 tasks it takes 0.4 s to compute the whole map, which is too long to do for each task that starts.
 
 - A task has endpoints from its assignment on, so that other hosts know the route before its first packet.
-- When a node is away, its tasks get no new connections but keep their endpoints. Perhaps only the daemon is away,
-  and the containers still send requests. Replacement tasks have other addresses, as the old addresses stay
-  reserved.
+- When a node is away, which means that its daemon no longer reports, its tasks get no new connections but keep
+  their endpoints. Perhaps only the daemon is away, and the containers still send requests. Replacement tasks have
+  other addresses, as the old addresses stay reserved.
 - The containers of a suspect node, whose heartbeats are overdue, may be frozen like its daemon. Its tasks get
   connections only if no replica on another node can take them.
 """
@@ -45,10 +46,11 @@ V = TypeVar("V")
 
 
 class OverlayMap:
-    """Maintains the overlay map in ``state``: all nodes, networks and services, and the endpoints of every task
-    that may run.
+    """Computes the overlay map, the data for etcd from which hosts set up overlay networks, and keeps it in the
+    attribute ``state``.
 
-    ``state`` is empty before ``scan_all``, and afterwards is as of the last call of ``follow``.
+    The map has the nodes, networks and services, and the addresses of every task that may run. ``state`` is empty
+    until ``scan_all`` fills it from the replicated store, and ``follow`` then applies the store's changes to it.
     """
 
     def __init__(self, store: Store) -> None:
@@ -68,10 +70,11 @@ class OverlayMap:
         self._served: dict[str, set[Hashable]] = {}
 
     def scan_all(self) -> Iterator[dict[EntryKey, object]]:
-        """Recomputes every entry of the map from the store. After each object it yields the changed entries, in
-        the form that ``follow`` returns.
+        """Recomputes every entry of the overlay map (the network data for etcd) from the replicated store.
 
-        The store may change between two objects, provided that ``follow`` is given those changes afterwards.
+        After each node, network, service or task, it yields a dict that maps the key of each changed entry to the
+        entry's previous value, or to None for a new entry. The store may change between two yields, provided that
+        ``follow`` is given those changes afterwards.
         """
         view, state = self._store.view, self.state
         self._isolated, self._encrypted = isolated_stacks(view), is_encrypted(view)
@@ -96,9 +99,11 @@ class OverlayMap:
             yield changed
 
     def follow(self, events: Iterable[Event]) -> dict[EntryKey, object]:
-        """Updates the map for ``events``, which must be all changes of the store since the last call.
+        """Updates the overlay map (the network data for etcd) for ``events``, which must be all changes of the
+        store since the last call.
 
-        Returns the previous value of each entry that changed, which is None for a new entry.
+        Returns a dict that maps the key of each changed entry to the entry's previous value, or to None for a new
+        entry.
         """
         view = self._store.view
         changed: dict[EntryKey, object] = {}
@@ -134,9 +139,11 @@ class OverlayMap:
     def _add_dependent_entries(
         self, outdated: dict[tuple[type, str], None], *, has_cluster: bool, has_volumes: bool
     ) -> None:
-        """Adds to ``outdated`` the nodes and services whose entries depend on something else that has changed.
+        """Adds to ``outdated``, as (type, ID) keys, the nodes and services whose entries for etcd must be
+        recomputed because another object has changed.
 
-        That may be the closed or protected paths, the volumes' DRBD ports, or a setting of the swarm.
+        Services' entries depend on which URL paths have restricted access, and on whether the swarm publishes
+        ports over IPv6. Nodes' entries depend on the volumes' DRBD ports, and on whether the swarm is encrypted.
         ``has_cluster`` and ``has_volumes`` say whether the cluster object or a volume has changed.
         """
         view = self._store.view
@@ -153,8 +160,8 @@ class OverlayMap:
             outdated |= {(Service, service.id): None for service in view.services.values()}
 
     def _follow_protected_names(self) -> list[Service]:
-        """Updates the set of host names that have a protected path, and returns the services whose names have
-        entered or left the set.
+        """Recomputes the set of host names that have a URL path with restricted access, for example by a password.
+        Returns the services that have a domain whose host name has entered or left the set.
         """
         services = self._store.view.services
         names = names_with_protected_path(self._store.view)
@@ -173,8 +180,9 @@ class OverlayMap:
         ]
 
     def _update_entry(self, kind: type, object_id: str, changed: dict[EntryKey, object]) -> list[Task]:
-        """Recomputes the map entry of a node, network or service. Returns the tasks whose endpoints may have
-        changed with it.
+        """Recomputes the entry of a node, network or service in the overlay map (the network data for etcd), and
+        notes the entry's previous value in ``changed`` if it differs. Returns the tasks whose own entries may have
+        to change with it.
         """
         view, state = self._store.view, self.state
         if (kind, object_id) == (Service, CLOSED_PATHS_ID):
@@ -215,7 +223,10 @@ class OverlayMap:
         _put(self.state.nodes, "nodes", node_id, entry, changed)
 
     def _update_restricted_ports(self, task_id: str, task: Task | None, changed: dict[EntryKey, object]) -> None:
-        """Recomputes a task's restricted host ports, and updates its node's entry if they have changed."""
+        """Recomputes which of a task's host ports only certain client networks may reach. If the result differs
+        from the previous one, it updates the entry for etcd of the task's node, which lists those ports, and notes
+        the entry's previous value in ``changed``.
+        """
         node_id, known = self._restricted.pop(task_id, ("", ()))
         ports: tuple[RestrictedPort, ...] = ()
         if task is not None and task.node_id and task.ports:
@@ -227,7 +238,9 @@ class OverlayMap:
             self._put_node(node_id, changed)
 
     def _update_task(self, task_id: str, changed: dict[EntryKey, object]) -> None:
-        """Recomputes a task's endpoints and restricted ports, and records what changed in ``changed``."""
+        """Recomputes a task's data for etcd: its addresses on overlay networks, and its host ports that only
+        certain client networks may reach. The previous value of each entry that changes is noted in ``changed``.
+        """
         view, state = self._store.view, self.state
         task = view.tasks.get(task_id)
         self._update_restricted_ports(task_id, task, changed)
@@ -247,8 +260,11 @@ class OverlayMap:
             self._network_ids.pop(task_id, None)
 
     def _served_elsewhere(self, service_id: str) -> set[Hashable]:
-        """Returns the ``reached_by`` keys of the service's ready tasks on nodes that are neither away nor suspect.
-        Cached for one pass.
+        """Returns the ways in which clients can reach the service's tasks that may get traffic, counting only
+        tasks on nodes that send their heartbeats in time.
+
+        Each element is a result of ``reached_by``, which combines a task's networks and ports. The set is cached
+        until the next call of ``scan_all`` or ``follow``.
         """
         view = self._store.view
         if service_id not in self._served:
@@ -265,6 +281,9 @@ class OverlayMap:
 def withdraws(changed: Mapping[EntryKey, object], present: OverlayState) -> bool:
     """Returns whether any of the changes takes a task out of load balancing: an endpoint that was ready is now
     gone or not ready.
+
+    An endpoint is the entry in etcd for a task's address on one network. ``changed`` holds the previous values of
+    the changed entries, and ``present`` all current entries.
     """
     for before in changed.values():
         if isinstance(before, EndpointEntry) and before.ready:
@@ -283,8 +302,11 @@ def _is_in(obj: Service | Task, stacks: frozenset[str]) -> bool:
 
 
 def _inherited(service: ServiceEntry | None) -> Hashable:
-    """Returns the parts of a service's entry on which its tasks' endpoints and restricted ports depend, for
-    comparison.
+    """Returns the parts of a service's entry for etcd on which its tasks' entries depend, so that a change of
+    those parts can be detected. Returns None for no service.
+
+    The parts are whether the service has ingress ports, the name of its stack if that stack is isolated from
+    others, and the client networks that may reach its ports.
     """
     return None if service is None else (bool(service.ports), service.isolated_stack or "", service.ports_allow)
 
@@ -295,8 +317,10 @@ def _ids(table: Table[Any], known: Iterable[str]) -> Iterable[str]:
 
 
 def _put(entries: dict[K, V], kind: str, key: K, entry: V | None, changed: dict[EntryKey, object]) -> V | None:
-    """Sets an entry, or removes it for None, and returns the previous entry. If they differ, the first previous
-    value is kept in ``changed``.
+    """Sets ``entries[key]`` to ``entry``, or deletes it if ``entry`` is None, and returns the previous value.
+
+    If the value changes, the previous value is noted in ``changed`` under (``kind``, ``key``), unless ``changed``
+    has that key already.
     """
     before = entries.get(key)
     if before != entry:

@@ -1,4 +1,6 @@
-"""The leader's loop that writes the overlay's map into etcd, and keeps it equal to the store."""
+"""The leader's loop that writes the overlay map, the data from which hosts set up overlay networks, into etcd, and
+keeps it in line with the replicated store.
+"""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -34,7 +36,9 @@ FULL_SYNC_S = 60.0
 
 
 class OverlaySyncMetrics:
-    """The Prometheus metrics about writing the overlay map to etcd. Create them only once per process."""
+    """The Prometheus metrics about writing the overlay networks' data to etcd. Create them only once per
+    process.
+    """
 
     def __init__(self, collectors: CollectorRegistry) -> None:
         self.up_to_date = Gauge(
@@ -46,11 +50,12 @@ class OverlaySyncMetrics:
 
 
 class OverlaySync:
-    """The leader's loop that writes the overlay map to etcd whenever the store changes.
+    """The leader's loop that writes the overlay map, the data from which hosts set up overlay networks, to etcd
+    whenever the replicated store changes.
 
-    ``fence`` returns this leader's (term, index), with which etcd refuses the writes of an earlier leader.
-    ``on_synced`` is called with the store's index up to which etcd has everything, and with the fence that hosts
-    report once they have it too.
+    ``fence`` returns this leader's Raft term and log index. Each write carries that pair, so that etcd refuses the
+    writes of a former leader. After a write, ``on_synced`` is called with the log index up to which etcd has all
+    changes, and with the (term, index) pair that hosts report back to confirm that they have applied the map.
     """
 
     def __init__(
@@ -84,7 +89,9 @@ class OverlaySync:
         )
 
     async def run(self) -> None:
-        """Brings etcd in line with the store, and then writes each change, until cancelled."""
+        """Writes the overlay networks' data to etcd so that it matches the replicated store, and then writes each
+        change, until cancelled.
+        """
         self._writer.invalidate()
         self._synced_fence, self._asks = None, True
         await self._store.follow(self._follow)
@@ -118,7 +125,8 @@ class OverlaySync:
             await self._clock.sleep(RETRY_S)
 
     async def _sync(self, watch: Watch) -> bool:
-        """Writes the map's pending changes to etcd. Returns False if the write failed and should be retried.
+        """Writes the pending changes of the overlay networks' data to etcd. Returns False if the write failed and
+        should be retried.
 
         Raises EtcdFenced if a newer leader has written, and ResyncRequired if changes of the store were missed.
         """

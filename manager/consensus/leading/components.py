@@ -1,5 +1,5 @@
-"""Runs the components that only the leader has: starts them in order when this manager becomes the leader, and
-stops them when it loses the leadership.
+"""Runs the background loops that only the leader has, such as the scheduler: starts them in order when this
+manager becomes the leader, and stops them when it loses the leadership.
 """
 
 import asyncio
@@ -16,7 +16,11 @@ RESTART_DELAY_S = 1.0
 
 
 class Component(Protocol):
-    """One loop of the leader. ``run`` reconciles everything first, then follows the store until cancelled."""
+    """A background loop that runs only while this manager leads, such as the scheduler.
+
+    ``run`` is called anew for each leadership and after each failure, so it has to start from the current state of
+    the store.
+    """
 
     async def run(self) -> None:
         """Does the component's work until it is cancelled."""
@@ -24,7 +28,8 @@ class Component(Protocol):
 
 
 class LeaderComponents:
-    """Starts and stops the leader's components together, and restarts a component that fails.
+    """Starts and stops the leader's components (its background loops, such as the scheduler) together, and
+    restarts a component that fails.
 
     ``prepare`` runs at the start of each leadership, before the components, and sets up what they all rely on. It
     is retried until it succeeds.
@@ -41,7 +46,10 @@ class LeaderComponents:
         self._changing = asyncio.Lock()
 
     async def start(self, term: int) -> None:
-        """Runs ``prepare`` and then all components in the background. Does nothing if they run already."""
+        """Starts the leader's background loops, such as the scheduler, once the constructor's ``prepare`` function
+        has succeeded. Returns without waiting for that, and does nothing if the loops were started already.
+        ``term`` is only logged.
+        """
         async with self._changing:
             if self._owner is not None:
                 return
@@ -50,8 +58,8 @@ class LeaderComponents:
             log.info("became leader", term=term)
 
     async def stop(self) -> None:
-        """Cancels all components and waits for their end. Call it when this manager loses the leadership or shuts
-        down.
+        """Cancels the leader's background loops and waits for their end. Call it when this manager loses the
+        leadership or shuts down.
         """
         async with self._changing:
             if self._owner is None:
@@ -74,9 +82,8 @@ class LeaderComponents:
             owner.spawn(self._keep_running(name, component), name)
 
     async def _keep_running(self, name: str, component: Component) -> None:
-        """Runs a component until cancelled, and restarts it after a delay whenever it fails or returns.
-
-        The restarted component begins with a full reconcile. The other components are not affected.
+        """Runs one of the leader's background loops until cancelled, and restarts it after a delay whenever it
+        fails or returns. The other loops are not affected.
         """
         while True:
             try:

@@ -49,7 +49,9 @@ class _NotSent(PyswarmError):
 
 
 class LeaderCalls:
-    """Runs calls of the Control service on the leader."""
+    """Runs calls of the managers' gRPC API (the service ``Control``) on the leader: locally if this manager leads,
+    and otherwise by forwarding them.
+    """
 
     def __init__(
         self, raft: RaftLeadership, identity: TLSIdentity, clock: Clock, no_leader: Callable[[], str]
@@ -73,8 +75,9 @@ class LeaderCalls:
         """Returns the reply of ``local`` if this manager leads, and otherwise the leader's reply to ``request``.
 
         Waits a few seconds for an election. ``forwarded`` says that another manager has sent the call here, in
-        which case a manager that does not lead raises NotLeader. Raises the call's own error, OutcomeUnknown, or
-        Leaderless when there is no leader.
+        which case a manager that does not lead raises NotLeader. The call's own errors are passed on. Raises
+        OutcomeUnknown if a change may or may not have been stored, and Leaderless if no leader takes the call in
+        time.
         """
         start_s = self._clock.monotonic()
         unknown: OutcomeUnknown | None = None
@@ -176,10 +179,10 @@ def forwarded_by(context: Any) -> str:
 
 
 def leader_elsewhere(raft: RaftLeadership, node_id: str, *, forwarded: bool) -> LeaderRef:
-    """Returns the leader to which the manager ``node_id``, which does not lead, should forward a stream.
+    """Returns the leader to which the manager ``node_id``, which does not lead, should forward a streaming gRPC
+    call.
 
-    Raises NotLeader for a stream that was forwarded already, and Leaderless when no other manager is known to
-    lead.
+    Raises NotLeader for a call that was forwarded already, and Leaderless when no other manager is known to lead.
     """
     leader = raft.leader
     if forwarded:

@@ -40,7 +40,9 @@ class RaftLeadership(Protocol):
         ...
 
     async def read_barrier(self) -> object:
-        """Waits until the local state has every change that was acknowledged before the call. Raises NotLeader."""
+        """Waits until the local state has every change that was acknowledged before the call. Raises NotLeader
+        unless this manager leads, and Unavailable if no majority confirms its leadership in time.
+        """
         ...
 
 

@@ -25,8 +25,8 @@ _MARGIN_S = 1.0
 
 
 class RedatingLoop(StoreLoop):
-    """The leader's loop that finds past events with stored times in the future, and moves those times into the
-    past.
+    """The leader's loop that corrects stored timestamps, such as ``created_at``, that lie in the future because a
+    clock was ahead when they were written. It moves those timestamps into the past.
 
     ``clock_offsets_s`` returns, by node ID, how far each node's clock is ahead of this manager's clock.
     """
@@ -52,7 +52,9 @@ class RedatingLoop(StoreLoop):
             self._track_latest_time(event.new)
 
     def _track_latest_time(self, obj: Stored) -> None:
-        """Raises the latest known stored time to the latest time in ``obj``."""
+        """Updates the newest timestamp that the loop has seen in the store with the timestamps of past events in
+        ``obj``. Of a task, only ``updated_at`` is considered.
+        """
         # Of a task only ``updated_at`` is read, because tasks are too many, and change too often, to search all
         # their fields.
         times = (obj.updated_at,) if isinstance(obj, Task) else past_times(obj)
@@ -87,8 +89,8 @@ class RedatingLoop(StoreLoop):
         )
 
     async def _redate(self, ago_s: float) -> None:
-        """Moves all future times of past events in the store to just before ``ago_s`` seconds ago, keeping their
-        order.
+        """Corrects the stored timestamps of past events, such as ``created_at``, that lie in the future. They are
+        moved to just before ``ago_s`` seconds ago, and keep their order.
         """
         before = timestamp(self.clock.now() - ago_s)
         wrong: list[Stored] = []
@@ -108,8 +110,8 @@ class RedatingLoop(StoreLoop):
 
 
 def _correct(corrected: Mapping[datetime, datetime], tx: Transaction, obj: Stored) -> bool:
-    """Replaces the times of the stored ``obj`` according to ``corrected``, if the object still exists. Always
-    returns True.
+    """Replaces the wrong timestamps of the stored ``obj`` in the transaction, if the object still exists.
+    ``corrected`` maps each wrong timestamp to its replacement. Always returns True.
     """
     if (current := tx.view.tables[kind_of(obj)].get(obj.id)) is not None:
         tx.redate(redated(current, corrected))

@@ -1,5 +1,5 @@
-"""The replicated Raft log. PySyncObj decides on votes and commits; journal, snapshots, transport and safety checks
-are pyswarm's own (docs/design/raft.md).
+"""The replicated Raft log. The Raft library PySyncObj decides on votes and commits; journal, snapshots, transport
+and safety checks are pyswarm's own (docs/design/raft.md).
 """
 
 from pyswarm.manager.consensus.raft.generation import RaftGeneration, parse_raft_generation

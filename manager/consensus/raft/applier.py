@@ -76,9 +76,11 @@ class Applier:
         self._callbacks.append(callback)
 
     def take(self, effects: list[fx.Effect]) -> None:
-        """Queues the effects of one Raft step and starts to carry them out. Must be called on the event loop.
+        """Queues the effects of one Raft step and starts to carry them out. An effect is an instruction such as
+        "apply these committed entries" or "answer this caller". Must be called on the event loop.
 
-        After a failure of the applier, the effects' callers get an error instead.
+        If an earlier effect has failed with an exception, nothing is carried out, and the callers that wait for
+        these effects get OutcomeUnknown.
         """
         self._queue.extend(effects)
         if self._failure is not None:
@@ -87,7 +89,8 @@ class Applier:
             self._drain()
 
     def _drain(self) -> None:
-        """Carries out queued effects for one time slice, and schedules itself again if some are left.
+        """Carries out Raft's queued effects, such as applying committed entries or answering callers, for one time
+        slice, and schedules itself again if some are left.
 
         An exception stops the applier for good, and is reported to ``on_failure``.
         """
@@ -108,7 +111,9 @@ class Applier:
             self._on_failure(exc)
 
     def _fail_queued(self, exc: Exception) -> None:
-        """Discards all queued effects, and fails the callers that wait for them with OutcomeUnknown."""
+        """Discards all queued effects of Raft's steps, such as committed entries that are not applied yet, and
+        fails the callers that wait for them with OutcomeUnknown.
+        """
         queued, self._position = list(self._queue), 0
         self._queue.clear()
         for effect in queued:
@@ -118,8 +123,9 @@ class Applier:
                     waiter.future.set_exception(OutcomeUnknown(f"this manager stopped: {exc}"))
 
     def _carry_out(self, effect: fx.Effect, until: float) -> bool:
-        """Carries out one effect. Returns False if the time slice ended at ``until`` before the effect was
-        complete.
+        """Carries out one effect of a Raft step, such as applying committed entries, restoring a snapshot or
+        answering a caller. Returns False if the time slice ended, at the monotonic time ``until``, before the
+        effect was complete.
         """
         match effect:
             case fx.CommittedEntries():
@@ -143,8 +149,8 @@ class Applier:
         return True
 
     def _apply(self, batch: fx.CommittedEntries, until: float) -> bool:
-        """Applies a batch's entries and answers their callers. Returns False if entries are left for the next time
-        slice.
+        """Applies a batch of committed Raft entries to the state machine, and answers the callers that proposed
+        them. Returns False if it stopped at the monotonic time ``until`` with entries left.
         """
         entries = batch.entries
         while self._position < len(entries):
@@ -200,8 +206,8 @@ class Applier:
             waiter.future.set_result(result)
 
     def _release_applied_waiters(self) -> None:
-        """Announces a pending leadership, and releases waiting readers, if the entries that they wait for are
-        applied.
+        """Tells the leadership callbacks that this node leads, once all entries of earlier leaders are applied.
+        Also answers each caller of ``read_barrier`` whose awaited log entry is applied.
         """
         leading = self._leading
         if leading is not None and self.applied_index >= leading.index:
@@ -275,8 +281,8 @@ class Applier:
                 self._queue.popleft()
 
     async def stop(self) -> None:
-        """Carries out the queued effects, which answers their callers, and waits for a snapshot that is being
-        written.
+        """Carries out Raft's queued effects, such as applying committed entries and answering callers, and waits
+        for a snapshot that is being written.
         """
         self._running = False
         try:

@@ -93,14 +93,14 @@ class RaftCore:
         self._requests.append(waiter)
 
     def connected(self, node_id: str) -> None:
-        """Tells the next step that a new stream to a member is open, so earlier messages to the member may be
-        lost.
+        """Queues, for Raft's next step, the news that a new stream to a member is open. Messages that were sent to
+        the member before may be lost.
         """
         self._connection_events.append(lambda: self.engine.reconnected(node_id))
 
     def ended(self, node_id: str) -> None:
-        """Tells the next step that a member's process has ended. If the member was the leader, the election starts
-        sooner.
+        """Queues, for Raft's next step, the news that a member's process has ended. If the member was the leader,
+        the election starts sooner.
         """
         self._connection_events.append(lambda: self.engine.ended(node_id))
 
@@ -126,7 +126,9 @@ class RaftCore:
 
     @property
     def finish_writes(self) -> bool:
-        """Whether ``finish`` waits for the disk: to store something, or to make the log shorter."""
+        """Whether the next call of ``finish`` has to write to disk, for example to sync new log entries or a vote,
+        or to compact the log after a snapshot.
+        """
         return self._journal.is_pending or bool(self._saved) or self._witness.save_is_due(self._monotonic())
 
     def step(self) -> None:
@@ -156,10 +158,11 @@ class RaftCore:
     def _send_entries(self) -> None:
         """Sends a leader's entries before they are on its own disk, so that its followers write at the same time.
 
-        This is safe because nothing of it is a promise of this node (Ongaro, *Consensus: Bridging Theory and
-        Practice*, 10.2.1): with other voters, a leader counts itself as having an entry only from the next step
-        on, when ``finish`` has made it durable. A leader without other voters counts itself at once, so messages
-        with such a commit index wait for ``finish``, as does everything in a term that is not durable.
+        This is safe because these messages do not claim that the leader has stored the entries (Ongaro,
+        *Consensus: Bridging Theory and Practice*, 10.2.1): with other voters, a leader counts itself as having an
+        entry only from the next step on, when ``finish`` has made it durable. A leader without other voters counts
+        itself at once, so messages with such a commit index wait for ``finish``, as do all messages while the
+        current term or vote is not on disk.
         """
         if self.engine.state != LEADER or self._journal.term_is_pending:
             return
@@ -175,7 +178,8 @@ class RaftCore:
             self._transmit(early)
 
     def finish(self) -> None:
-        """Makes the step durable, then sends its messages, hands its effects to the applier, and compacts the log
+        """Completes a Raft step. It syncs the step's log entries, term and vote to disk, then sends the step's
+        messages, and hands committed entries and answers for callers to the ``Applier``. It also compacts the log
         if a snapshot was saved.
 
         Raises StorageFullError while there is no space; call it again later.
@@ -193,8 +197,8 @@ class RaftCore:
         self._witness.save(began)
 
     def withhold_leadership(self) -> None:
-        """Tells the applier that the leadership is lost, while the disk is full or hangs. May be called from any
-        thread.
+        """Reports to the rest of the manager that this node has lost the leadership, without changing Raft's own
+        state. Call it when the disk is full or hangs. May be called from any thread.
 
         The next ``step`` comes when the disk works again. It announces the leadership again if this node still
         leads.
@@ -299,7 +303,8 @@ class RaftCore:
         self._pending[index] = (term, waiter)
 
     def _take_committed(self) -> None:
-        """Adds the newly committed entries, with the callers that proposed them, to this step's effects.
+        """Collects the newly committed entries, with the callers that proposed them, so that ``finish`` hands them
+        over to be applied.
 
         A caller whose entry was replaced by an entry of another term gets OutcomeUnknown.
         """
@@ -319,7 +324,12 @@ class RaftCore:
         self._effects.append(fx.CommittedEntries(entries, waiters))
 
     def _note_leadership(self) -> None:
-        """Adds an effect if this node has gained or lost the leadership. A loss also ends all waiting requests."""
+        """Queues a notification for the ``Applier`` if this node has gained or lost the Raft leadership since the
+        last call.
+
+        A loss also fails the proposals, reads and membership changes in progress, and completes a leadership
+        transfer.
+        """
         leading = self.engine.term if self.engine.state == LEADER else None
         if leading == self._led_term:
             return
@@ -331,7 +341,9 @@ class RaftCore:
             self._effects.append(fx.LeadershipGained(leading, self.engine.noop_index))
 
     def _resume_leadership(self) -> None:
-        """Announces the leadership again after ``withhold_leadership``, if this node still leads."""
+        """Reports again that this node leads, if the leadership was reported as lost because of a full or hanging
+        disk (``withhold_leadership``) and Raft still has this node as its leader.
+        """
         if self._withheld:
             self._withheld = False
             if self._led_term is not None:
@@ -351,7 +363,10 @@ class RaftCore:
             self._hand_over = None
 
     def _check_barriers(self) -> None:
-        """Passes each read barrier to the applier once a majority has confirmed this node's leadership for it."""
+        """Passes on each waiting read barrier (a caller's request for an up-to-date read) once a majority has
+        confirmed, after the request, that this node still leads. The ``Applier`` then answers the caller when the
+        log is applied far enough.
+        """
         if not self._barriers:
             return
         waiting = []
@@ -378,7 +393,7 @@ class RaftCore:
             engine.hand_over(engine.most_recent(candidates))
 
     def _compact(self, snapshot: SnapshotInfo) -> None:
-        """Makes a saved snapshot the current snapshot, and removes the entries that it covers.
+        """Makes a saved snapshot the current snapshot, and removes the log entries that it covers.
 
         Some of those entries stay in memory, for members that are slightly behind.
         """

@@ -155,8 +155,8 @@ def unseal(magic: bytes, data: bytes, path: Path) -> bytes:
 
 
 def check_format(magic: bytes, data: bytes, path: Path) -> None:
-    """Raises RaftStorageError if ``data`` was written by a newer release, whose magic ends in a higher digit than
-    ``magic``.
+    """Raises RaftStorageError if the file content ``data`` was written by a newer release of pyswarm. That is so
+    if ``data`` begins with ``magic``, except that the last character, a version digit, is higher.
     """
     digit = data[len(magic) - 1 : len(magic)]
     if data[: len(magic) - 1] == magic[:-1] and digit.isdigit() and digit > magic[-1:]:

@@ -16,8 +16,8 @@ from pyswarm.common.runtime.loop_calls import LoopCalls
 
 
 class Pause(msgspec.Struct, frozen=True):
-    """Tells the driver to wait for ``seconds``. With ``until_woken``, an arriving message or request ends the wait
-    early.
+    """Tells the driver, which schedules a Raft node's work, to wait for ``seconds``. With ``until_woken``, an
+    arriving message or request ends the wait early.
     """
 
     seconds: float
@@ -25,16 +25,16 @@ class Pause(msgspec.Struct, frozen=True):
 
 
 class TakeStep(msgspec.Struct, frozen=True):
-    """Tells the driver that the node will next handle messages and requests. ``long`` is set if that would block
-    the event loop for too long.
+    """Tells the driver, which schedules a Raft node's work, that the node will next handle messages and requests.
+    ``long`` is set if that would block the event loop for too long.
     """
 
     long: bool
 
 
 class FinishStep(msgspec.Struct, frozen=True):
-    """Tells the driver that the node will next make a step durable and send its messages. ``writes`` is set if
-    that waits for the disk.
+    """Tells the driver, which schedules a Raft node's work, that the node will next sync its changes to disk and
+    send its messages. ``writes`` is set if there is something to write, so that the node will wait for the disk.
     """
 
     writes: bool
@@ -47,22 +47,29 @@ class WorkDriver(Protocol):
     """Decides when, and on which thread, the work of one Raft node continues."""
 
     def start(self, work: Iterator[Next]) -> None:
-        """Starts to run ``work``, which goes on until the iterator ends. Like all methods but ``wake``, it is
-        called on the event loop.
+        """Starts to run a Raft node's ``work``: an iterator that does one piece of work each time it is advanced,
+        and yields a description of the next piece. The work goes on until the iterator ends.
+
+        Must be called on the event loop.
         """
         ...
 
     def wake(self) -> None:
-        """Ends a pause, because a message or request has arrived. May be called from any thread."""
+        """Ends the Raft node's idle wait, because a message or request has arrived. May be called from any
+        thread.
+        """
         ...
 
     async def stopped(self) -> None:
-        """Waits until the work has ended. The caller must have told the work to end."""
+        """Waits until the Raft node's work, which was passed to ``start``, has ended. The caller must have told
+        the node to stop.
+        """
         ...
 
 
 class LoopDriver:
-    """Runs a Raft node's short steps on the event loop, and long steps and all disk writes on a thread.
+    """Runs a Raft node's short steps on the event loop, and on a thread the steps that are announced as long or as
+    writing to disk.
 
     Any disk may hang one day, and the loop must go on to notice that. A plain thread is used because an executor
     takes twice as long to pass a write on and back.
@@ -79,7 +86,9 @@ class LoopDriver:
         self._ended: asyncio.Future[None] | None = None
 
     def start(self, work: Iterator[Next]) -> None:
-        """Starts the driver's thread, and schedules the first piece of ``work`` on the running event loop."""
+        """Starts the thread for a Raft node's slow steps, and schedules the first piece of ``work`` on the running
+        event loop. ``work`` does one piece each time it is advanced, and yields a description of the next piece.
+        """
         self._calls.bind()
         self._ended = asyncio.get_running_loop().create_future()
         self._work = work
@@ -87,7 +96,8 @@ class LoopDriver:
         self._calls.soon(self._advance)
 
     def wake(self) -> None:
-        """Ends a pause that has ``until_woken`` set. May be called from any thread.
+        """Ends the Raft node's idle wait (a ``Pause`` with ``until_woken``), because a message or request has
+        arrived. May be called from any thread.
 
         The pause ends at the loop's next turn, so that messages which arrive together are handled in one step.
         """
@@ -103,8 +113,9 @@ class LoopDriver:
         self._continue_on_loop(self._next())
 
     def _continue_on_loop(self, coming: Next | None) -> None:
-        """Continues the work on the event loop until it ends, pauses, or reaches a piece that the thread has to
-        do.
+        """Runs the Raft node's steps on the event loop until the node stops, pauses, or reaches a step that is
+        long or writes to disk, which is handed to the thread. ``coming`` describes the next step, and is None at
+        the end.
         """
         while True:
             match coming:
@@ -121,15 +132,16 @@ class LoopDriver:
                     coming = self._next()
 
     def _run_thread(self) -> None:
-        """Runs on the driver's thread: does one piece of work whenever asked to, and hands control back to the
-        event loop.
+        """Runs on the Raft node's own thread: does one long or disk-writing step whenever asked to, and then hands
+        control back to the event loop.
         """
         while self._more.get():
             self._calls.soon(self._continue_on_loop, self._next())
 
     def _next(self) -> Next | None:
-        """Does one piece of work and returns the description of the next piece, or None when the work has
-        ended.
+        """Advances the generator that runs the Raft node by one piece of work, and returns the generator's
+        description of the next piece. Returns None when the generator has ended, or has raised an exception, which
+        is then raised again on the event loop.
         """
         try:
             return next(self._work, None)
@@ -168,6 +180,8 @@ class LoopDriver:
             self._ended.set_result(None)
 
     async def stopped(self) -> None:
-        """Waits until the work has ended. Returns at once if it was never started."""
+        """Waits until the Raft node's work, which was passed to ``start``, has ended. Returns at once if it was
+        never started.
+        """
         if self._ended is not None:
             await self._ended

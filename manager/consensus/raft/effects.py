@@ -1,5 +1,7 @@
-"""The effects that a Raft step hands to the applier, in order, once the journal is durable, and Raft's published
-status.
+"""The instructions ("effects") that a Raft step hands, in order, to the ``Applier``, which applies committed
+entries and answers callers. They are handed over once the step's changes are on disk.
+
+Also has the summary of Raft's state that other threads may read.
 """
 
 import msgspec
@@ -10,22 +12,24 @@ from pyswarm.manager.consensus.raft.waiters import Waiter
 
 
 class CommittedEntries(msgspec.Struct, gc=False):
-    """Tells the applier to apply committed entries. ``waiters`` has the callers that proposed them, by index."""
+    """An instruction from Raft to apply committed log entries to the state machine. ``waiters`` has the callers
+    that proposed the entries, by log index.
+    """
 
     entries: list[LogEntry]
     waiters: dict[int, Waiter]
 
 
 class Restore(msgspec.Struct):
-    """Tells the applier to replace the state machine's state with a snapshot from the leader."""
+    """An instruction from Raft to replace the state machine's state with a snapshot from the leader."""
 
     snapshot: SnapshotInfo
     data: bytes
 
 
 class LeadershipGained(msgspec.Struct):
-    """Tells the applier that this node leads in ``term``. The applier announces that once it has applied entry
-    ``index``.
+    """A notification from Raft that this node leads in ``term``. The rest of the manager is told only once the log
+    entry ``index``, the first of this leadership, is applied.
     """
 
     term: int
@@ -33,14 +37,14 @@ class LeadershipGained(msgspec.Struct):
 
 
 class LeadershipLost(msgspec.Struct):
-    """Tells the applier that this node no longer leads."""
+    """A notification from Raft that this node no longer leads, or must not act as the leader."""
 
     term: int
 
 
 class ReadIndex(msgspec.Struct):
-    """Tells the applier to release a reader once entry ``index`` is applied. A majority has confirmed the
-    leadership for this read.
+    """An instruction from Raft to answer a caller that waits for an up-to-date read, once the log entry ``index``
+    is applied. A majority has confirmed this node's leadership for that read.
     """
 
     waiter: Waiter
@@ -48,14 +52,14 @@ class ReadIndex(msgspec.Struct):
 
 
 class Resolve(msgspec.Struct):
-    """Tells the applier to give a waiting caller a result for which no log entry is needed."""
+    """An instruction from Raft to give a waiting caller a result for which no log entry is needed."""
 
     waiter: Waiter
     result: object
 
 
 class Fail(msgspec.Struct):
-    """Tells the applier to raise an error in a waiting caller."""
+    """An instruction from Raft to raise ``error`` in a waiting caller."""
 
     waiter: Waiter
     error: Exception

@@ -1,9 +1,10 @@
 """Decides which candidate a node votes for, and when the node campaigns itself.
 
-These rules are added to PySyncObj's election:
+These rules are added to the election of the Raft library PySyncObj:
 
-- A node raises its term only after a majority has granted it a pre-vote, so that a node that was cut off does not
-  interrupt the others. The only member, and a node that the leader has asked to take over, need no pre-vote.
+- A node raises its term only after a majority has granted it a pre-vote (a trial vote that changes no state), so
+  that a node that was cut off does not interrupt the others. The only member, and a node that the leader has asked
+  to take over, need no pre-vote.
 - A node that leads, or has recently heard its leader, grants no pre-vote. It grants no vote for a newer term
   either, unless the leader asked for the election.
 - Only votes of members count, and each voter counts once per term.
@@ -51,8 +52,8 @@ class Election:
         self.transfer = False
 
     def tick(self, now: float, ran_at: float) -> None:
-        """Starts a pre-vote when the election timeout has expired, or an election after a won pre-vote or a
-        leadership transfer.
+        """Starts a pre-vote (a trial election that raises no term) when the election timeout has expired, or an
+        election after a won pre-vote or a leadership transfer.
 
         It is called only while this node does not lead. ``ran_at`` is the time of the engine's previous tick.
         """
@@ -66,16 +67,17 @@ class Election:
             self._start_pre_vote(now)
 
     def ticked(self) -> None:
-        """Clears a pending request to campaign. Call it after PySyncObj's tick, which had the chance to start the
-        election.
+        """Clears a pending request to campaign. Call it after the periodic tick of the Raft library PySyncObj,
+        which had the chance to start the election.
         """
         self._campaign_now = self.transfer = False
 
     def may_campaign(self) -> bool:
         """Returns whether this node may start an election now.
 
-        The node must be a member that is eligible to vote. Unless it is the only member, it must also have won a
-        pre-vote or been asked by the leader to take over.
+        The node must be a member, and after a restart the other members must have confirmed that its disk was not
+        rolled back. Unless it is the only member, it must also have won a pre-vote or been asked by the leader to
+        take over.
         """
         engine = self._engine
         return engine.is_voter and self._eligibility.confirmed and (self._campaign_now or not engine.others)
@@ -137,8 +139,15 @@ class Election:
         return engine.leader_id is not None and age < engine.config.election_min_s * _STICKINESS
 
     def on_request(self, sender: str, request: Vote) -> None:
-        """Handles a candidate's request for a vote or a pre-vote: grants, refuses or ignores it, by the module's
-        rules.
+        """Handles a candidate's request for a vote, or for a pre-vote, which only asks whether the vote would be
+        granted. It grants, refuses or ignores the request.
+
+        Beyond Raft's usual rules on terms and logs, nothing is granted in these cases:
+
+        - This node has an empty log and is no member.
+        - This node has restarted, and may have forgotten a vote because its disk may have been rolled back.
+        - This node leads or has recently heard its leader, and the request is for a pre-vote, or for a newer term
+          without the leader having asked for the election.
         """
         engine = self._engine
         if engine.journal.last_index == GENESIS_INDEX and not engine.is_voter:

@@ -28,8 +28,8 @@ class Encryptor:
         self.head = _HEAD.pack(MAGIC, key_id, salt)
 
     def parts(self, data: bytes, first: int = 0) -> list[bytes]:
-        """Splits ``data`` into parts and returns them encrypted. ``first`` is the number that the first of them
-        has in the file.
+        """Splits ``data`` into parts of ``PART_BYTES`` and returns them encrypted. ``first`` is the number that
+        the first of them has in the file.
         """
         pieces = (data[start : start + PART_BYTES] for start in range(0, len(data), PART_BYTES))
         return [
@@ -49,20 +49,22 @@ def plain_size(size_bytes: int) -> int:
 
 
 def key_id_of(head: bytes) -> bytes:
-    """Returns the ID of the data key that an encrypted file's header names."""
+    """Returns the ID of the encryption key that an encrypted file's header names."""
     return bytes(_HEAD.unpack_from(head)[1])
 
 
 def _decryptor(head: bytes, keys: Keyring, purpose: str) -> FileCipher:
-    """Returns the cipher for the file with the header ``head``. Raises WrongKeyError if the keyring lacks its data
-    key.
+    """Returns the cipher for the file with the header ``head``. Raises WrongKeyError if the keyring lacks the key
+    that the header names.
     """
     _, key_id, salt = _HEAD.unpack_from(head)
     return keys.cipher(key_id, salt, purpose)
 
 
 def decrypt_part(head: bytes, stored: bytes, number: int, keys: Keyring, purpose: str) -> bytes:
-    """Returns the plaintext of one part. Raises WrongKeyError for a wrong key or a damaged part."""
+    """Returns the plaintext of ``stored``, which is part ``number`` of the encrypted snapshot file with the header
+    ``head``. Raises WrongKeyError for a wrong key or a damaged part.
+    """
     return _decryptor(head, keys, purpose).decrypt(stored, _associated_data(number))
 
 

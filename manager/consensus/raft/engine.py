@@ -1,11 +1,11 @@
-"""The Raft engine of one node: PySyncObj with its unsafe paths closed.
+"""The Raft engine of one node: the Raft library PySyncObj, with its unsafe parts disabled or replaced.
 
 PySyncObj itself does terms and votes, the election, the commit rule and the check for a quorum. This package
 checks everything that comes in (``receive``), adds to the election (``election``), and has its own replication and
 snapshots (``replication``, ``follower``), membership and log (``journal``).
 
-Used on one thread. Nothing here waits, sends or syncs: messages go to an outbox and committed entries to a list,
-and both leave only after the journal was made durable.
+Used on one thread. The engine neither sends messages nor syncs the log. Messages go to an outbox and committed
+entries to a list, and ``RaftCore`` passes them on when that is safe.
 """
 
 from collections.abc import Callable
@@ -90,7 +90,9 @@ class RaftEngine(StockEngine):
     # -- what drives it ----------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> None:
-        """Runs elections, the commit rule and heartbeats."""
+        """Does Raft's periodic work: starts elections, advances the commit index, and sends entries and
+        heartbeats.
+        """
         self._last_seen.ask(now)
         if self.state != LEADER:
             self._election.tick(now, self._ticked_at)
@@ -269,9 +271,11 @@ class RaftEngine(StockEngine):
                 self.send_soon()
 
     def _from_stock(self, node_id: str, message: dict[str, Any]) -> None:
-        """Translates PySyncObj's vote requests and votes into pyswarm's messages and sends them.
+        """Translates the vote requests and votes that the Raft library PySyncObj wants to send into pyswarm's own
+        messages, and sends those.
 
-        PySyncObj's other messages are dropped, because ``Follower`` sends its own acknowledgements.
+        The library's other messages are dropped, because pyswarm's ``Follower`` class sends its own
+        acknowledgements.
         """
         if message["type"] == "request_vote":
             last, term = message["last_log_index"], message["last_log_term"]
@@ -282,8 +286,8 @@ class RaftEngine(StockEngine):
             self._send(node_id, VoteReply(message["term"], True, False))
 
     def take_installed(self) -> list[tuple[SnapshotInfo, bytes]]:
-        """Returns the snapshots received from a leader since the last call. The state machine must be restored
-        from them.
+        """Returns (description, data) for each snapshot received from a leader since the last call. The state
+        machine must be restored from them.
         """
         return self._follower.take_installed()
 
@@ -321,5 +325,10 @@ class RaftEngine(StockEngine):
             self._last_seen.tell(now)
 
     def may_campaign(self) -> bool:
-        """Returns whether PySyncObj may start an election now, as ``Election.may_campaign`` decides."""
+        """Returns whether this node may start an election now.
+
+        The node must be a member, and after a restart the other members must have confirmed that its disk was not
+        rolled back. Unless it is the only member, it must also have won a pre-vote or been asked by the leader to
+        take over.
+        """
         return self._election.may_campaign()

@@ -23,12 +23,12 @@ class SnapshotInfo(msgspec.Struct, frozen=True):
 
 
 def encode_members(members: tuple[Member, ...]) -> bytes:
-    """Returns the command of a membership entry. It carries the whole new list, so that replaying it needs no
-    earlier entry.
+    """Returns the content of a Raft log entry that sets the membership to ``members``. The entry carries the whole
+    new list, so that replaying it needs no earlier entry.
     """
     return MEMBERSHIP + msgspec.msgpack.encode(members)
 
 
 def decode_members(command: bytes) -> tuple[Member, ...]:
-    """Returns the members that the command of a membership entry lists."""
+    """Returns the members that ``command``, the content of a Raft log entry that changes the membership, lists."""
     return _members.decode(command[1:])

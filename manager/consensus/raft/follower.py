@@ -1,4 +1,5 @@
-"""The follower's side of replication: checks every message of a leader against the log before PySyncObj sees it.
+"""The follower's side of replication: checks every message of a leader against the log before the Raft library
+PySyncObj sees it.
 
 Left alone, PySyncObj removes whatever follows ``prevLogIdx``, even if it matches what is being sent. It also
 trusts the commit index of a snapshot message, and acknowledges without a term. So this module drops entries that
@@ -135,6 +136,8 @@ class Follower:
         self._send(sender, SnapshotAck(m.term, m.index, m.size, True))
 
     def take_installed(self) -> list[tuple[SnapshotInfo, bytes]]:
-        """Returns the snapshots installed since the last call."""
+        """Returns (description, data) for each snapshot that was received from a leader and installed since the
+        last call.
+        """
         taken, self._installed = self._installed, []
         return taken

@@ -14,9 +14,11 @@ import msgspec
 
 
 class RaftGeneration(msgspec.Struct, frozen=True):
-    """Identifies one history of the Raft group. Each rescue with ``--force-new-cluster`` starts a new generation.
+    """Identifies one history of the Raft group. Each ``--force-new-cluster``, which makes one manager the only
+    member, starts a new generation.
 
-    ``number`` counts the rescues. ``id`` tells two independent rescues with the same number apart.
+    ``number`` counts how often that has happened. ``id`` tells apart two groups with the same number that
+    different managers have started.
     """
 
     number: int = 0
@@ -27,14 +29,18 @@ class RaftGeneration(msgspec.Struct, frozen=True):
 
     @property
     def encoded(self) -> str:
-        """The generation as managers send it to each other; empty for a swarm that never used
-        ``--force-new-cluster``.
+        """This ID of the Raft group's history as the text ``NUMBER.ID``, as managers send it to each other. It is
+        empty for a swarm that never used ``--force-new-cluster``.
         """
         return str(self) if self.number else ""
 
 
 def parse_raft_generation(text: str) -> RaftGeneration:
-    """Parses the text of ``RaftGeneration.encoded``. Empty text means the first generation. Raises ValueError."""
+    """Parses the text ``NUMBER.ID``, which identifies one history of the Raft group. Each ``--force-new-cluster``
+    starts a new such generation, and empty text means the first.
+
+    Raises ValueError if the number is invalid.
+    """
     if not text:
         return RaftGeneration()
     number, _, group_id = text.partition(".")

@@ -1,6 +1,6 @@
 """The durable Raft log: append-only segment files, with one write and one fdatasync per batch.
 
-- PySyncObj sees a list of entries. The first of them is a placeholder for everything before it.
+- The Raft library PySyncObj sees a list of entries. The first of them is a placeholder for everything before it.
 - ``add`` changes only memory and a queue. ``sync`` makes the queue durable, and ``RaftCore`` acknowledges nothing
   before that.
 - A record whose index is not above the previous record's replaces the entries from that index on. So truncation
@@ -150,11 +150,13 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         initial_members: tuple[Member, ...],
         snapshot: SnapshotInfo | None,
     ) -> bool:
-        """Builds the in-memory log from the entries read, if they continue the snapshot, and otherwise from the
-        snapshot alone.
+        """Builds the in-memory log from the ``entries`` that were read from disk, if they continue the snapshot,
+        and otherwise from the snapshot alone.
 
         Returns False if the segment files do not fit the snapshot and must be replaced. Raises RaftStorageError if
         entries are missing between the snapshot and the log.
+
+        ``base`` is the index and term after which the files last restarted the log, or None.
         """
         follows = True
         if snapshot is None:
@@ -260,7 +262,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
 
     @property
     def key_ids(self) -> set[bytes]:
-        """The IDs of the data keys with which the segments on disk are encrypted. An unencrypted segment has an
+        """The IDs of the keys with which the log's segment files are encrypted. An unencrypted segment has an
         empty ID.
         """
         return {segment.key_id for segment in self._segments}
@@ -299,7 +301,9 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
 
     @property
     def config(self) -> tuple[int, tuple[Member, ...]]:
-        """The index of the newest membership entry in the log, committed or not, and that membership."""
+        """The index of the newest membership entry in the log, committed or not, and the members that it lists.
+        Without such an entry, the pair holds the membership at the start of the log.
+        """
         return self._configs[-1]
 
     def config_at(self, index: int) -> tuple[Member, ...]:
@@ -320,8 +324,8 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         return index
 
     def trailing_start(self, index: int, entries: int, size_bytes: int) -> int:
-        """Returns the index at which the in-memory log should start, to keep some entries below a snapshot at
-        ``index``.
+        """Returns the index at which the in-memory log should start, to keep some entries that the snapshot at
+        ``index`` already covers, for members that are slightly behind.
 
         It goes back until it has passed ``entries`` entries or ``size_bytes`` bytes, or has reached the log's
         start.
@@ -346,8 +350,8 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
     def sync(self) -> bool:
         """Makes the term, the vote and all added entries durable. Returns whether there were any entries to write.
 
-        The entries take one write and one fdatasync. Raises StorageFullError, after which the call can be
-        repeated, and RaftStorageError.
+        The entries take one write and one fdatasync. Raises StorageFullError for a full disk, after which the call
+        can be repeated, and RaftStorageError for other failed writes.
         """
         self._hard_state.save()
         if not self._pending:
@@ -460,7 +464,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         self._commit_floor = max(self._commit_floor, snapshot.index)
 
     def close(self) -> None:
-        """Closes the open segment."""
+        """Closes the segment file to which the log is being written."""
         if self._fd >= 0:
             self._disk.close(self._fd)
             self._fd = -1

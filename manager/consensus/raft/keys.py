@@ -32,10 +32,10 @@ class _DataKey(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _KeysFile(msgspec.Struct, frozen=True, array_like=True):
-    """The content of the file ``keys``: the encrypted data keys, and without autolock the unlock key that decrypts
-    them.
+    """The content of the file ``keys``: the data keys, which encrypt the Raft log and snapshots, themselves
+    encrypted with the unlock key. Without autolock, the file also holds that unlock key.
 
-    ``as_of`` is the version of the cluster's settings that the file reflects.
+    ``as_of`` is the version of the cluster object whose autolock setting the file reflects.
     """
 
     salt: bytes
@@ -44,7 +44,9 @@ class _KeysFile(msgspec.Struct, frozen=True, array_like=True):
     as_of: int = 0
 
     def opened(self, unlock_key: bytes) -> tuple[_DataKey, ...]:
-        """Returns the data keys, decrypted with ``unlock_key``, or an empty tuple if that key is wrong."""
+        """Returns the keys that encrypt the Raft log and snapshots, decrypted with ``unlock_key``, or an empty
+        tuple if that key is wrong.
+        """
         try:
             keys = FileCipher(unlock_key, self.salt, _PURPOSE).decrypt(self.keys, b"")
         except WrongKeyError:
@@ -77,10 +79,11 @@ class Keyring:
         self._changing = threading.Lock()
 
     def load(self) -> None:
-        """Reads and decrypts the data keys. If there is no key file, a new folder gets its keys when they are
-        first needed.
+        """Reads and decrypts the keys that encrypt the Raft log and snapshots. If there is no key file, a new
+        folder gets its keys when they are first needed.
 
-        Raises SwarmLocked if the unlock key has to be entered first, and RaftStorageError for a damaged file.
+        Raises SwarmLocked if autolock is on and its unlock key has to be entered first, and RaftStorageError for a
+        damaged file.
         """
         if not self._disk.exists(self._path):
             self._is_plain = is_set_up(self._folder, self._disk)
@@ -107,8 +110,8 @@ class Keyring:
 
     @property
     def newest_id(self) -> bytes:
-        """The ID of the data key for new files; empty while the folder is unencrypted. Creates the first key of a
-        new folder.
+        """The ID of the key with which new files are encrypted; empty while the folder is unencrypted. Creates the
+        first key of a new folder.
         """
         with self._changing:
             if self._is_plain:
@@ -118,26 +121,32 @@ class Keyring:
         return self._keys[-1].id
 
     def cipher(self, key_id: bytes, salt: bytes, purpose: str) -> FileCipher:
-        """Returns the cipher of a file whose header names this key and salt. Raises WrongKeyError."""
+        """Returns the cipher of a file whose header names this key and salt. Raises WrongKeyError if the keyring
+        has no key with the ID ``key_id``.
+        """
         for known in self._keys:
             if known.id == key_id:
                 return FileCipher(known.key, salt, purpose)
         raise WrongKeyError
 
     def new_cipher(self, purpose: str) -> tuple[bytes, bytes, FileCipher]:
-        """Returns key id, salt and cipher for a new file."""
+        """Returns (key ID, salt, cipher) for encrypting a new file with the newest key and a random salt.
+        ``purpose`` names the file's use, and must be the same when the file is decrypted.
+        """
         key_id, salt = self.newest_id, os.urandom(SALT_BYTES)
         return key_id, salt, self.cipher(key_id, salt, purpose)
 
     def encrypted(self, data: bytes, purpose: str) -> bytes:
-        """Encrypts ``data`` with the newest data key, and returns the content for a small file: key ID, salt and
-        ciphertext.
+        """Encrypts ``data`` with the keyring's newest key, and returns the content for a small file: key ID, salt
+        and ciphertext.
         """
         key_id, salt, cipher = self.new_cipher(purpose)
         return key_id + salt + cipher.encrypt(data, b"")
 
     def decrypted(self, content: bytes, purpose: str) -> bytes:
-        """Returns the plaintext of ``content``, which ``encrypted`` has made. Raises WrongKeyError."""
+        """Returns the plaintext of ``content``, which the method ``encrypted`` has made with the same ``purpose``.
+        Raises WrongKeyError if the key is unknown or the content cannot be decrypted.
+        """
         salt_at, data_at = KEY_ID_BYTES, KEY_ID_BYTES + SALT_BYTES
         return self.cipher(content[:salt_at], content[salt_at:data_at], purpose).decrypt(content[data_at:], b"")
 
@@ -148,15 +157,16 @@ class Keyring:
 
     @property
     def is_plain(self) -> bool:
-        """Whether the folder is still unencrypted, as the first release wrote it."""
+        """Whether the Raft data folder is still unencrypted, as pyswarm's first release wrote it."""
         return self._is_plain
 
     def protect(self, unlock_key: bytes, as_of: int) -> bool:
-        """Encrypts the key file with ``unlock_key``, which is not stored. An empty key turns autolock off: a
-        random unlock key is then stored in the file.
+        """Encrypts the file with the data keys, which in turn encrypt the Raft log and snapshots, with
+        ``unlock_key``, which is not stored. An empty key turns autolock off: a random unlock key is then stored in
+        the file.
 
-        ``as_of`` is the version of the cluster's settings that ask for this. Older versions are ignored, because a
-        manager that starts replays them.
+        ``as_of`` is the version of the cluster object that holds this autolock setting. Older versions are
+        ignored, because a manager that starts replays them.
 
         Turning autolock on adds a new data key, because whoever read the disk before has the old data key. Returns
         True if a data key was added, in which case all files have to be encrypted again.
@@ -177,16 +187,16 @@ class Keyring:
 
     @property
     def as_of(self) -> int:
-        """The version of the cluster's settings from which the current unlock key was taken."""
+        """The version of the cluster object from which the current autolock setting and unlock key were taken."""
         return self._as_of
 
     @property
     def has_old(self) -> bool:
-        """Whether the keyring still holds data keys other than the newest."""
+        """Whether the keyring still holds encryption keys other than the newest."""
         return len(self._keys) > 1
 
     def forget_old(self) -> None:
-        """Removes all data keys but the newest. Call it only when no file needs the old keys."""
+        """Removes all encryption keys but the newest. Call it only when no file needs the old keys."""
         with self._changing:
             self._save(self._keys[-1:], self._unlock_key, locks=self._locks)
 

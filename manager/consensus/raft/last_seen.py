@@ -13,10 +13,11 @@ _TELL_EVERY_S = 1.0
 
 
 class LastSeenExchange:
-    """Handles one node's messages for detecting rolled-back disks.
+    """Handles one node's messages for detecting a Raft member whose disk was rolled back, for example restored
+    from an old backup.
 
-    It records how far the other members have come in the ``Witness``, and passes what they know about this node to
-    ``VotingEligibility``.
+    It records in the ``Witness`` the newest term and log entry that each other member was seen with. It passes
+    what the others have seen of this node to ``VotingEligibility``, which decides whether this node may vote.
     """
 
     def __init__(self, engine: StockEngine, storage: RaftStorage, send: Callable[[str, Message], None]) -> None:
@@ -32,6 +33,8 @@ class LastSeenExchange:
     def ask(self, now: float) -> None:
         """Asks the other members for the newest term and entry that they have seen this node with, if such a
         request is due.
+
+        The answers show whether this node's disk was rolled back to an older state.
         """
         if now < self._eligibility.ask_at:
             return
@@ -43,8 +46,9 @@ class LastSeenExchange:
             self._send(node_id, request)
 
     def answered(self, sender: str, reply: LastSeenReply) -> None:
-        """Checks a member's reply against this node's term and log. Raises RaftStorageError if it shows that the
-        disk was rolled back.
+        """Compares a member's reply, which names the newest term and entry that it has seen this node with, with
+        this node's own term and log. Raises RaftStorageError if the reply shows that this node's disk was rolled
+        back to an older state.
         """
         engine = self._engine
         self._eligibility.answer(engine.monotonic(), sender, reply, engine.term, engine.journal, self._others())
@@ -86,8 +90,10 @@ class LastSeenExchange:
     # -- telling -----------------------------------------------------------------------------------------------
 
     def tell(self, now: float) -> None:
-        """Sends the leader's last-seen records to the other members, at most once a second, so that the records
-        outlive its leadership.
+        """Sends the other members the newest term and committed entry that the leader has seen each member with,
+        at most once a second.
+
+        That knowledge, which reveals a disk that was rolled back, so outlives this leadership.
         """
         if now < self._tell_at:
             return
@@ -99,8 +105,9 @@ class LastSeenExchange:
             self._send(node_id, Marks(self._engine.config.addr, self._engine.term, known))
 
     def told(self, sender: str, message: Marks) -> None:
-        """Merges the current leader's last-seen records into this node's own, except for the records about this
-        node.
+        """Merges the current leader's list of the newest term and committed entry that each member was seen with
+        into this node's own list. Items about this node, and messages from anybody but the current leader, are
+        ignored.
         """
         engine = self._engine
         if message.term == engine.term and sender == engine.leader_id:
@@ -113,8 +120,8 @@ class LastSeenExchange:
             self._witness.trim({member.node_id for member in engine.members})
 
     def asked(self, sender: str, request: LastSeenRequest) -> None:
-        """Replies with the newest term and entry that the sender was seen with, and records which data folder the
-        sender uses.
+        """Replies with the newest term and log entry that the sender was seen with, so that the sender can detect
+        that its disk was rolled back. Also records the ID of the data folder that the sender uses.
 
         The sender may not be a member here yet, as the entry that makes it one may still be on its way. It is
         answered anyway, and asks only until it has an answer.

@@ -81,8 +81,8 @@ class MembershipChanges:
 
     @property
     def busy(self) -> bool:
-        """Whether a change or a member's departure is in progress, so that ``advance`` has to be called
-        regularly.
+        """Whether a membership change is in progress, or a removed member still has to be told of its removal, so
+        that ``advance`` has to be called regularly.
         """
         return self._change is not None or self._departure is not None
 
@@ -150,7 +150,8 @@ class MembershipChanges:
             self._remove(change, now)
 
     def _advance_add(self, change: MemberChange) -> None:
-        """Takes the next step in adding a member: makes it a learner, and a voter once it has caught up.
+        """Takes the next step in adding a member: makes it a learner, which receives the log but does not vote,
+        and a voter once it has caught up.
 
         For an existing member, only the address is updated.
         """

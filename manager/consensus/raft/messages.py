@@ -118,6 +118,8 @@ class LastSeenRequest(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=Fa
 class LastSeenReply(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=False):
     """The reply to a ``LastSeenRequest``: the newest term and the newest committed entry that the asking member
     was seen with.
+
+    The asking member compares them with its own state, to detect that its disk was rolled back.
     """
 
     term: int
@@ -129,8 +131,10 @@ class LastSeenReply(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=Fals
 
 
 class MemberMark(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The newest term and the newest committed entry that one member was seen with while it used one data
-    folder.
+    """The newest term and the newest committed entry that one member was seen with while it used one data folder.
+
+    Members keep and exchange these values to detect a disk that was rolled back, for example restored from an old
+    backup.
     """
 
     node_id: str
@@ -142,8 +146,10 @@ class MemberMark(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Marks(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=False):
-    """The leader's message with the last-seen term and entry of each member, so that the followers still know them
-    when the leader is gone.
+    """The leader's message with the newest term and committed log entry that each member was seen with, so that
+    the followers still know them when the leader is gone.
+
+    These values reveal a member whose disk was rolled back, for example restored from an old backup.
     """
 
     addr: str
@@ -174,7 +180,9 @@ def encode(message: Message) -> bytes:
 
 
 def decode(payload: bytes) -> Message:
-    """Decodes a message from the network; raises InvalidArgument for anything else."""
+    """Decodes a Raft message from the network. Raises InvalidArgument if ``payload`` is malformed or has an
+    unknown version.
+    """
     if payload[:1] != VERSION:
         raise InvalidArgument("raft message of an unknown version")
     try:

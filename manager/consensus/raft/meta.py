@@ -15,7 +15,8 @@ _VOTE_MAGIC = b"PSWVOTE1"
 
 
 class Meta(msgspec.Struct, frozen=True):
-    """The content of the file ``meta``: the node, cluster and Raft generation that a data folder belongs to.
+    """The content of the file ``meta``: the node and cluster that a Raft data folder belongs to, and its
+    generation (the ID of the Raft group's history).
 
     The file is written last when the folder is set up, so a folder without it is not set up.
     ``--force-new-cluster`` replaces the file.
@@ -44,7 +45,9 @@ def is_set_up(folder: Path, disk: Disk) -> bool:
 
 
 def load_meta(folder: Path, disk: Disk) -> Meta | None:
-    """Returns the content of the folder's meta file, or None if the folder was never set up."""
+    """Returns the content of the file ``meta``, which says which node and cluster a Raft data folder belongs to,
+    or None if the folder was never set up.
+    """
     if not is_set_up(folder, disk):
         return None
     path = _path(folder)
@@ -53,7 +56,9 @@ def load_meta(folder: Path, disk: Disk) -> Meta | None:
 
 
 def save_meta(folder: Path, meta: Meta, disk: Disk) -> None:
-    """Writes the meta file; from then on the folder counts as set up."""
+    """Writes the file ``meta``, which says which node and cluster a Raft data folder belongs to. From then on the
+    folder counts as set up.
+    """
     disk.write_beside(_path(folder), seal(_META_MAGIC, msgspec.msgpack.encode(meta)))
 
 

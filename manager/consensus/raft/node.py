@@ -103,7 +103,8 @@ class RaftNode:
         """Opens the data folder, restores the state machine from the snapshot, and starts to take part in Raft.
 
         Raises RaftStorageError if the data is damaged, missing, in use or another node's, SwarmLocked if the
-        unlock key is needed, and Unavailable if the disk is full.
+        unlock key is needed, and Unavailable if the disk is full. Errors of the state machine in restoring the
+        snapshot are passed on.
         """
         self._calls.bind()
         try:
@@ -166,11 +167,11 @@ class RaftNode:
             self._storage = None
 
     async def protect(self, unlock_key: bytes, as_of: int) -> None:
-        """Locks this node's data with ``unlock_key``. An empty key turns autolock off, so that the node starts
-        unattended.
+        """Protects the keys that encrypt this node's Raft data with ``unlock_key``, which an operator then has to
+        enter after a restart. An empty key turns that (autolock) off, so that the node starts unattended.
 
-        ``as_of`` is the version of the cluster's settings that ask for this. If files may still use an old data
-        key, a snapshot is requested, which rewrites them.
+        ``as_of`` is the version of the cluster object that holds this setting. If files may still be encrypted
+        with an old key, a snapshot is requested, which rewrites them.
         """
         is_new = await asyncio.to_thread(self._keys.protect, unlock_key, as_of)
         if (is_new or self._keys.has_old) and self._applier is not None:
@@ -178,8 +179,8 @@ class RaftNode:
             self._applier.want_snapshot()
 
     def _work(self, core: RaftCore) -> Iterator[Next]:
-        """Runs Raft steps until the node stops, as a generator for the driver. It yields a description of each
-        piece of work before doing it.
+        """Runs Raft steps until the node stops. This generator yields a description of each piece of work before
+        doing it, so that its caller can decide when, and on which thread, the piece runs.
         """
         try:
             while not self._stopping:
@@ -200,8 +201,10 @@ class RaftNode:
         self._calls.soon(self._failed, exc)
 
     def _finish(self, core: RaftCore) -> Iterator[Next]:
-        """Finishes a step, and updates the metrics. While the disk is full, it withholds the leadership and
-        retries.
+        """Syncs a Raft step's changes to disk, sends its messages, and updates the metrics. This generator yields
+        a description of each piece of work before doing it.
+
+        While the disk is full, it reports the leadership as lost to the rest of the manager, and retries.
         """
         while True:
             yield FinishStep(core.finish_writes)
@@ -236,11 +239,11 @@ class RaftNode:
             return
 
     def _watch_disk(self, core: RaftCore) -> None:
-        """Gives up the leadership if the disk hangs, because such a leader would not hear of a newer leader.
-        Reschedules itself.
+        """Reports the leadership as lost to the rest of the manager if the disk hangs, because such a leader would
+        not hear of a newer leader. Reschedules itself.
 
-        The disk counts as hanging after two intervals without a step. One interval proves nothing, as the whole
-        process may have been paused. The only member of a group keeps its leadership.
+        The disk counts as hanging after two intervals between these checks without a Raft step. One interval
+        proves nothing, as the whole process may have been paused. The only member of a group keeps its leadership.
         """
         before, last = self._steps_seen
         if core.steps == before and self.is_leader and len(self.members) > 1:
@@ -256,8 +259,8 @@ class RaftNode:
         )
 
     def _report_disk_trouble(self, core: RaftCore, trouble: str) -> None:
-        """Records ``trouble`` with the disk, reports the leadership as lost, and shortens the timeouts of waiting
-        callers.
+        """Records ``trouble``, a message which says that the disk is full or hangs, reports the leadership as
+        lost, and shortens the timeouts of waiting callers.
         """
         self.trouble = trouble
         core.withhold_leadership()
@@ -327,7 +330,7 @@ class RaftNode:
         """Replicates a command to a majority, and returns the state machine's result of applying it.
 
         Raises NotLeader, Unavailable or InvalidArgument if nothing was stored, and OutcomeUnknown if the command
-        may be stored.
+        may be stored. If the state machine fails on the command, a PyswarmError says so.
         """
         if len(command) > self._config.max_command_bytes:
             raise InvalidArgument(
@@ -356,12 +359,15 @@ class RaftNode:
             raise Unavailable("no majority of the managers confirmed the leadership in time") from exc
 
     async def add_member(self, member: Member, timeout_s: float) -> tuple[Member, ...]:
-        """Makes a node a voting member once it has caught up with the log, or changes a member's address."""
+        """Makes a node a voting member once it has caught up with the log, or changes a member's address.
+
+        Returns the new membership.
+        """
         return await self._change(member, True, timeout_s)
 
     async def remove_member(self, node_id: str, timeout_s: float) -> tuple[Member, ...]:
-        """Removes a member and returns the new membership. A leader that is asked to remove itself transfers the
-        leadership and raises NotLeader.
+        """Removes a member and returns the new membership. A leader that is asked to remove itself raises
+        NotLeader, after transferring the leadership if there is another member.
         """
         if node_id == self._config.node_id and len(self.members) > 1 and self.is_leader:
             await self.transfer_leadership(timeout_s)
@@ -421,8 +427,8 @@ class RaftNode:
             raise OutcomeUnknown(f"could not {what}{within}; it may still happen: {self._timeout_hint()}") from exc
 
     def _timeout_hint(self) -> str:
-        """Returns a hint for timeout errors: the disk's trouble, the leader's address, or that there is no
-        leader.
+        """Returns a hint for timeout errors: that this manager's disk is full or hangs, the leader's address, or
+        that there is no leader.
         """
         if self.trouble:
             return self.trouble
@@ -479,7 +485,7 @@ class RaftNode:
 
     @property
     def has_replayed(self) -> bool:
-        """Whether this node has applied the log as far as it reached when the node started.
+        """Whether this node has applied all entries that its log had when the node started.
 
         A node starts from its last snapshot, because only a leader can tell which of the later entries are
         committed.

@@ -11,8 +11,8 @@ how many bytes of the segment were known to be on disk when the block was writte
 unreadable block is an unfinished write even if readable blocks follow, and is cut off. But if a later block says
 that the unreadable offset was already durable, the segment is damaged and the node stops.
 
-In format 1, that of the first release, blocks are single records that are not encrypted. Format 1 is written as
-long as a manager may go back to that release.
+In format 1, that of pyswarm's first release, blocks are single records that are not encrypted. Format 1 is written
+as long as a manager may be downgraded to that release.
 """
 
 import struct
@@ -49,7 +49,9 @@ _BLOCK_BYTES = 1024 * 1024
 
 
 class JournalRecord(msgspec.Struct, frozen=True, gc=False):
-    """One record of a journal segment: a log entry, or a reset of the log after a snapshot."""
+    """One record in a segment file of the Raft log. ``kind`` is ``ENTRY`` for a log entry, or ``RESET`` for a
+    record that restarts the log after ``index`` and ``term``, up to which a snapshot covers the log.
+    """
 
     kind: int
     index: int
@@ -58,7 +60,9 @@ class JournalRecord(msgspec.Struct, frozen=True, gc=False):
 
 
 class SegmentHeader(msgspec.Struct, frozen=True):
-    """The decoded header of a journal segment. ``key_id`` is empty if the segment is not encrypted."""
+    """The decoded header of a segment, which is one file of the Raft log. ``key_id`` is empty if the segment is
+    not encrypted.
+    """
 
     number: int
     key_id: bytes
@@ -66,15 +70,15 @@ class SegmentHeader(msgspec.Struct, frozen=True):
     size_bytes: int
 
     def cipher(self, keys: Keyring) -> FileCipher:
-        """Returns the cipher of the segment's blocks. Raises WrongKeyError if ``keys`` lacks the segment's data
-        key.
+        """Returns the cipher for the content of this file of the Raft log. Raises WrongKeyError if ``keys`` lacks
+        the key that the header names.
         """
         return keys.cipher(self.key_id, self.salt, _purpose(self.number))
 
 
 def new_segment(number: int, keys: Keyring) -> tuple[bytes, bytes, FileCipher | None]:
-    """Returns the data key's ID, the encoded header and the cipher for a new segment. An unencrypted segment has
-    an empty ID and no cipher.
+    """Returns (ID of the encryption key, encoded header, cipher) for a new segment, which is one file of the Raft
+    log. An unencrypted segment has an empty ID and no cipher.
     """
     if not keys.newest_id:
         plain = _PLAIN_SEGMENT.pack(SEGMENT_MAGIC, 1, number, 0)[:-4]
@@ -89,8 +93,8 @@ def _purpose(number: int) -> str:
 
 
 def decode_segment_header(data: bytes, number: int, path: Path) -> SegmentHeader:
-    """Decodes the header at the start of ``data``. Raises RaftStorageError if it is damaged, has a newer format,
-    or is not that of segment ``number``.
+    """Decodes the header at the start of ``data``, the content of a segment file of the Raft log. Raises
+    RaftStorageError if it is damaged, has a newer format, or is not that of segment ``number``.
     """
     if len(data) < _PLAIN_SEGMENT.size:
         raise RaftStorageError(f"journal segment {path} is corrupt (offset {len(data)}): {REMEDY}")
@@ -111,8 +115,8 @@ def decode_segment_header(data: bytes, number: int, path: Path) -> SegmentHeader
 
 
 def encode_blocks(records: Iterable[tuple[int, int, int, bytes]], end: int, cipher: FileCipher | None) -> bytes:
-    """Encodes records (kind, index, term, payload) into the blocks to append to a segment that is ``end`` bytes
-    long.
+    """Encodes records (kind, index, term, payload) into checksummed blocks, to be appended to a file of the Raft
+    log that is ``end`` bytes long. The blocks are encrypted unless ``cipher`` is None.
     """
     if cipher is None:
         return b"".join(
@@ -150,8 +154,8 @@ def _decode_records(block: bytes) -> Iterator[JournalRecord]:
 
 
 class SegmentScan:
-    """Iterates over the records of a journal segment. Afterwards ``end`` is the offset at which the readable
-    blocks end.
+    """Iterates over the records of a segment, which is one file of the Raft log. Afterwards ``end`` is the offset
+    at which the readable blocks end.
 
     An unfinished write at the end of the last segment ends the iteration. Any other unreadable block raises
     RaftStorageError.
@@ -184,8 +188,11 @@ class SegmentScan:
             self.end = end
 
     def _block(self, offset: int) -> tuple[int, int] | None:
-        """Returns the ``durable`` field and the end offset of the block at ``offset``, or None if no intact block
-        is there.
+        """Returns (durable, end) for the checksummed block at ``offset`` in a file of the Raft log, or None if no
+        intact block is there.
+
+        ``durable`` is how many bytes of the file were known to be on disk when the block was written, and ``end``
+        is the offset at which the block ends.
         """
         start = offset + BLOCK_HEADER_BYTES
         if start > len(self._data):

@@ -73,10 +73,12 @@ class FollowerProgress:
 
 
 class LogReplicator:
-    """Sends the leader's log, or a snapshot, to members and learners, and tracks their acknowledgements.
+    """Sends the leader's log, or a snapshot, to members and learners (nodes that do not vote), and tracks their
+    acknowledgements.
 
-    ``next_index``, ``match_index`` and ``answered_at`` are the engine's own tables, keyed by PySyncObj's node
-    objects.
+    ``next_index``, ``match_index`` and ``answered_at`` are the Raft library PySyncObj's own tables, keyed by its
+    node objects. They hold the next index to send to each node, the index up to which its log matches, and when it
+    last answered.
     """
 
     def __init__(
@@ -146,8 +148,8 @@ class LogReplicator:
         return progress
 
     def feed(self, node: Any, term: int, commit: int, now: float, beat: bool) -> None:
-        """Sends a member the entries that it lacks, as far as its window allows, or a snapshot if the log no
-        longer has them.
+        """Sends a member the entries that it lacks, up to the limit on unacknowledged data, or a snapshot if the
+        log no longer has them.
 
         With ``beat``, a member that gets no entries gets a heartbeat.
         """
@@ -263,8 +265,8 @@ class LogReplicator:
         self._send_chunks(node_id, progress.transfer, term, now)
 
     def _send_chunks(self, node_id: str, transfer: Transfer, term: int, now: float) -> None:
-        """Sends the snapshot's next chunks as far as the window allows. Resends the unacknowledged chunks after a
-        time without progress.
+        """Sends the snapshot's next chunks up to the limit on unacknowledged chunks. Resends the unacknowledged
+        chunks after a time without progress.
         """
         if transfer.sent > transfer.acked and now - transfer.moved_at > self._config.snapshot_resend_s:
             transfer.sent, transfer.moved_at = transfer.acked, now

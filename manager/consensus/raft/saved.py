@@ -1,4 +1,4 @@
-"""Reads or creates a node's log while no node runs on it, for backups and for restoring them."""
+"""Reads or creates a Raft data folder while no manager process uses it, for backups and for restoring them."""
 
 from pathlib import Path
 from typing import NamedTuple
@@ -35,7 +35,9 @@ def read_log(folder: Path, given: UnlockKeys | None = None) -> SavedLog:
     """Returns the snapshot and all later commands in a Raft data folder.
 
     Entries that the node never knew to be committed are included, because no other member is left to ask.
-    ``given`` holds the unlock keys that an operator has entered. Raises RaftStorageError and SwarmLocked.
+    ``given`` holds the unlock keys that an operator has entered. Raises RaftStorageError if the data is missing,
+    damaged or in use, SwarmLocked if none of those keys unlocks it, and StorageFullError if opening the folder
+    needs a write and the disk is full.
     """
     disk = Disk()
     meta = load_meta(folder, disk)

@@ -2,7 +2,7 @@
 checked in full before it is restored.
 
 Managers send each other what ``encode_snapshot`` returns. On disk that is encrypted (``encryptedfile``), unless
-the manager may still go back to the first release, which stores it unencrypted.
+the manager may still be downgraded to pyswarm's first release, which stores it unencrypted.
 """
 
 import re
@@ -28,7 +28,9 @@ _SYNC_EVERY_BYTES = 8 * 1024 * 1024
 
 
 def _key_id_of(stored: bytes) -> bytes:
-    """Returns the ID of the data key in a snapshot file's header, or empty bytes if the file is not encrypted."""
+    """Returns the ID of the encryption key in a snapshot file's header, or empty bytes if the file is not
+    encrypted.
+    """
     return b"" if stored.startswith(_MAGIC) else encryptedfile.key_id_of(stored)
 
 
@@ -38,7 +40,7 @@ def _purpose(index: int, term: int) -> str:
 
 def encode_snapshot(snapshot: SnapshotInfo, data: bytes) -> bytes:
     """Returns a snapshot in the unencrypted form that managers send each other: a header with checksums, the
-    description and the data.
+    description ``snapshot`` (index, term and members), and the state machine's ``data``.
     """
     described = msgspec.msgpack.encode(snapshot)
     head = _HEAD.pack(_MAGIC, len(described), zlib.crc32(described), len(data), zlib.crc32(data))
@@ -47,8 +49,8 @@ def encode_snapshot(snapshot: SnapshotInfo, data: bytes) -> bytes:
 
 
 def decode_snapshot(content: bytes, path: Path) -> tuple[SnapshotInfo, bytes]:
-    """Verifies an unencrypted snapshot, and returns its description and data. Raises RaftStorageError with the
-    offset of any damage.
+    """Verifies an unencrypted snapshot, and returns its description (index, term and members) and the state
+    machine's data. Raises RaftStorageError with the offset of any damage.
     """
     if len(content) < _HEAD.size or content[:8] != _MAGIC:
         raise RaftStorageError(f"snapshot {path} is corrupt or of another format (offset 0): {REMEDY}")
@@ -86,7 +88,9 @@ class SnapshotReader:
         return parts[offset - first * PART_BYTES : end - first * PART_BYTES]
 
     def _part(self, number: int) -> bytes:
-        """Returns the plaintext of one encrypted part, or zeros if the part cannot be decrypted."""
+        """Returns the plaintext of part ``number`` of the snapshot file, which is encrypted in parts of a fixed
+        size, or zeros if the part cannot be decrypted.
+        """
         start = part_offset(number)
         stored = self._disk.read_at(self._fd, start, part_offset(number + 1) - start)
         purpose = _purpose(self.snapshot.index, self.snapshot.term)
@@ -117,10 +121,11 @@ class SnapshotStore:
         return sorted((int(m.group(1)), int(m.group(2)), p) for m, p in found if m)
 
     def load(self) -> tuple[SnapshotInfo, bytes] | None:
-        """Returns the description and data of the newest snapshot, or None if there is no snapshot.
+        """Returns the description (index, term and members) and the data of the newest snapshot, or None if there
+        is no snapshot.
 
-        Also removes unfinished and older files, and encrypts the snapshot again if it lacks the newest data key.
-        Raises RaftStorageError if the snapshot is damaged: an older snapshot is never used instead.
+        Also removes unfinished and older files, and encrypts the snapshot again if it is not encrypted with the
+        newest key. Raises RaftStorageError if the snapshot is damaged: an older snapshot is never used instead.
         """
         for path in self._disk.files(self._folder):
             if path.suffix in (".tmp", ".part"):
@@ -142,8 +147,8 @@ class SnapshotStore:
 
     @property
     def key_ids(self) -> set[bytes]:
-        """The IDs of the data keys with which the snapshots on disk are encrypted. An unencrypted snapshot has an
-        empty ID.
+        """The IDs of the keys with which the snapshots on disk are encrypted. An unencrypted snapshot has an empty
+        ID.
         """
         return {_key_id_of(self._head_of(path)) for _, _, path in self._files()}
 
@@ -214,7 +219,8 @@ class SnapshotStore:
         return incoming
 
     def finish(self, incoming: "IncomingSnapshot") -> tuple[SnapshotInfo, bytes] | None:
-        """Verifies a completely received snapshot, makes it current, and returns its description and data.
+        """Verifies a completely received snapshot, makes it current, and returns its description (index, term and
+        members) and its data.
 
         Returns None if the snapshot is damaged or cannot be synced, so that it has to be sent again.
         """

@@ -42,8 +42,8 @@ class _NoPoller:
 
 
 class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
-    """PySyncObj's Raft engine with pyswarm's journal, and without its own networking, forking, unpickling and
-    waiting.
+    """The Raft engine of the library PySyncObj, with pyswarm's own log storage, and without the library's
+    networking, forking, unpickling and waiting.
     """
 
     _SyncObj__raftCommitIndex: int
@@ -192,8 +192,8 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
         self._SyncObj__newAppendEntriesTime = when
 
     def set_nodes(self, voters: set[Any], learners: set[Any]) -> None:
-        """Sets the other voters and the learners, and updates the leader's tables for them. PySyncObj treats them
-        all as connected.
+        """Sets the other voting members and the learners, which receive the log but do not vote, and updates the
+        leader's tables of their replication progress. The Raft library PySyncObj treats them all as connected.
         """
         known = voters | learners
         for table in (self.next_index, self.match_index, self.answered_at):
@@ -237,8 +237,8 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
             self.on_leadership_end()
 
     def stock_tick(self) -> None:
-        """Runs one tick of PySyncObj, which starts elections, advances the commit index and checks for a
-        quorum.
+        """Runs the periodic work of the Raft library PySyncObj once, which starts elections, advances the commit
+        index and checks for a quorum.
         """
         with self._noticing_the_end():
             super().doTick(0)
@@ -309,8 +309,8 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
         super()._SyncObj__onBecomeLeader()
 
     def _SyncObj__applyLogEntries(self) -> bool:
-        """Collects newly committed entries for ``take_committed`` instead of applying them. Applying may raise,
-        and is left to the applier.
+        """Collects newly committed entries for ``take_committed``, instead of applying them as the Raft library
+        PySyncObj would. Applying may raise, so pyswarm's ``Applier`` does it later.
         """
         first, last = self._SyncObj__raftLastApplied + 1, self._SyncObj__raftCommitIndex
         if last >= first:
@@ -320,14 +320,18 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
         return False
 
     def _SyncObj__sendAppendEntries(self) -> None:
-        """Calls ``on_feed`` instead of PySyncObj's replication. pyswarm's own has bounded pipelines and sequence
-        numbers, and pickles nothing.
+        """Calls ``on_feed``, which sends entries and heartbeats with pyswarm's own replication instead of that of
+        the Raft library PySyncObj.
+
+        pyswarm's replication limits the data in flight, numbers its messages, and pickles nothing.
         """
         self.on_feed()
 
     def _SyncObj__connectedToAnyone(self) -> bool:
-        """Returns ``may_campaign()``. PySyncObj asks this before an election, which so depends on membership and
-        pre-vote instead of connections.
+        """Returns whether this node may start an election, as ``may_campaign`` decides.
+
+        The Raft library PySyncObj calls this before an election to check for connections. With this override, the
+        election depends on membership and pre-vote instead.
         """
         return self.may_campaign()
 

@@ -25,9 +25,10 @@ log = get_logger("raft")
 
 
 class RaftStorage:
-    """An open, locked Raft data folder with its keys, journal, snapshots and last-seen records.
+    """An open Raft data folder, locked against other processes, with its encryption keys, log and snapshots.
 
-    ``restored`` is the snapshot that the state machine starts from, if there is one.
+    ``witness`` holds the newest term and entry that each other member was seen with, and ``eligibility`` decides
+    whether this node may vote. ``restored`` is the snapshot that the state machine starts from, if there is one.
     """
 
     def __init__(
@@ -51,7 +52,9 @@ class RaftStorage:
         self.restored = restored
 
     def forget_old_keys(self) -> None:
-        """Removes the old data keys once all journal segments and snapshots are encrypted with the newest key."""
+        """Removes the old encryption keys once all files of the Raft log and snapshots are encrypted with the
+        newest key.
+        """
         if self.keys.has_old and self.journal.key_ids | self.snapshots.key_ids <= {self.keys.newest_id}:
             self.keys.forget_old()
 
@@ -72,7 +75,8 @@ def open_storage(
 ) -> RaftStorage:
     """Opens the data folder, or sets it up when ``initial_members`` are given and there is none yet.
 
-    Raises RaftStorageError, SwarmLocked, and StorageFullError.
+    Raises RaftStorageError if the data is missing, damaged, in use or another node's, SwarmLocked if the autolock
+    unlock key is needed, and StorageFullError if the disk is full.
     """
     folder = Path(config.data_dir)
     try:
@@ -139,7 +143,8 @@ def _open(
 
 
 def _clear_unfinished(folder: Path, disk: Disk) -> None:
-    """Removes the empty segments that an interrupted setup left in a folder without a meta file.
+    """Removes the empty log files that an interrupted setup left in a Raft data folder. The folder has no file
+    ``meta``, which the setup writes last.
 
     Raises RaftStorageError if the folder has entries or snapshots.
     """
@@ -154,11 +159,11 @@ def _clear_unfinished(folder: Path, disk: Disk) -> None:
 
 
 def rescue(config: RaftConfig, meta: Meta, hard_state: HardState, journal: RaftJournal, disk: Disk) -> Meta:
-    """Applies ``--force-new-cluster`` on disk: makes this node the only member of a new generation of its Raft
-    group.
+    """Applies ``--force-new-cluster`` on disk: makes this node the only member of its Raft group, under a new
+    generation (the ID of the group's history).
 
-    Starts the rescue that ``config`` asks for, if any, or finishes an interrupted rescue. Returns the current
-    content of the meta file.
+    Starts such a rescue if ``config.force_new_cluster`` asks for one, or finishes an interrupted rescue. Returns
+    the current content of the meta file, which says which group the data folder belongs to.
 
     - Asking for the same rescue again changes nothing.
     - The rescue takes effect when the meta file is replaced, which is atomic. Before that the folder belongs to

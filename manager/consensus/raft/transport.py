@@ -1,4 +1,4 @@
-"""The transport that PySyncObj is given instead of its own, which unpickles whatever connects.
+"""The transport that the Raft library PySyncObj is given instead of its own, which unpickles whatever connects.
 
 It has no sockets: what the engine sends goes to our outbox, and what comes in passes the engine's ``receive``.
 """

@@ -24,7 +24,8 @@ class StateMachine(Protocol):
     def apply(self, index: int, command: bytes) -> bytes:
         """Applies one committed command; the result goes to whoever proposed it.
 
-        Raises nothing but NewerRelease, which stops the node before this entry.
+        Must raise nothing but NewerRelease, for a command that only a newer release of pyswarm can read. That
+        error stops the node before this entry.
         """
         ...
 
@@ -56,8 +57,8 @@ class LogPace(msgspec.Struct, frozen=True):
     """The user's settings for log compaction.
 
     ``snapshot_every_entries`` is the number of entries between snapshots; 0 selects the value of ``RaftConfig``.
-    ``trailing_entries`` is how many entries stay in the log below a snapshot, and counts only if it exceeds the
-    value of ``RaftConfig``.
+    ``trailing_entries`` is how many entries stay in the log although a snapshot covers them, and counts only if it
+    exceeds the value of ``RaftConfig``.
     """
 
     snapshot_every_entries: int = 0

@@ -1,4 +1,6 @@
-"""Keeps in memory, and never on disk, the unlock keys that this host has received since its daemon started."""
+"""Keeps in memory, and never on disk, the autolock unlock keys that this host has received since its daemon
+started.
+"""
 
 import os
 
@@ -10,7 +12,8 @@ _MAX_BYTES = 4096
 
 
 class UnlockKeys:
-    """Holds unlock keys in an in-memory file, which the daemon passes to each manager process that it starts.
+    """Holds the swarm's autolock unlock keys in an in-memory file, which the daemon passes to each manager process
+    that it starts.
 
     So a restarted manager can open its files even if the previous process changed the key. Without ``fd``, a new
     empty file is created.

@@ -1,4 +1,5 @@
-"""Records each member's last-seen state, to detect a disk that was rolled back.
+"""Records the newest term and log entry that each Raft member was seen with, to detect a disk that was rolled
+back.
 
 Raft relies on every voter remembering its votes and the entries that it acknowledged. A disk that was restored
 from an old backup has lost some of both, and nothing on the disk shows that. The other members can tell:
@@ -60,12 +61,14 @@ class Mark(msgspec.Struct):
 
     @property
     def rank(self) -> tuple[int, int]:
-        """A sort key that orders marks from old to new, in the same way on every member."""
+        """(term, index): a sort key that orders these records of a member's progress from old to new, in the same
+        way on every member.
+        """
         return self.term, self.index
 
     def rise(self, term: int, index: int, entry_term: int) -> bool:
-        """Advances the mark to the given term and entry, where they are newer. Returns whether the mark
-        changed.
+        """Advances the term and the log entry that a member is known to have had to the given values, where those
+        are newer. Returns whether anything changed.
         """
         newer = term > self.term
         self.term = max(self.term, term)
@@ -82,7 +85,8 @@ class _PeersFile(msgspec.Struct, array_like=True):
 
 
 class Witness:
-    """Remembers the newest term and committed entry that each other member was seen with, per data folder.
+    """Remembers the newest term and committed entry that each other member was seen with, per data folder. With
+    that, a member can learn that its disk was rolled back, for example restored from an old backup.
 
     The records are saved in the file ``peers``. The file may lag behind, because Raft does not rely on it.
     """
@@ -97,7 +101,9 @@ class Witness:
         self._save_at = 0.0
 
     def load(self) -> None:
-        """Reads the saved records, if the file exists. Raises RaftStorageError if it is damaged."""
+        """Reads from the file ``peers``, if it exists, the newest term and log entry that each other member was
+        seen with. Raises RaftStorageError if the file is damaged.
+        """
         if not self._disk.exists(self._path):
             return
         read = msgspec.msgpack.decode(unseal(_MAGIC, self._disk.read(self._path), self._path), type=_PeersFile)
@@ -112,7 +118,9 @@ class Witness:
         self._current[node_id] = self._marks.setdefault((node_id, folder_id), Mark())
 
     def runs_on(self, node_id: str, folder_id: str) -> None:
-        """Records which data folder a member uses. Later calls of ``note`` for the member apply to that folder."""
+        """Records the random ID of the Raft data folder that a member uses. Terms and entries that the member is
+        seen with from now on (``note``) are remembered for that folder.
+        """
         if self._running.get(node_id) != folder_id:
             self._run_on(node_id, folder_id)
             self._dirty = True
@@ -133,14 +141,18 @@ class Witness:
         return self._marks.get((node_id, folder_id), Mark())
 
     def known(self) -> list[MemberMark]:
-        """Returns the last-seen records of all members and data folders, for sending or saving."""
+        """Returns, for each member and each of its data folders, the newest term and committed entry that the
+        member was seen with. The list is sent to other members, and saved.
+        """
         return [
             MemberMark(node_id, folder_id, mark.term, mark.index, mark.entry_term)
             for (node_id, folder_id), mark in self._marks.items()
         ]
 
     def learn(self, known: list[MemberMark]) -> None:
-        """Merges another member's last-seen records into this node's, keeping the newer values."""
+        """Merges another member's list of the newest term and committed entry that each member was seen with into
+        this node's own list, keeping the newer values.
+        """
         for record in known:
             mark = self._marks.setdefault((record.node_id, record.folder_id), Mark())
             if mark.rise(record.term, record.index, record.entry_term):
@@ -151,8 +163,11 @@ class Witness:
         return self._dirty and now >= self._save_at
 
     def trim(self, members: set[str]) -> None:
-        """Drops the oldest records beyond the limits on data folders per node and on non-members. ``members`` must
-        be a committed membership.
+        """Limits the memory of which term and entry each node was last seen with. It forgets a node's oldest data
+        folders beyond ``MAX_FOLDERS``, except for the current folder, and forgets nodes outside ``members`` if
+        there are too many.
+
+        ``members`` must be a committed membership.
         """
         folders: dict[str, list[str]] = {}
         for node_id, folder_id in self._marks:
@@ -168,8 +183,11 @@ class Witness:
                     del self._marks[node_id, folder_id]
 
     def _non_members_to_drop(self, members: set[str], folders: dict[str, list[str]]) -> set[str]:
-        """Returns the non-members whose records should be dropped: those with neither the newest marks nor the
-        latest requests.
+        """Returns the IDs of the nodes outside ``members`` whose last-seen term and entry should be forgotten.
+
+        Kept are the ``MAX_STRANGERS`` non-members that were seen with the newest term and entry, and the
+        ``MAX_STRANGERS`` that most recently reported a new data folder. ``folders`` has the known data folder IDs
+        by node ID.
         """
         strangers = set(folders) - members
         if len(strangers) <= MAX_STRANGERS:
@@ -179,8 +197,8 @@ class Witness:
         return strangers - set(asked[-MAX_STRANGERS:]) - set(newest[-MAX_STRANGERS:])
 
     def save(self, now: float) -> None:
-        """Writes changed records to disk, at most every ``_SAVE_EVERY_S``, but at once after a member has reported
-        a new data folder.
+        """Writes the newest term and entry that each member was seen with to disk, if they have changed. It writes
+        at most every ``_SAVE_EVERY_S``, but at once after a member has reported a new data folder.
 
         A full disk only postpones the write.
         """
@@ -195,8 +213,8 @@ class Witness:
         self._dirty = False
 
     def close(self) -> None:
-        """Saves unsaved records. A failure is not raised, because the disk may be the reason why the node
-        stops.
+        """Saves the newest term and entry that each member was seen with, if they have changed since the last
+        write. A failure is not raised, because the disk may be the reason why the node stops.
         """
         try:
             self.save(float("inf"))
@@ -230,16 +248,20 @@ class VotingEligibility:
         """Returns whether this node may vote in ``term``, which requires that it cannot have a forgotten vote in
         that term.
 
-        If its disk was rolled back, only the other members know which terms it took part in. While it waits for
-        their answers it adopts newer terms, and then the answers no longer show that it had forgotten one of those
-        terms. So it does not vote in any term up to the term that it had when it was confirmed.
+        If its disk was rolled back to an older state, only the other members know which terms it took part in.
+        While it waits for their answers it adopts newer terms, and then the answers no longer show that it had
+        forgotten one of those terms. So it does not vote in any term up to the term that it had when their answers
+        confirmed that its disk is up to date.
         """
         return self.confirmed and term > self._no_vote_up_to
 
     def requests(self, now: float, addr: str, term: int, others: list[str]) -> dict[str, LastSeenRequest]:
-        """Returns a last-seen request, by node ID, for each member that does not know this node's data folder yet.
+        """Returns, by node ID, a request for each of ``others`` that has not answered this process yet, or has
+        restarted since. The request tells the member the ID of this node's data folder, and asks for the newest
+        term and entry that this node was seen with.
 
-        Also confirms this node if enough members have answered, and sets ``ask_at`` to the time for the next call.
+        Also allows this node to vote if enough members have answered, and sets ``ask_at`` to the time for the next
+        call.
         """
         if self._asked_at is None:
             self._asked_at = now
@@ -249,9 +271,11 @@ class VotingEligibility:
         return {node_id: LastSeenRequest(addr, term, self._run, self._folder_id) for node_id in missing}
 
     def met(self, sender: str, run: int) -> None:
-        """Records which process of ``sender`` has sent a last-seen request.
+        """Records ``run``, the random number that identifies the current process of the member ``sender``.
 
-        A new process may not know this node's data folder, so the member is sent a request again.
+        If the number has changed, the member has restarted and may not know the ID of this node's data folder. So
+        this node will send the member that ID again, with a new request for the term and entry that it was last
+        seen with.
         """
         if self._runs.get(sender) != run:
             self._runs[sender] = run
@@ -260,11 +284,11 @@ class VotingEligibility:
     def answer(
         self, now: float, sender: str, reply: LastSeenReply, term: int, journal: RaftJournal, others: list[str]
     ) -> None:
-        """Checks a member's last-seen reply against this node's term and log, and counts it towards this node's
-        confirmation.
+        """Compares a member's reply, which names the newest term and entry that it has seen this node with, with
+        this node's own term and log. Enough consistent replies allow this node to vote.
 
-        If the reply shows that the disk was rolled back, it writes a file that prevents later starts, and raises
-        RaftStorageError.
+        If the reply shows that this node's disk was rolled back to an older state, it writes a file that prevents
+        later starts, and raises RaftStorageError.
         """
         if reply.run != self._run or sender in self._informed:
             return
@@ -284,8 +308,8 @@ class VotingEligibility:
         self._confirm_if_answered(now, term, others)
 
     def _confirm_if_answered(self, now: float, term: int, others: list[str]) -> None:
-        """Allows this node to vote once all other members have answered, or once a majority has and the reply
-        timeout has passed.
+        """Allows this node to vote once enough members have confirmed that its disk was not rolled back: all other
+        members, or, after ``_REPLY_TIMEOUT_S``, enough to form a majority with this node.
         """
         if self.confirmed:
             return

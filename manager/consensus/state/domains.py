@@ -1,4 +1,6 @@
-"""The invariants of services' domains, and the lookups that they share with the allocator. Pure."""
+"""The invariants of services' domains (the DNS names under which the HTTP proxy serves them), and the lookups that
+the checks share with the leader's allocator of domains and ports. Pure.
+"""
 
 from collections.abc import Iterable, Iterator
 
@@ -58,10 +60,12 @@ def port_conflicts(view: View, service: Service, mode: str) -> Iterator[tuple[Po
 
 
 def domain_clash(view: View, service: Service) -> TransactionOutcome | None:
-    """Returns a conflict if the service cannot be stored with its domains, or None if it can.
+    """Returns a transaction outcome with the status ``conflict`` if the service cannot be stored with its domains,
+    or None if it can.
 
-    A conflict means that, at the same moment, another service got the domain or a port of the proxy, or that a
-    secret of the domains was removed.
+    There is a conflict if another service has one of the domains, or if a secret with the domains' certificate or
+    passwords does not exist. There is also one if a port that the HTTP proxy needs for domains is published in
+    ingress mode, and this service has that port or a domain.
     """
     for secret_id in (service.endpoint.domain_certificate, service.endpoint.domain_options.auth):
         if secret_id and secret_id not in view.secrets:

@@ -4,8 +4,8 @@ An entry holds whole new objects and the versions that they replace, never an op
 manager that applies it reaches the same state, whatever its own clock, settings or code say. Several transactions
 share one entry; each is checked, applied and answered on its own.
 
-The structs are encoded as arrays. A later version may append fields with defaults, and old entries still decode.
-Any other change needs a new ``SCHEMA``.
+The structs are encoded as arrays. A later release may append fields with defaults, and old entries still decode.
+Any other change needs a new ``SCHEMA``, the format number that each entry and snapshot carries.
 
 A new field, kind or value in ``common.types`` needs a new ``SCHEMA`` too, although old entries decode. A manager
 drops the fields that it does not know, and so would store other objects than the other managers. Only entries with
@@ -69,8 +69,8 @@ SNAPSHOT_SLICE = 64
 
 
 class ObjectChange(msgspec.Struct, frozen=True, array_like=True):
-    """The creation, update or deletion of one object. ``replaces`` is the version that the proposer saw, or 0 for
-    a creation.
+    """The creation, update or deletion of one object. ``replaces`` is the version of the object on which the
+    change is based, or 0 for a creation.
     """
 
     op: str
@@ -83,10 +83,12 @@ class ObjectChange(msgspec.Struct, frozen=True, array_like=True):
 class TransactionRecord(msgspec.Struct, frozen=True, array_like=True):
     """One transaction in a log entry: changes that take effect together or not at all.
 
-    A record whose request ID was applied before is answered with the outcome that it had then.
+    A transaction whose ``request_id`` was applied recently is not applied again, and gets the outcome that it had
+    then.
 
     ``notes`` are audit entries (``manager.access.audit``), which are kept if the changes take effect. No decision
-    depends on them, so managers of the first release may skip them, and they need no newer format.
+    depends on them, so managers that run pyswarm's first release may skip them, and they need no newer format
+    number.
     """
 
     request_id: str
@@ -106,6 +108,9 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
 class TransactionOutcome(msgspec.Struct, frozen=True, array_like=True):
     """The result of applying a transaction. ``status`` is ``ok`` (with ``index``), ``error`` (with ``code`` and
     ``message``) or ``conflict`` (with ``message``).
+
+    ``index`` is the index of the Raft log entry. A conflict means that another change came first, so the
+    transaction should be built again.
     """
 
     status: str
@@ -155,36 +160,40 @@ def decode_object(kind: str, raw: msgspec.Raw) -> Stored:
 
 
 def encode_record(record: TransactionRecord) -> bytes:
-    """Encodes one transaction for a log entry. Without notes, the bytes are the same as those of the first
-    release.
+    """Encodes one transaction for a log entry. Without audit entries (``notes``), the bytes are the same as those
+    that pyswarm's first release writes.
     """
     return _encoder.encode(record if record.notes else (record.request_id, record.changes))
 
 
 def encode_entry(records: Sequence[bytes], schema: int = 1) -> bytes:
-    """Returns a log entry with the encoded transactions ``records``. ``schema`` must be the newest format among
-    them.
+    """Returns a log entry with the encoded transactions ``records``. ``schema`` is the entry's format number,
+    which tells which releases of pyswarm can read it. It must be the highest number that any of the transactions
+    needs.
     """
     body = _encoder.encode([msgspec.Raw(record) for record in records])
     return _encoder.encode(Envelope(schema=schema, body=msgspec.Raw(body)))
 
 
 def decode_entry(data: bytes) -> tuple[TransactionRecord, ...]:
-    """Decodes an entry. Raises msgspec.DecodeError for a damaged one, NewerRelease for one of a newer format."""
+    """Decodes a Raft log entry into its transactions. Raises msgspec.DecodeError for a damaged entry, and
+    NewerRelease for an entry that only a newer release of pyswarm can read.
+    """
     return _records.decode(_unwrap_envelope(data))
 
 
 def schema_of(data: bytes) -> int:
-    """Returns the format number of an entry or snapshot that is known to be well-formed, without decoding it.
+    """Returns the format number of an encoded log entry or snapshot, which tells which releases of pyswarm can
+    read it. ``data`` must be well-formed, and is not decoded.
 
-    The number follows the envelope's array header, which is short in entries and long (``_array_header``) in
+    The number is the first item of a MessagePack array, whose header takes one byte in entries and five bytes in
     snapshots.
     """
     return data[1] if data[0] == _SHORT_HEADER else data[len(_array_header(2))]
 
 
 def encode_outcomes(outcomes: Sequence[TransactionOutcome]) -> bytes:
-    """Encodes the answer to an entry, one outcome for each transaction."""
+    """Encodes the result of applying a log entry, which has one outcome for each of the entry's transactions."""
     return _encoder.encode(outcomes)
 
 
@@ -203,7 +212,8 @@ def snapshot_pieces(
     """Yields the bytes of a snapshot, an ``Envelope`` with a ``SnapshotBody``, in pieces of a bounded number of
     objects.
 
-    ``schema`` is the newest format of any object in it. Encoding everything in one call would hold the GIL for
+    ``recent`` has the latest request IDs with their outcomes, and ``notes`` the audit entries. ``schema`` is the
+    highest format number that any of the objects needs. Encoding everything in one call would hold the GIL for
     that long, and so block the manager's event loop, whichever thread encodes.
     """
     yield _array_header(2) + _encoder.encode(schema)
@@ -232,13 +242,15 @@ def _map_header(length: int) -> bytes:
 
 
 def decode_snapshot(data: bytes) -> SnapshotBody:
-    """Decodes a snapshot. Raises msgspec.DecodeError for a damaged one, NewerRelease for one of a newer format."""
+    """Decodes a snapshot of the store. Raises msgspec.DecodeError for a damaged snapshot, and NewerRelease for a
+    snapshot that only a newer release of pyswarm can read.
+    """
     return _snapshot.decode(_unwrap_envelope(data))
 
 
 def _unwrap_envelope(data: bytes) -> msgspec.Raw:
-    """Returns the body of an entry or snapshot. Raises NewerRelease if its format is newer than this release can
-    read.
+    """Returns the still encoded body of a log entry or snapshot, without its format number. Raises NewerRelease if
+    that number is higher than this release of pyswarm can read.
     """
     envelope = _envelope.decode(data)
     if envelope.schema > SCHEMA:

@@ -29,11 +29,12 @@ from pyswarm.manager.consensus.state.view import LiveView, View
 
 
 def clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
-    """Returns the outcome that refuses ``obj`` if storing it would break an invariant, or None if it can be
-    stored.
+    """Returns the transaction outcome that refuses ``obj`` if storing it would break an invariant of the store, or
+    None if it can be stored.
 
-    A name that is taken is the caller's error. If two proposers chose the same address, subnet, VNI, port or
-    domain at the same moment, neither made an error: the second gets a conflict, and chooses again.
+    A name that is taken is the caller's fault, and gives the status ``error``. All other refusals have the status
+    ``conflict``, after which the transaction is built again. For example, two concurrent transactions may have
+    chosen the same address, subnet, VNI, port or domain.
     """
     if has_unique_name(obj) and any(
         holder.id != obj.id for holder in view.tables[kind_of(obj)].named(name_of(obj))
@@ -57,10 +58,11 @@ def clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
 
 
 def _version_clash(view: LiveView, file: Secret | Config) -> TransactionOutcome | None:
-    """Returns a conflict if this version of a secret or config cannot be stored, or None if it can.
+    """Returns a transaction outcome with the status ``conflict`` if this version of a secret or config cannot be
+    stored, or None if it can.
 
-    A later version needs its secret or config to exist. The first version's content cannot be dropped, which sets
-    ``number`` to 0, while a service uses it.
+    A second or later version needs the object of the first version to exist. That object stays, with ``number``
+    set to 0, when its content is deleted, which is refused while a service uses the first version.
     """
     if file.number > 1 and file_object(view, key_of(file)[0], file_of(file.id)) is None:
         return TransactionOutcome("conflict", message=f"{kind_of(file)} {file_of(file.id)} is gone")
@@ -70,7 +72,9 @@ def _version_clash(view: LiveView, file: Secret | Config) -> TransactionOutcome 
 
 
 def _in_use(file: Secret | Config, users: Iterable[Service]) -> TransactionOutcome | None:
-    """Returns a conflict that names the first of ``users``, or None if there are no users."""
+    """Returns a transaction outcome with the status ``conflict``, which says that the secret or config ``file`` is
+    in use by the first service in ``users``. Returns None if ``users`` is empty.
+    """
     for service in users:
         return TransactionOutcome(
             "conflict", message=f"{kind_of(file)} {file.id} is in use by service {service.id}"
@@ -89,10 +93,12 @@ def _service_clash(view: LiveView, service: Service) -> TransactionOutcome | Non
 
 
 def removal_clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
-    """Returns a conflict if ``obj`` cannot be removed, or None if it can.
+    """Returns a transaction outcome with the status ``conflict`` if ``obj`` cannot be removed from the store, or
+    None if it can.
 
-    A secret or config stays if a service has begun to use it at the same moment, or if it has later versions. A
-    node stays until its volumes are removed, or marked as volumes of a removed node.
+    A secret or config cannot be removed while it has later versions, while a service's spec uses it, or while a
+    service's domains take their certificate from it. A later version cannot be removed while a service's spec uses
+    that version. A node cannot be removed until its volumes are removed, or marked as volumes of a removed node.
     """
     if isinstance(obj, (Secret, Config)):
         if obj.number > 1:
@@ -108,8 +114,8 @@ def removal_clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
 
 
 def _address_clash(view: LiveView, object_id: str, wanted: Iterable[AddressKey]) -> TransactionOutcome | None:
-    """Returns a conflict if a task or service other than ``object_id`` holds one of the ``wanted`` addresses, or
-    else None.
+    """Returns a transaction outcome with the status ``conflict`` if a task or service other than ``object_id``
+    holds one of the ``wanted`` addresses, or else None.
     """
     for network_id, addr in wanted:
         for holder in (view.tasks.by_address(network_id, addr), view.services.by_vip(network_id, addr)):
@@ -120,7 +126,9 @@ def _address_clash(view: LiveView, object_id: str, wanted: Iterable[AddressKey])
 
 
 def _network_clash(view: View, network: Network) -> TransactionOutcome | None:
-    """Returns a conflict if another network has the same VNI or an overlapping subnet, or else None."""
+    """Returns a transaction outcome with the status ``conflict`` if another network has the same VXLAN ID (VNI) or
+    an overlapping subnet, or else None.
+    """
     subnet = _subnet(network)
     for other in view.networks.values():
         if other.id == network.id:
@@ -182,10 +190,11 @@ def _version_problems(view: LiveView) -> Iterator[str]:
 
 
 def _mode_problems(view: LiveView) -> Iterator[str]:
-    """Yields a sentence for each task of a job's run that has not begun, and for each node with more than two
-    current tasks of a global service.
+    """Yields a sentence for each violation of two invariants of job services and global services.
 
-    Two tasks are allowed, because one may be replacing the other.
+    - No task belongs to a later run of its job service than the service's current run.
+    - No node has more than two tasks of one global service that are meant to run and have not ended. Two are
+      allowed, because one may be replacing the other.
     """
     on_node: Counter[tuple[str, str]] = Counter()
     for task in view.tasks.values():
@@ -242,7 +251,9 @@ def _volume_problems(view: View) -> Iterator[str]:
 
 
 def _holder_problems(view: LiveView, network_id: str, addr: str, holder: str) -> Iterator[str]:
-    """Yields a sentence if ``holder``'s address is outside the network's subnet or is the network's gateway."""
+    """Yields a sentence if the address ``addr`` is outside the network's subnet or is the network's gateway.
+    ``holder`` names the task or service that has the address, for that sentence.
+    """
     network = view.networks.get(network_id)
     if network is None:
         return

@@ -1,9 +1,8 @@
 """The base of the leader's loops, which read the whole store once and then follow its changes.
 
 A loop subscribes to the store, and calls ``begin`` and ``tick``. For each batch of changes it then calls
-``handle`` for every event, and ``tick`` once. A gap in the subscription starts the loop over. The loss of
-leadership ends it without an error, because whoever runs the loop learns of the loss too, and stops the loop
-anyway.
+``handle`` for every event, and ``tick`` once. A loop that has missed changes starts over. The loss of leadership
+ends it without an error, because whoever runs the loop learns of the loss too, and stops the loop anyway.
 """
 
 import asyncio
@@ -88,7 +87,12 @@ class StoreLoop(ABC):
         self._timer: WakeTimer | None = None
 
     async def run(self) -> None:
-        """Reconciles everything, then follows the store, until cancelled or no longer leader."""
+        """Runs the loop until it is cancelled or this manager no longer leads. It calls ``begin`` and ``tick`` for
+        the store's current state, and then ``handle`` and ``tick`` as the store changes.
+
+        It starts over if it has missed changes, or if the store was temporarily unavailable. It also returns if
+        the outcome of one of its changes is unknown.
+        """
         while True:
             try:
                 await self.store.follow(self._follow)

@@ -56,7 +56,7 @@ class Machine:
         """Applies one log entry. Returns the encoded outcome of each transaction, and an event for each changed
         object.
 
-        Raises NewerRelease, without changing anything, for an entry of a newer format.
+        Raises NewerRelease, without changing anything, for an entry that only a newer release of pyswarm can read.
         """
         try:
             records, schema = fmt.decode_entry(command), fmt.schema_of(command)
@@ -102,8 +102,8 @@ class Machine:
         return outcome
 
     def _perform(self, version: Version, change: ObjectChange) -> Event:
-        """Applies one object's change and returns its event. Raises _EntryRefused for an outdated version or a
-        broken invariant.
+        """Applies one object's change and returns its event. Raises _EntryRefused if the object has changed since
+        the transaction read it, or if the change would break an invariant of the store.
         """
         index = version.index
         table = self.view.tables[change.kind]

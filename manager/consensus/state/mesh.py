@@ -8,10 +8,11 @@ from pyswarm.manager.consensus.state.view import View
 
 
 def port_clash(view: View, service: Service) -> TransactionOutcome | None:
-    """Returns a conflict if the service's ports cannot be published, or None if they can.
+    """Returns a transaction outcome with the status ``conflict`` if the service's ports cannot be published, or
+    None if they can.
 
-    A conflict means that another service got one of the ports at the same moment, or that the service's mesh
-    network was removed.
+    There is a conflict if another service publishes one of the ports, unless both use the mode ``host``. There is
+    also one if the network through which the routing mesh reaches the service does not exist.
     """
     network_id = service.endpoint.mesh_network_id
     if network_id and network_id not in view.networks:
@@ -34,8 +35,8 @@ def port_clash(view: View, service: Service) -> TransactionOutcome | None:
 
 
 def mesh_index_clash(view: View, node: Node) -> TransactionOutcome | None:
-    """Returns a conflict if the node is being given a number in the routing mesh that another node has, or else
-    None.
+    """Returns a transaction outcome with the status ``conflict`` if the node is being given a ``mesh_index`` (its
+    unique number in the routing mesh) that another node has. Otherwise returns None.
     """
     before = view.nodes.get(node.id)
     if not node.mesh_index or (before is not None and before.mesh_index == node.mesh_index):
@@ -49,8 +50,9 @@ def mesh_index_clash(view: View, node: Node) -> TransactionOutcome | None:
 
 
 def mesh_problems(view: View) -> Iterator[str]:
-    """Yields a sentence for each service whose published ports clash, and for each mesh number that two nodes
-    share.
+    """Yields a sentence for each service whose ports cannot be published, because another service has one of them
+    or its network for the routing mesh is gone. Also yields one for each node whose ``mesh_index`` (its unique
+    number in the routing mesh) an earlier node in the table has too.
     """
     for service in view.services.values():
         clash = port_clash(view, service)

@@ -12,8 +12,8 @@ from pyswarm.manager.consensus.state.store import Store
 
 
 class StoreMetrics(Collector):
-    """A Prometheus collector for the number of objects by kind, the number of tasks by state, and the applied log
-    index.
+    """A Prometheus collector for the number of objects of some kinds, such as nodes and services, the number of
+    tasks by state, and the applied log index.
 
     Prometheus may ask on another thread, so the tasks are copied before they are counted.
     """

@@ -11,8 +11,10 @@ from pyswarm.manager.consensus.state.entry import Stored
 
 
 def name_of(obj: Stored) -> str:
-    """Returns the object's user-visible name, or an empty string for a kind that has none. A node's name is its
-    hostname.
+    """Returns the name under which the store indexes the object, and by which users refer to it. A node's name is
+    its hostname, or else the name in its spec.
+
+    The result is empty for kinds that are not looked up by name, such as tasks.
     """
     if isinstance(obj, (Service, Network, Secret, Config, Volume, Operation, Backup, Deployment)):
         return obj.spec.name

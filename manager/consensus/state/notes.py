@@ -1,4 +1,6 @@
-"""The stored entries of the audit trail. Denied requests have their own limit, so they never evict a change."""
+"""Holds the entries of the audit trail. Entries about denied or failed requests have their own limit, so they
+never evict an entry about a successful change.
+"""
 
 import heapq
 from collections import deque
@@ -25,7 +27,8 @@ class Notes:
     """Holds the newest entries of the audit trail, as encoded ``ClusterEvent``s, and iterates over them oldest
     first.
 
-    Changes and refusals have separate limits.
+    Entries about successful changes, and entries about denied or failed requests, are each limited to
+    ``MAX_NOTES``.
     """
 
     def __init__(self, notes: Iterable[bytes] = ()) -> None:
@@ -35,8 +38,10 @@ class Notes:
         self.extend(notes)
 
     def extend(self, notes: Iterable[bytes]) -> None:
-        """Adds audit entries. Beyond the limit, a change evicts the oldest change and a refusal the oldest
-        refusal. Never raises.
+        """Adds encoded audit entries, and never raises.
+
+        Entries about successful changes, and entries about denied or failed requests, are each limited to
+        ``MAX_NOTES``. Beyond that, a new entry evicts the oldest of its own kind.
         """
         for note in notes:
             kept = self._refusals if _notes_refusal(note) else self._changes

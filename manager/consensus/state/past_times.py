@@ -29,7 +29,9 @@ _STEP = timedelta(microseconds=1)
 
 
 def past_times(value: object) -> Iterator[datetime]:
-    """Yields the timestamps of past events (``PAST_FIELDS``) in a stored object and its nested structs."""
+    """Yields the timestamps of past events, such as ``created_at``, in a stored object and its nested structs.
+    ``PAST_FIELDS`` lists the fields that count. The certificates of domains are skipped.
+    """
     for name, part in _fields(value):
         if not isinstance(part, datetime):
             items = part if isinstance(part, tuple) else (part,)
@@ -40,14 +42,15 @@ def past_times(value: object) -> Iterator[datetime]:
 
 
 def corrections(times: Collection[datetime], before: datetime) -> dict[datetime, datetime]:
-    """Returns a replacement for each of ``times``. The replacements lie just before ``before``, a microsecond
-    apart, in the original order.
+    """Returns a dict with a replacement for each of the timestamps ``times``. The replacements lie just before
+    ``before``, a microsecond apart, in the original order.
     """
     return {time: before - rank * _STEP for rank, time in enumerate(sorted(times, reverse=True), 1)}
 
 
 def redated(value: T, corrected: Mapping[datetime, datetime]) -> T:
-    """Returns the object with the timestamps of its past events replaced according to ``corrected``.
+    """Returns the object with the timestamps of its past events replaced according to ``corrected``, which maps
+    wrong timestamps to their replacements.
 
     A backup keeps its ``started_at``, and gets the corrected time as ``redated_at``.
     """

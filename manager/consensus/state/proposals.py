@@ -1,4 +1,6 @@
-"""Batches small transactions into log entries: while one proposal is in flight, the next one fills."""
+"""Batches small transactions into Raft log entries: while one entry is being committed, the transactions for the
+next entry queue up.
+"""
 
 import asyncio
 from collections import deque
@@ -38,7 +40,8 @@ class ProposalQueue:
         self._propose = propose
 
     async def submit(self, record: bytes, schema: int = 1) -> TransactionOutcome:
-        """Queues an encoded transaction of format ``schema``, and returns its outcome once it is applied.
+        """Queues an encoded transaction, and returns its outcome once Raft has committed and applied it.
+        ``schema`` is the version of the data format that a manager needs to read the transaction.
 
         Raises Unavailable before ``bind`` or if the queue is full, and passes on Raft's errors.
         """

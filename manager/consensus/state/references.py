@@ -35,8 +35,8 @@ def missing_files(view: View, spec: ServiceSpec) -> list[FileUse]:
 
 
 def _matches_name(file: Secret | Config, name: str) -> bool:
-    """Returns whether ``name``, with or without a version number, can refer to this version of a secret or
-    config.
+    """Returns whether ``name``, with or without a version number, can refer to ``file``, which is one version of a
+    secret or config.
     """
     base, number = split_name(name)
     return number in (0, file.number) and split_name(file.spec.name)[0] == base

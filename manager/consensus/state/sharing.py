@@ -58,8 +58,8 @@ class SharedParts:
         return replace(task, **parts)
 
     def _share_with_previous(self, task: Task, old: Task, parts: dict[str, Any]) -> None:
-        """Adds to ``parts`` the values of ``old`` for fields that have not changed in ``task``, so that they are
-        reused.
+        """Adds to ``parts``, by field name, values of the task's previous version ``old`` that are equal in
+        ``task``, such as the spec and the networks. The caller reuses those objects to save memory.
         """
         parts["id"] = old.id
         if task.created_at == old.created_at:
@@ -88,8 +88,8 @@ class SharedParts:
         return self._at
 
     def _history(self, task: Task, known: tuple[TaskEvent, ...]) -> tuple[TaskEvent, ...]:
-        """Returns the task's history, built from the event objects in ``known`` and from cached events where they
-        are equal.
+        """Returns the task's history (its list of recent events), built from the event objects in ``known`` and
+        from cached events where they are equal.
         """
         if task.history[: len(known)] != known:
             known = ()
@@ -108,7 +108,7 @@ class SharedParts:
 
 def _share_with_service(task: Task, service: Service, parts: dict[str, Any]) -> None:
     """Adds to ``parts`` the service's own objects for the task's fields that equal them, such as the spec and
-    labels.
+    labels. The caller reuses those objects to save memory.
     """
     parts["service_id"] = service.id
     if task.service_name == service.spec.name:

@@ -22,8 +22,8 @@ T = TypeVar("T", bound=Stored)
 
 
 class StagedTable(Table[T]):
-    """A view of a live table with a transaction's uncommitted changes on top. In ``staged``, None stands for a
-    deleted object.
+    """A view of a table of committed objects with a transaction's uncommitted changes on top. In ``staged``, None
+    stands for a deleted object.
     """
 
     def __init__(self, live: Table[T], make_table: Callable[[str], LiveTable[T]]) -> None:

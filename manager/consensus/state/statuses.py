@@ -9,8 +9,8 @@ from pyswarm.manager.consensus.state.view import View
 def status_of(view: View, service: Service) -> ServiceStatus:
     """Returns the numbers of a service's running, desired and completed tasks.
 
-    Of a job, only the current run counts. A task does not count as running if it is told to stop, is unhealthy, or
-    went down with its node.
+    Of a job service, only the current run counts. A task does not count as running if it is told to stop, is
+    unhealthy or paused, or went down with its node.
     """
     run = None if service.job_status is None else service.job_status.job_iteration.index
     tasks = [task for task in view.tasks.by_service(service.id) if run is None or task.job_iteration == run]
@@ -46,10 +46,10 @@ def _desired(view: View, service: Service, tasks: list[Task]) -> int:
 
 
 def _desired_of_global(view: View, tasks: list[Task]) -> int:
-    """Returns the desired number of tasks of a global service or job, counted from ``tasks``.
+    """Returns the desired number of tasks of a global service or global job, counted from ``tasks``.
 
     A task that is held back, such as during its restart delay, counts unless another task is to run on its node
-    meanwhile. A task on a node that is away may still run, but is not counted.
+    meanwhile. A task on a node that has stopped reporting to the managers may still run, but is not counted.
     """
     wanted = [task for task in tasks if task.is_wanted and not _is_away(view, task)]
     running = [task.node_id for task in wanted if task.desired_state is not TaskState.READY]

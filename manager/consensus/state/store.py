@@ -62,8 +62,10 @@ class Store:
     ) -> None:
         """Connects the store to Raft's ``propose``. Until then, ``update`` raises Unavailable for any change.
 
-        ``admit`` guards the first change of a newer format, and ``common_format`` returns the newest format that
-        all managers read. Without them, all managers are assumed to read what this manager writes.
+        The other two arguments serve upgrades, when managers run different releases of pyswarm. ``admit`` returns
+        a context manager that refuses a change in a new version of the data format unless all managers can read
+        it. ``common_format`` returns the newest version that all managers can read. Without them, all managers are
+        assumed to read what this manager writes.
         """
         self._proposals.bind(propose)
         self._admit = admit or self._admit
@@ -71,13 +73,17 @@ class Store:
 
     @property
     def format(self) -> int:
-        """The data format that a manager must be able to read to hold the current state."""
+        """The lowest version of the data format that can hold the current state. A manager's release of pyswarm
+        must be able to read that version.
+        """
         return self._machine.view.format
 
     @property
     def log_format(self) -> int:
-        """The data format that a manager must be able to read to receive this manager's log, which may still have
-        removed objects.
+        """The highest version of the data format among the snapshots and log entries that this manager has
+        applied. A manager that is to receive this Raft log must be able to read that version.
+
+        It may be higher than the current state needs, because the log may still hold objects that were removed.
         """
         return self._machine.read
 
@@ -95,8 +101,9 @@ class Store:
         If it raises, the error is passed on and nothing is stored. The current requester (``REQUESTER``) may deny
         the change, and supplies its audit entry. ``reason`` appears in errors and logs.
 
-        Raises NotLeader or Unavailable if nothing was changed, FailedPrecondition if not every manager can read
-        the change, and OutcomeUnknown if the change may have been stored.
+        OutcomeUnknown means that the change may have been stored. Errors after which nothing was changed include
+        NotLeader, Unavailable, PermissionDenied from the requester, AlreadyExists for a name that is taken,
+        ChangeTooLarge, and FailedPrecondition if not every manager can read the change.
         """
         requester = REQUESTER.get()
         for _ in range(MAX_ATTEMPTS):
@@ -130,30 +137,38 @@ class Store:
         return tuple(self._machine.notes)
 
     async def note(self, notes: Sequence[bytes]) -> None:
-        """Stores audit entries for requests that changed nothing in the store. Raises the same errors as
-        ``update``.
+        """Stores encoded audit entries for requests that changed nothing in the store.
+
+        Raises, for example, NotLeader or Unavailable if nothing was stored, and OutcomeUnknown if the entries may
+        have been stored.
         """
         record = TransactionRecord(self._make_request_id(), (), tuple(map(msgspec.Raw, notes)))
         await self._proposals.submit(encode_record(record))
 
     def _admitted(self, newest: int) -> AbstractAsyncContextManager[None]:
-        """Returns the context in which to store a change of format ``newest``. It checks the other managers only
-        if that format is new to the store.
+        """Returns the context manager within which to store a change that needs version ``newest`` of the data
+        format.
+
+        If the store has no data of that version or a higher one yet, entering the context raises
+        FailedPrecondition unless all managers can read the version. Otherwise the context does nothing.
         """
         return self._admit(newest) if newest > 1 and newest > self.format else nullcontext()
 
     def can_store(self, number: int) -> bool:
-        """Returns whether data of format ``number`` may be stored: all managers are known to read it, or the store
-        has such data already.
+        """Returns whether data that needs version ``number`` of the data format may be stored: all managers are
+        known to read that version, or the store has such data already.
 
-        Use it for fields that no user has asked for. During an upgrade they are left out, and the change is stored
-        as the earlier release would store it.
+        Use it for fields that no user has asked for. While some managers still run an older release of pyswarm,
+        those fields are left out, and the change is stored as that release would store it.
         """
         return number <= self._common_format() or number <= self.format
 
     async def require_readers(self, newest: int) -> None:
-        """Raises FailedPrecondition, as ``update`` would, if a change of format ``newest`` cannot be stored
-        because not every manager reads it.
+        """Raises FailedPrecondition if a change that needs version ``newest`` of the data format cannot be stored,
+        because a manager runs an older release of pyswarm or does not answer.
+
+        Nothing is checked if the store has such data already. The check raises NotLeader unless this manager
+        leads.
         """
         async with self._admitted(newest):
             pass
@@ -166,8 +181,8 @@ class Store:
         reason: str,
         instead: Callable[[ItemT], Sequence[ItemT]] = lambda _item: (),
     ) -> list[ItemT]:
-        """Makes an independent change for each of ``items``, in one transaction, or in several if that would be
-        too large.
+        """Calls ``carry_out`` for each of ``items`` to make an independent change, and commits the changes in one
+        transaction, or in several if that would be too large.
 
         Returns the items for which ``carry_out`` returned False, because they no longer apply.
 
@@ -196,16 +211,18 @@ class Store:
         return obsolete + await self.update_each(items[middle:], carry_out, reason=reason, instead=instead)
 
     def _log_skipped(self, error: ChangeTooLarge, reason: str) -> None:
-        """Logs that a change is skipped as too large. Each change is logged only once, because its planner will
-        try it again.
+        """Logs that a change is skipped as too large. Each combination of affected object and ``reason`` is logged
+        only once, because the caller will try the change again.
         """
         if (error.about, reason) not in self._logged_as_skipped:
             self._logged_as_skipped.add((error.about, reason))
             log.error("skipping a change", about=error.about, reason=reason, error=str(error))
 
     def watch(self, max_pending: int = MAX_PENDING_EVENTS) -> Watch:
-        """Returns a subscription to all changes from now on. It continues exactly from a ``view`` that is read
-        with no ``await`` in between.
+        """Returns a subscription to all changes of the store from now on. If the caller reads ``view`` with no
+        ``await`` in between, the subscription has exactly the changes after that state.
+
+        A reader that falls more than ``max_pending`` events behind gets ResyncRequired.
         """
         watch = Watch(self._watches.discard, max_pending)
         self._watches.add(watch)
@@ -257,5 +274,5 @@ class Store:
         self._machine.validate()
 
     async def close(self) -> None:
-        """Stops proposing; whoever still waits for an answer gets an error."""
+        """Stops proposing changes to Raft. Callers that still wait for their change get an error."""
         await self._proposals.close()

@@ -122,9 +122,10 @@ class Table(ABC, Generic[T]):
         return isinstance(object_id, str) and self.get(object_id) is not None
 
     def find(self, ref: str) -> T:
-        """Finds an object by its full id, its exact name, or the unique beginning of its id.
+        """Returns the object that ``ref`` refers to: by its full ID, or else by its name, ignoring case, or else
+        by the beginning of its ID.
 
-        Raises NotFound or InvalidArgument.
+        Raises NotFound if nothing matches, and InvalidArgument if several objects match.
         """
         found = self.get(ref) if ref else None
         if found is not None:
@@ -143,7 +144,7 @@ class Table(ABC, Generic[T]):
 
 
 class TaskTable(Table[Task]):
-    """The table of tasks, with lookups by service, node, slot, network and address."""
+    """The table of tasks, with lookups by service, node, slot (replica number), network and address."""
 
     indexes = (TASKS_BY_SERVICE, TASKS_BY_NODE, TASKS_BY_SLOT, TASKS_BY_NETWORK, TASKS_BY_ADDRESS)
 
@@ -160,8 +161,8 @@ class TaskTable(Table[Task]):
         return self.look_up(TASKS_BY_NODE, node_id)
 
     def by_slot(self, service_id: str, slot: int | str) -> list[Task]:
-        """Returns all stored tasks of one slot of a service: the current task, earlier tasks, and during an update
-        the next task.
+        """Returns all stored tasks of one slot (replica) of a service: the current task, earlier tasks, and during
+        an update the next task.
 
         ``slot`` is the slot's number, or the node ID for a global service.
         """
@@ -196,7 +197,9 @@ class NodeTable(Table[Node]):
     indexes = (BY_NAME, MANAGERS)
 
     def managers(self) -> list[Node]:
-        """Returns the nodes that have a manager status, without scanning the workers."""
+        """Returns the nodes whose ``manager_status`` is set, which are the managers, without scanning the
+        workers.
+        """
         return self.look_up(MANAGERS, True)
 
     def display_name(self, node_id: str) -> str:
@@ -213,14 +216,15 @@ class NodeTable(Table[Node]):
 
 
 class VolumeTable(Table[Volume]):
-    """The table of volumes, with a lookup by the service slots that keep data in them."""
+    """The table of volumes, with a lookup by the services' replicas (slots) that keep data in them."""
 
     indexes = (BY_NAME, VOLUMES_BY_CLAIM)
 
     def claimed_by(self, claim: VolumeClaim, name: str) -> list[Volume]:
-        """Returns the volumes called ``name`` in which the slot of ``claim`` keeps data.
+        """Returns the volumes called ``name`` in which one replica of a service keeps its data. ``claim`` names
+        the service and the replica's slot number.
 
-        Claims that a removed service of the same name has left count too.
+        Volumes that the same slot of a removed service with the same name has used count too.
         """
         own, left = _claim_key(claim, name), ("", claim.service_name, claim.slot, name)
         found = (*self.look_up(VOLUMES_BY_CLAIM, own), *self.look_up(VOLUMES_BY_CLAIM, left))
@@ -305,7 +309,9 @@ class LiveTable(Table[T]):
         return format_of(obj)
 
     def _note_format(self, obj: T) -> None:
-        """Records the object's data format in ``newer``, if the first release cannot read the object."""
+        """Records in the dict ``newer``, by the object's ID, which version of the data format the object needs.
+        Objects of version 1, which every release of pyswarm can read, have no entry there.
+        """
         number = self._format_of(obj)
         if number > 1:
             self.newer[obj.id] = number
@@ -313,8 +319,8 @@ class LiveTable(Table[T]):
             self.newer.pop(obj.id, None)
 
     def problems(self) -> Iterator[str]:
-        """Yields a sentence for each inconsistency between the objects and their IDs, indexes or recorded
-        formats.
+        """Yields a sentence for each inconsistency between the objects and what the table derives from them: their
+        IDs, the indexes, and the versions of the data format that they need.
         """
         fresh = type(self)(self.kind)
         for key, obj in self._objects.items():
@@ -371,9 +377,10 @@ class LiveTaskTable(LiveTable[Task], TaskTable):
         return found
 
     def _format_of(self, obj: Task) -> int:
-        """Returns the format of the task without visiting all of its fields.
+        """Returns the lowest version of the data format that can hold the task.
 
-        The spec's format is cached, because the next task mostly has the same spec.
+        For most tasks it avoids visiting all fields. The result for the last spec is cached, because the next task
+        mostly has the same spec.
         """
         if obj.spec is not self._seen_spec:
             self._seen_spec, self._seen_format = obj.spec, format_of(obj.spec)

@@ -19,8 +19,10 @@ TAKES_ROOM: Final = "it takes the room of task "
 
 
 def held_for(task: Task) -> str:
-    """Returns what a task that is held in the desired state READY waits for, according to its history. Empty if
-    the task is not held.
+    """Returns the reason why a task with the desired state READY is not started yet, as text from the task's
+    history of events.
+
+    The result is empty if the task has another desired state, or if its history gives no such reason.
     """
     if task.desired_state is not TaskState.READY:
         return ""
@@ -28,8 +30,8 @@ def held_for(task: Task) -> str:
 
 
 def takes_room(task: Task) -> bool:
-    """Returns whether the task was placed on the condition that the task it replaces ends first and frees its room
-    on the node.
+    """Returns whether the task was placed on the condition that the task it replaces ends first and frees the
+    resources that it needs on the node.
     """
     return any(event.event == PLACED and event.why.startswith(TAKES_ROOM) for event in task.history)
 

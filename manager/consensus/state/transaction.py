@@ -1,4 +1,6 @@
-"""A transaction being built: reads see its own changes, and the result is one record for the log."""
+"""The transaction in which a change of the store is built. Reads see the transaction's own changes, and the result
+is encoded for the Raft log.
+"""
 
 from collections.abc import Callable, Iterator
 from datetime import datetime
@@ -20,7 +22,7 @@ MAX_RECORD_BYTES = 1_500_000
 
 
 class ChangeTooLarge(FailedPrecondition):
-    """A transaction exceeds the size limit of a log record, and nothing was changed.
+    """A transaction exceeds the size limit for one transaction in the Raft log, and nothing was changed.
 
     ``about`` names a service or another object that the transaction would have changed.
     """
@@ -50,7 +52,7 @@ class Transaction:
 
     @property
     def now(self) -> datetime:
-        """The time that this transaction writes into what it changes."""
+        """The timestamp that this transaction writes into the objects that it creates or updates."""
         return self._now
 
     @property
@@ -77,13 +79,16 @@ class Transaction:
 
     @property
     def format(self) -> int:
-        """The data format that a manager must be able to read to apply this transaction."""
+        """The lowest version of the data format that can hold the objects that this transaction stores. A
+        manager's release of pyswarm must be able to read that version to apply the transaction.
+        """
         staged = (obj for table in self._view.tables.values() for obj in table.staged.values())
         return max((format_of(obj) for obj in staged if obj is not None), default=1)
 
     def create(self, obj: Stored) -> None:
-        """Adds a new object, and sets its creation and update times. Raises AlreadyExists if its ID or name is
-        taken.
+        """Adds a new object, and sets its creation and update times. Raises AlreadyExists if its ID is taken, or
+        if its name has to be unique and is taken. Raises FailedPrecondition if this transaction has deleted an
+        object with that ID.
         """
         table = self._view.tables[kind_of(obj)]
         if obj.id in table:
@@ -138,10 +143,11 @@ class Transaction:
             table.stage(obj.id, None)
 
     def record(self, request_id: str) -> TransactionRecord | None:
-        """Returns the transaction as a record for the log, or None if it changes nothing. Raises ChangeTooLarge.
+        """Returns the transaction's changes in the form in which the Raft log stores them, or None if it changes
+        nothing. Raises ChangeTooLarge if they exceed the size limit.
 
-        Deletions come first, so that their names are free. Only nodes are deleted last, after the volumes that
-        outlast them were marked.
+        Deletions come first, so that the deleted objects' names are free. Only nodes are deleted last, because
+        their remaining volumes must first be marked as volumes of a removed node.
         """
         deletes: list[ObjectChange] = []
         puts: list[ObjectChange] = []
@@ -165,7 +171,7 @@ class Transaction:
         return TransactionRecord(request_id, changes) if changes else None
 
     def require_fitting(self, size_bytes: int) -> None:
-        """Raises ChangeTooLarge if ``size_bytes`` exceeds the size limit of a log record."""
+        """Raises ChangeTooLarge if ``size_bytes`` exceeds the size limit for one transaction in the Raft log."""
         if size_bytes > MAX_RECORD_BYTES:
             raise ChangeTooLarge(
                 f"this change is too large: at most {MAX_RECORD_BYTES} bytes are allowed", self.subject
@@ -188,11 +194,11 @@ def _deletes_node(change: ObjectChange) -> bool:
 
 
 def _is_updated(current: Node | Service, changed: Node | Service) -> bool:
-    """Returns whether a change makes the versions that clients have read outdated, which is so if the spec
-    changes.
+    """Returns whether a change of a node or service counts as an update for clients, so that their requests based
+    on an older version of the object are refused. That is so if the spec changes.
 
-    For a job, a new ``spec_version`` counts too. An update runs a job even with the same spec, and a client that
-    repeats its request after an election must not run the job twice.
+    For a job service, a new ``spec_version`` counts too. An update runs a job even with the same spec, and a
+    client that repeats its request after an election must not run the job twice.
     """
     if isinstance(current, Service) and isinstance(changed, Service) and changed.spec.mode.is_job:
         return changed.spec != current.spec or changed.spec_version != current.spec_version

@@ -68,7 +68,7 @@ class View(ABC):
     @property
     @abstractmethod
     def index(self) -> int:
-        """The index of the last entry applied."""
+        """The index of the last Raft log entry that was applied to this state."""
 
     @property
     def cluster(self) -> Cluster | None:
@@ -116,7 +116,9 @@ class LiveView(View):
 
     @property
     def format(self) -> int:
-        """The data format that a manager must be able to read to hold all objects in this state."""
+        """The lowest version of the data format that can hold all objects in this state. A manager's release of
+        pyswarm must be able to read that version.
+        """
         newest = 1
         for table in self.tables.values():
             for number in table.newer.values():

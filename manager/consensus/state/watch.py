@@ -12,9 +12,10 @@ MAX_PENDING_EVENTS = 50_000
 
 
 class ResyncRequired(PyswarmError):
-    """The subscription has a gap: the watcher fell too far behind, or a snapshot was installed.
+    """A subscription to the store has missed changes: its reader fell too far behind, or a snapshot replaced the
+    state.
 
-    Read the view again and open a new subscription.
+    Read the store's current state again, and open a new subscription.
     """
 
     code = "resync_required"
@@ -76,8 +77,8 @@ class Watch:
         self._on_close(self)
 
     def push(self, batch: tuple[Event, ...]) -> None:
-        """Queues one batch of the store's events. If that would put the reader too far behind, marks a gap
-        instead.
+        """Queues one batch of the store's events. If that would put the reader too far behind, it drops all queued
+        events instead, and the reader gets ResyncRequired.
         """
         if self._gap or self._closed:
             return
@@ -89,7 +90,7 @@ class Watch:
         self._wake.set()
 
     def break_off(self) -> None:
-        """Drops the queued events and marks a gap, so that the reader gets ResyncRequired."""
+        """Drops the queued events and records that changes were missed, so that the reader gets ResyncRequired."""
         self._gap = True
         self._batches.clear()
         self._wake.set()

@@ -47,10 +47,11 @@ class _Link:
 
 
 class _Connection:
-    """The state of one tunnel from a local client to a node's engine.
+    """The state of one tunnel from a local client to a node's Docker engine.
 
-    ``taken`` is set once the node has answered the order or its link has ended, and ``call`` is the node's stream
-    if it has opened one. ``lost`` is set when the node's call is over, and ``ended`` when the tunnel is.
+    ``call`` is the gRPC stream that the node has opened for the tunnel, or None. The event ``taken`` is set once
+    the node has answered the request to open that stream, or has stopped listening for such requests. ``lost`` is
+    set when the node's gRPC call is over, and ``ended`` when the tunnel is.
     """
 
     def __init__(self, node_id: str, for_user: bool) -> None:
@@ -81,8 +82,8 @@ class EngineLinks:
         return bool(self._connections)
 
     def close(self) -> None:
-        """Ends the streams on which nodes wait for orders to connect. Connections that are already open
-        continue.
+        """Ends the streams on which nodes wait for this manager's requests to open a tunnel to their Docker
+        engines. Connections that are already open continue.
         """
         for link in self._links.values():
             link.replaced = True
@@ -93,8 +94,8 @@ class EngineLinks:
         return node_id in self._store.view.nodes
 
     def is_linked(self, node_id: str) -> bool:
-        """Returns whether the node has a stream open on which it takes orders to connect. If so, that stream's
-        idle timeout is restarted.
+        """Returns whether the node has a stream open on which it takes this manager's requests to open a tunnel to
+        its Docker engine. If so, that stream's idle timeout is restarted.
         """
         link = self._links.get(node_id)
         if link is not None:
@@ -104,8 +105,9 @@ class EngineLinks:
     async def connect(self, node_id: str, sock: socket.socket, *, for_user: bool) -> None:
         """Tunnels ``sock`` to the node's Docker engine, and returns when the connection has ended.
 
-        Raises Unavailable if the node has no link, a limit on connections is reached, or no data came back from
-        the engine.
+        ``for_user`` marks the connection of an API user, as those have a lower limit. Raises Unavailable if the
+        node has no stream open on which it takes requests for tunnels, if a limit on connections is reached, or if
+        no data came back from the engine.
         """
         link, name = self._links.get(node_id), self._store.view.nodes.display_name(node_id)
         if link is None:
@@ -140,10 +142,11 @@ class EngineLinks:
     # --- what nodes call ---
 
     async def listen(self, node_id: str) -> AsyncGenerator[pb.ConnectOrder, None]:
-        """Yields an order for each connection to its engine that the node should open, after an empty order that
-        confirms the link.
+        """Yields a message for each tunnel to its Docker engine that the node should open. The first message is
+        empty, and only confirms that the node's stream is accepted.
 
-        It ends when the link has been idle for ``IDLE_S``, or when a later stream of the node replaces it.
+        The stream ends when it has been idle for ``IDLE_S``, when a later stream of the node replaces it, or on
+        ``close``. Raises PermissionDenied if the node is not in the swarm.
         """
         if not self.is_member(node_id):
             raise PermissionDenied(f"node {node_id} is not a member of this swarm")
@@ -175,10 +178,11 @@ class EngineLinks:
         return any(connection.node_id == node_id for connection in self._connections.values())
 
     async def carry(self, node_id: str, call: Any) -> None:
-        """Attaches a node's stream to the pending connection that its first message names, and waits until that
-        connection ends.
+        """Attaches a node's gRPC stream ``call`` to the pending tunnel to its Docker engine that the stream's
+        first message names, and waits until that tunnel ends.
 
-        Raises SessionInvalid if the node was not ordered to open that connection.
+        Raises InvalidArgument if the stream names no tunnel, and SessionInvalid if this manager is not waiting for
+        the node to open that tunnel.
         """
         first = await next_of(call)
         if first is None or not first.connection_id:
@@ -240,7 +244,7 @@ class EngineLinksServicer(enginelink_pb2_grpc.EngineLinksServicer):
         self._links = links
 
     async def Listen(self, _request: pb.ListenEngineLinkRequest, context: Any) -> AsyncIterator[pb.ConnectOrder]:
-        """Streams to the calling node an order for each connection to its engine that it should open."""
+        """Streams to the calling node a request for each tunnel to its Docker engine that the node should open."""
         async with (
             errors_to_caller(context),
             aclosing(self._links.listen(peer_identity(context).node_id)) as orders,

@@ -39,17 +39,17 @@ class EngineSockets:
         self._connections = TaskGroupOwner("engine-connections")
 
     def is_linked(self, node_id: str) -> bool:
-        """Returns whether the node has a link to this manager, so that connections to its socket can be tunnelled.
-        Also keeps the link open for a while.
+        """Returns whether the node has a stream open on which it takes this manager's requests for tunnels to its
+        Docker engine. If so, that stream's idle timeout is restarted.
         """
         return self._links.is_linked(node_id)
 
     def open(self, node_id: str, *, for_user: bool) -> str:
         """Returns the path of the socket that tunnels to the node's engine, and creates the socket if necessary.
-        Raises Unavailable.
+        Raises Unavailable if the socket cannot be created.
 
-        Requests of API users (``for_user``) have a separate socket, because they get only a share of the
-        connections.
+        Requests of API users (``for_user``) have a separate socket, because a lower limit applies to the number of
+        their connections.
         """
         path = self._folder / f"{node_id}.{'user' if for_user else 'sock'}"
         if path not in self._listeners:
@@ -97,7 +97,7 @@ class EngineSockets:
         await self._connections.stop()
 
     async def drained(self) -> None:
-        """Waits until all connections have ended."""
+        """Waits until all tunnelled connections to other nodes' Docker engines have ended."""
         await self._connections.ended()
 
     async def stop_listening(self) -> None:

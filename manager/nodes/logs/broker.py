@@ -1,4 +1,4 @@
-"""Connects readers of logs with the nodes that have them.
+"""Connects readers of container logs, such as ``service logs``, with the nodes that have the logs.
 
 The broker stores nothing. When the leadership ends, all streams end. Readers then ask the next leader, and say how
 far they had read.
@@ -49,8 +49,8 @@ class LogBroker:
         self._bytes = Counter("pyswarm_log_bytes_total", "Bytes of logs taken from nodes", registry=collectors)
 
     async def run(self) -> None:
-        """Lets readers and nodes connect, keeps the subscriptions in line with the store, and asks nodes again
-        after a break, until cancelled.
+        """Serves container logs on the leader, until cancelled. It lets readers and nodes connect, updates the
+        readers' subscriptions when tasks or nodes change, and asks a node for its logs again if its stream broke.
 
         At the end, all subscriptions fail with NotLeader.
         """
@@ -132,8 +132,8 @@ class LogBroker:
     # --- what agents call ---
 
     async def listen(self, node_id: str) -> AsyncGenerator[pb.LogOrder, None]:
-        """Yields the orders that tell a node which logs to send and which subscriptions are closed, as they
-        arise.
+        """Yields the messages that tell a node which tasks' logs to send, and which readers' subscriptions are
+        closed, as the messages arise.
         """
         self._streams.require_member(node_id)
         closed = self._closed[node_id] = set()
@@ -158,10 +158,11 @@ class LogBroker:
         return orders
 
     async def publish(self, node_id: str, messages: AsyncIterator[pb.PublishLogsMessage]) -> None:
-        """Passes the logs on a node's stream to the subscription that its first message names.
+        """Passes the logs on a node's stream to the reader's subscription that the stream's first message names.
 
-        Raises SessionInvalid if that subscription expects nothing from the node, and PermissionDenied for the log
-        of a task that was not requested.
+        Raises NotLeader unless this manager leads, InvalidArgument for a malformed stream, SessionInvalid if that
+        subscription expects nothing from the node, and PermissionDenied for the log of a task that was not
+        requested.
         """
         self._streams.require_leading()
         try:

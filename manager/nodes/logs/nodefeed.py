@@ -1,4 +1,5 @@
-"""One node's part of a log subscription: the requested logs, the lines received, and its position.
+"""Tracks what one node sends for one reader of container logs: the requested tasks, the lines received, and the
+position reached in each task's log.
 
 A node's stream may break and be opened again. The positions that are kept here say where it has to resume.
 """
@@ -30,13 +31,13 @@ MAX_FAILURES = 1000
 
 
 class FeedState(Enum):
-    """The state of the stream on which a node sends logs for one subscription.
+    """The state of the stream on which a node sends logs for one reader's subscription.
 
     - ``WAITING``: the node has not opened the stream yet.
     - ``OPEN``: the node is sending.
     - ``BROKEN``: the stream ended too early, and the node has to be asked again.
     - ``ABSENT``: the node is not waited for any more.
-    - ``DONE``: the node has sent everything, or the feed was closed.
+    - ``DONE``: the node has sent everything, or its logs are no longer wanted.
     """
 
     WAITING = auto()
@@ -47,7 +48,9 @@ class FeedState(Enum):
 
 
 class BacklogEnd:
-    """Marks the end of the lines that existed when the reader began."""
+    """Marks the place in a node's stream of log lines where the backlog ends: the lines that existed already when
+    the reader made its request.
+    """
 
 
 @dataclass
@@ -81,7 +84,7 @@ class NodeFeed:
     reader.
 
     ``changed`` is called when there may be something for the reader. ``notify`` is called with the node's ID when
-    there is an order for the node.
+    a request for logs is waiting to be sent to the node.
     """
 
     def __init__(
@@ -128,14 +131,14 @@ class NodeFeed:
 
     @property
     def is_interrupted(self) -> bool:
-        """Whether the node should be asked again: its stream broke, or it was given up on and the reader follows
-        the log.
+        """Whether the node should be asked for its logs again. That is so if its stream broke, or if the node is
+        no longer waited for but the reader follows the logs (``--follow``).
         """
         return self.state is FeedState.BROKEN or (self.state is FeedState.ABSENT and self._options.follow)
 
     def restart(self) -> None:
-        """Requests all unfinished logs from the node again, unless the feed is done. Messages from the node's
-        earlier streams are refused.
+        """Requests all unfinished logs from the node again, unless the node has sent everything or ``close`` was
+        called. From now on, messages from the node's previous streams are refused.
         """
         if self.state is FeedState.DONE:
             return
@@ -146,9 +149,12 @@ class NodeFeed:
         self._notify(self.node_id)
 
     def next_order(self, subscription_id: str) -> pb.LogOrder | None:
-        """Returns an order with the tasks that the node has not been told about yet, and marks them as told.
+        """Returns the next request for logs to send to the node, or None if there is nothing to send.
 
-        Returns None if there is nothing new, or if the feed is broken, given up or done.
+        The first request, also after ``restart``, has the reader's options and all tasks whose logs are
+        unfinished. Later requests have the tasks that were added or have ended since. Nothing is sent while the
+        node's stream is broken, while the node is not waited for, or once its logs are complete or no longer
+        wanted.
         """
         if self.state in (FeedState.ABSENT, FeedState.DONE, FeedState.BROKEN):
             return None
@@ -179,10 +185,11 @@ class NodeFeed:
         return self._stream
 
     async def put(self, stream: int, message: pb.PublishLogsMessage) -> None:
-        """Buffers a message of logs from the node, waiting while the buffer is full, and records its positions and
-        finished tasks.
+        """Buffers a message of log lines from the node, waiting while the buffer is full, and records how far each
+        task's log has arrived. ``stream`` is the number that ``open`` returned.
 
-        Raises SessionInvalid if the stream was replaced, and PermissionDenied for logs that were not requested.
+        Raises SessionInvalid if the stream was replaced or is no longer wanted, PermissionDenied for logs that
+        were not requested, and InvalidArgument for a message that is too large or has an invalid position.
         """
         while self._waiting_bytes >= MAX_WAITING_BYTES and stream == self._stream:
             self._room.clear()
@@ -219,8 +226,8 @@ class NodeFeed:
     def finish(self, stream: int) -> None:
         """Marks all logs as complete, because the node has closed the stream normally.
 
-        With ``follow`` the node should not have closed it, so the stream counts as broken. A stream that was
-        replaced is ignored.
+        If the reader follows the logs (``--follow``), the node should not have closed it, so the stream counts as
+        broken. A stream that was replaced is ignored.
         """
         if stream != self._stream:
             return
@@ -232,19 +239,21 @@ class NodeFeed:
         self._stop(FeedState.DONE)
 
     def broke(self, stream: int) -> None:
-        """Marks the feed as broken, so that the node is asked again, unless ``stream`` has already ended or been
-        replaced.
+        """Records that the node's stream of logs with the number ``stream`` has broken, so that the node is asked
+        again. Does nothing if that stream has already ended or been replaced.
         """
         if stream == self._stream:
             self._stop(FeedState.BROKEN)
 
     def give_up(self) -> None:
-        """Stops waiting for a node that is away. What it has sent still goes to the reader."""
+        """Stops waiting for the node's logs, for example because the node is down or does not answer. The lines
+        that the node has sent still go to the reader.
+        """
         if self.state is not FeedState.DONE:
             self._stop(FeedState.ABSENT)
 
     def close(self) -> None:
-        """Discards the buffered lines and ends the feed for good."""
+        """Discards the buffered log lines, and stops requesting and accepting logs from this node for good."""
         self._waiting.clear()
         self._stop(FeedState.DONE)
 
@@ -272,7 +281,9 @@ class NodeFeed:
         return bool(self._waiting)
 
     def take(self) -> Chunk | BacklogEnd | None:
-        """Removes and returns the next buffered chunk or end-of-backlog marker, or None if the buffer is empty."""
+        """Removes and returns the oldest buffered item, or None if the buffer is empty. The item is a chunk of one
+        task's log lines, or a BacklogEnd, which follows the lines that existed when the reader made its request.
+        """
         if not self._waiting:
             return None
         item = self._waiting.popleft()
@@ -283,8 +294,11 @@ class NodeFeed:
         return item
 
     def positions_without_lines(self) -> list[pb.LogPosition]:
-        """Returns the log positions of the tasks that have a position but no lines. The reader derives the other
-        tasks' positions from their lines.
+        """Returns the position from which to resume each task's log, for the tasks whose position has a timestamp
+        but counts no lines.
+
+        The reader has to be sent these positions. It derives the other tasks' positions from the lines that it
+        receives.
         """
         return [
             position_of(task_id, ordered.cursor)

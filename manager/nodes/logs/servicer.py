@@ -102,15 +102,15 @@ async def _first_of(messages: AsyncIterator[Any]) -> pb.ReadLogsMessage | None:
 
 
 class LogBrokerServicer(logs_pb2_grpc.LogBrokerServicer):
-    """The gRPC service through which agents receive orders for logs and send the logs. The calling node is taken
-    from its certificate.
+    """The gRPC service through which agents receive the leader's requests for container logs, and send the logs.
+    The calling node is taken from its certificate.
     """
 
     def __init__(self, broker: LogBroker) -> None:
         self._broker = broker
 
     async def Listen(self, _request: pb.ListenLogsRequest, context: Any) -> AsyncIterator[pb.LogOrder]:
-        """Streams to the calling node the orders that say which logs it should send."""
+        """Streams to the calling node the requests that say which tasks' logs the node should send."""
         async with (
             errors_to_caller(context),
             aclosing(self._broker.listen(peer_identity(context).node_id)) as orders,

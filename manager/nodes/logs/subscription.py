@@ -30,8 +30,8 @@ MESSAGE_BYTES = 256 * 1024
 class LogSubscription:
     """One reader's request for logs: merges the lines from all nodes into the messages for that reader.
 
-    ``view`` returns the store's current state. ``notify`` is called with the ID of a node for which there is an
-    order. Raises NotFound if the store has no such service or task.
+    ``view`` returns the store's current state. ``notify`` is called with the ID of a node for which a request for
+    logs is waiting to be sent. Raises NotFound if the store has no such service or task.
     """
 
     def __init__(
@@ -123,9 +123,11 @@ class LogSubscription:
         return message if message.chunks or message.positions or message.gone else None
 
     def _take_sorted(self, merge: Merge, message: pb.ReadLogsMessage, now_s: float) -> list[Chunk]:
-        """Returns the next chunks of the backlog in time order, as far as no node can still send earlier lines.
+        """Returns the next chunks of the backlog (the log lines that existed when the reader made its request) in
+        time order, as far as no node can still send older lines.
 
-        A node that holds up the merge for ``ORDER_TIMEOUT_S`` is no longer waited for.
+        A node that holds up the sorting for ``ORDER_TIMEOUT_S`` is no longer waited for. Positions from which to
+        resume the logs of tasks without lines are added to ``message``.
         """
         for node_id in merge.owing:
             self._advance(merge, self.target.feeds[node_id], message)
@@ -140,8 +142,11 @@ class LogSubscription:
         return chunks
 
     def _advance(self, merge: Merge, feed: NodeFeed, message: pb.ReadLogsMessage) -> None:
-        """Moves the node's next buffered chunks into the merge, or tells the merge that the node's backlog has
-        ended.
+        """Moves one node's buffered log lines from ``feed`` into ``merge``, which sorts all nodes' lines by time,
+        for as long as ``merge`` needs lines of that node.
+
+        Once the node has no more lines from before the reader's request, it tells ``merge`` so. Positions from
+        which to resume the logs of tasks without lines are added to ``message``.
         """
         while feed.node_id in merge.owing:
             item = feed.take()
@@ -161,7 +166,10 @@ class LogSubscription:
                 break
 
     def _take_unsorted(self, message: pb.ReadLogsMessage) -> list[Chunk]:
-        """Returns buffered chunks from all nodes in turn, unsorted, up to about ``MESSAGE_BYTES``."""
+        """Returns buffered chunks of log lines from all nodes in turn, unsorted, up to about ``MESSAGE_BYTES``.
+
+        Positions from which to resume the logs of tasks without lines are added to ``message``.
+        """
         chunks: list[Chunk] = []
         size = 0
         feeds = list(self.target.feeds.values())

@@ -14,13 +14,13 @@ from pyswarm.proto.v1 import logs_pb2 as pb
 
 
 class LogTarget:
-    """Tracks the tasks whose logs a reader wants, either all tasks of a service or one task, and keeps a feed for
-    each of their nodes.
+    """Tracks the tasks whose logs a reader wants, either all tasks of a service or one task, and keeps a NodeFeed,
+    which requests and buffers one node's logs, for each of their nodes.
 
     Call ``sync`` when the store changes. ``began_ns`` is when the reader first began, before any break of its
     stream; tasks created later are read from their start. ``changed`` is called when a feed may have something for
-    the reader, and ``notify`` with the ID of a node for which there is an order. Raises NotFound if the store has
-    no such service or task.
+    the reader, and ``notify`` with the ID of a node for which a request for logs is waiting to be sent. Raises
+    NotFound if the store has no such service or task.
     """
 
     def __init__(
@@ -70,7 +70,8 @@ class LogTarget:
         return getattr(obj, "id", "") == self._service_id
 
     def sync(self, view: View) -> None:
-        """Updates the feeds from the store: stops waiting for nodes that are down or removed.
+        """Adapts the requests for logs to the store's current state: stops waiting for the logs of nodes that are
+        down or removed.
 
         If the reader follows the log, it also requests the logs of new tasks, and marks the tasks that have ended.
         """
@@ -97,8 +98,11 @@ class LogTarget:
         self.is_gone = ended and (self._service_id == "" or self._service_id not in view.services)
 
     def _request_log(self, task: Task, view: View) -> None:
-        """Requests a task's log from its node, creating the node's feed if necessary. A task without a node is
-        noted as unplaced.
+        """Requests a task's log from its node, and creates the NodeFeed that buffers that node's logs if there is
+        none yet.
+
+        A task that is not assigned to a node yet is only remembered, for the warning about missing logs. A task
+        whose node was removed is skipped.
         """
         if not task.node_id or task.status.state.rank < TaskState.ASSIGNED.rank:
             self._unplaced.add(task.id)

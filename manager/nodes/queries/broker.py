@@ -66,8 +66,8 @@ class _Stream(NamedTuple):
     def continues(self, other: "_Stream") -> bool:
         """Returns whether this is a later stream of the same agent process as ``other``.
 
-        That process remembers the queries that came on ``other``, so they can be resent without being carried out
-        twice.
+        That process remembers the leader's queries that came on ``other``, so they can be resent without being
+        carried out twice.
         """
         return self.number > other.number and self.listener == other.listener != ""
 
@@ -145,16 +145,21 @@ class QueryBroker:
 
     @property
     def term(self) -> int:
-        """Raft's term, in which this manager sends its queries."""
+        """The current Raft term, as this manager knows it."""
         return self._raft.term
 
     def listening(self) -> list[str]:
-        """The ids of the nodes that can be asked now; none while another manager leads."""
+        """Returns the IDs of the nodes that have a stream open for this manager's queries. The list is empty
+        unless this manager leads.
+        """
         return self._streams.node_ids()
 
     def awaited(self, answered: Set[str]) -> list[Node]:
-        """Returns the nodes outside ``answered`` that may still answer later: those with overdue heartbeats, and
-        those that may be restarting.
+        """Returns the nodes whose IDs are not in ``answered`` and that may still answer a query later.
+
+        These are the nodes in the state ready or disconnected whose heartbeats are overdue, or that may be
+        restarting. A node may be restarting for ``RESTART_S`` after its query stream has ended or this manager has
+        become the leader.
         """
         now_s = self._clock.monotonic()
         awaited: list[Node] = []
@@ -168,6 +173,8 @@ class QueryBroker:
     async def wait_for_new_listener(self, known: Set[str]) -> bool:
         """Waits until a node outside ``known`` listens for queries, and returns True. Returns False once no such
         node is expected any more.
+
+        Raises NotLeader if this manager does not lead.
         """
         while known >= set(self.listening()):
             self._streams.require_leading()
@@ -181,10 +188,11 @@ class QueryBroker:
         return True
 
     def _may_return(self, node_id: str) -> bool:
-        """Returns whether a node can be expected to open its query stream: it exists, is neither away nor suspect,
-        and if it is a manager, is reachable.
+        """Returns whether a node can be expected to open its stream for the leader's queries. The node must exist,
+        and must not have stopped reporting or have overdue heartbeats. If it is a manager, the leader must also be
+        connected to it.
 
-        A former leader that has died is still ready in the store, but Raft's connection to it has ended.
+        The last condition is needed because a former leader that has died is still ``ready`` in the store.
         """
         node = self._store.view.nodes.get(node_id)
         if node is None or node.status.is_away or node.status.is_suspect:
@@ -203,8 +211,12 @@ class QueryBroker:
     ) -> Reply:
         """Sends a query to a node and returns its decoded reply.
 
-        Raises the node's own error, InvalidReply, or NodeUnreachable if the node is down or no reply comes in
-        time. ``extra_s`` extends the timeout, for work that takes a node longer, and ``at_most_s`` caps it.
+        ``extra_s`` extends the timeout, for work that takes a node longer, and ``at_most_s`` caps it.
+
+        An error that the node answers with is raised here. Also raises InvalidReply if the reply cannot be
+        decoded, NotLeader unless this manager leads, and LimitReached if too many queries to the node are pending.
+        Raises NodeUnreachable if the node is unknown or down, its heartbeats are overdue, or no reply comes in
+        time.
         """
         body = await self._send(node_id, query.name, encode_body(request, query.request), extra_s, at_most_s)
         try:

@@ -54,7 +54,9 @@ class NodeStreams:
             self._streams.clear()
 
     def require_leading(self) -> None:
-        """Raises NotLeader unless the ``with`` block of ``leading`` is running."""
+        """Raises NotLeader unless this manager serves nodes' streams as the leader, which it does while the
+        ``with`` block of ``leading`` runs.
+        """
         if not self._leading:
             raise not_leader(self._raft)
 

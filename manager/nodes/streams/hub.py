@@ -1,7 +1,9 @@
-"""The manager's end of nodes' byte streams (``proto.streams``). Every manager has one, whoever leads.
+"""The manager's end of the byte streams (``proto.streams``) on which nodes transfer bulk data, to another node or
+to the manager itself. Every manager accepts such streams, whether or not it leads.
 
-Two nodes are joined only if each names the other, with the same id. Their certificates say who they are, and the
-leader has told both what to name, so no third node can take the place of either.
+The manager relays between two nodes only if each names the other, and both name the same transfer ID. Their
+certificates say who they are, and the leader has told both what to name, so no third node can take the place of
+either.
 """
 
 import asyncio
@@ -54,7 +56,8 @@ class StreamHub:
         self._relays = TaskGroupOwner("streams", on_failure=lambda _name, _error: None)
 
     def serve(self, service: str, handler: Handler) -> None:
-        """Registers ``handler`` for the streams that nodes open to ``service``.
+        """Registers ``handler`` for the byte streams that nodes open to this manager under the name ``service``.
+        That name identifies a function of the manager, and is not a swarm service.
 
         An error of the handler is sent to the node. When the handler returns, the node reads the end of the
         stream.
@@ -66,7 +69,8 @@ class StreamHub:
     ) -> AsyncGenerator[pb.ReturnedData, None]:
         """Runs one byte stream of a node: reads the node's ``messages``, and yields the frames to send back.
 
-        ``first`` names either the peer node to relay to, or the service of this manager to call.
+        ``first``, the stream's first message, names either the peer node to relay to, or a handler that was
+        registered with ``serve``.
         """
         outgoing: asyncio.Queue[Frame | None] = asyncio.Queue(1)
         stream = ByteStream(outgoing.put)
