@@ -1,12 +1,15 @@
-"""Works out which permissions of the swarm's policy a task needs. Pure.
+"""Works out which permissions of the swarm's policy a task needs. The policy is the swarm's list of the
+permissions that services may use. Pure.
 
 - ``bind`` is needed for a bind mount, and for a volume whose options may mount a directory or device of the host.
-- ``network-host``, ``network-none`` and ``network-bridge`` are needed for the engine's network of that name.
+- ``network-host``, ``network-none`` and ``network-bridge`` are needed for the Docker engine's network of that
+  name.
 - ``cap-add`` is needed for added capabilities, ``device`` for devices, and ``blkio`` for limits on a device's
   rate.
 - ``security-opt`` is needed for seccomp, AppArmor or SELinux settings, and for every security option but
   ``no-new-privileges``.
-- An option of ``PLAIN_OPTIONS`` needs the permission that this table gives it.
+- An option in the table ``PLAIN_OPTIONS``, such as ``--privileged``, needs the permission that this table gives
+  it, if any.
 
 ``manager.control.validate.specs.check_policy`` refuses a spec that needs a permission which the policy does not
 allow.
@@ -30,7 +33,9 @@ WORDS = {
 
 
 def permissions_of(spec: TaskSpec) -> frozenset[str]:
-    """Returns the permissions of the swarm's policy that tasks of ``spec`` need in order to run."""
+    """Returns the names of the permissions, such as ``bind`` or ``cap-add``, that the swarm's policy has to allow
+    for tasks of ``spec`` to run.
+    """
     container, options = spec.container_spec, spec.pyswarm
     found = {_NETWORKS[a.target] for a in spec.networks if a.target in _NETWORKS}
     if any(mount.type == "bind" or _mounts_the_host(mount) for mount in container.mounts):

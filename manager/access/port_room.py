@@ -47,7 +47,9 @@ class RemoteEnd(NamedTuple):
 
 
 class AcceptedConnection(NamedTuple):
-    """An accepted connection, whose file descriptor belongs to gRPC."""
+    """A TCP connection that gRPC has accepted. The file descriptor belongs to gRPC. ``silent_ms`` is the time
+    since the connection last received data.
+    """
 
     descriptor: int
     peer: RemoteEnd
@@ -58,8 +60,8 @@ class PortRoom(_Interceptor):
     """Keeps a gRPC port below its connection limit. As an interceptor it records which connections have carried a
     call, and its loop ``run`` closes most other connections.
 
-    The loop acts from three quarters of ``max_connections``, so that gRPC still accepts new connections between
-    two rounds.
+    The loop acts once the process has as many open files as three quarters of ``max_connections``, so that gRPC
+    still accepts new connections between two of the loop's checks.
     """
 
     def __init__(self, clock: Clock, max_connections: int = MAX_SERVER_CONNECTIONS) -> None:
@@ -131,7 +133,7 @@ def _peer(addr: str, port: int) -> RemoteEnd:
 
 
 def _connections_on(port: int) -> list[AcceptedConnection]:
-    """Returns the TCP connections that this process has accepted on the port."""
+    """Returns the open TCP connections that this process has accepted on the port."""
     connections = []
     for descriptor in map(int, os.listdir(_OWN_FILES)):
         with suppress(OSError):  # The file is no connected TCP socket, or has been closed.

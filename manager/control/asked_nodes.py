@@ -9,8 +9,9 @@ from pyswarm.manager.nodes.queries import Answers
 
 
 def asked_nodes(view: View, ref: str) -> dict[str, Node]:
-    """Returns, by ID, the nodes that have ``ref`` as their ID or host name, or all nodes if ``ref`` is empty.
-    Raises NotFound.
+    """Returns, by ID, the nodes that ``ref`` names, or all nodes if ``ref`` is empty. ``ref`` is a node's ID, name
+    or unique ID prefix, or a host name that several nodes may share. Raises NotFound if no node matches, and
+    InvalidArgument for an ambiguous prefix.
     """
     nodes = view.nodes
     if not ref:

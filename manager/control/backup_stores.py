@@ -1,4 +1,4 @@
-"""Adds, lists and removes the S3 stores for backups."""
+"""Adds, lists and removes backup stores: the S3 locations in which the swarm keeps backups."""
 
 import asyncio
 import re
@@ -38,10 +38,10 @@ _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 
 
 class BackupStoreControl:
-    """Handles the calls that add, list and remove backup stores, and that read the recovery key. Runs on the
-    leader only.
+    """Handles the calls that add, list and remove backup stores (S3 locations for backups), and the call that
+    reads the recovery key, which decrypts all backups. Runs on the leader only.
 
-    ``statuses`` returns the state of each store, as ``StoreSync`` knows it.
+    ``statuses`` returns the state of each backup store, as the leader's ``StoreSync`` knows it.
     """
 
     def __init__(
@@ -70,8 +70,8 @@ class BackupStoreControl:
 
     @handles(calls.ADD_BACKUP_STORE)
     async def add(self, request: pb.AddBackupStoreRequest, _context: HandlerContext) -> pb.RecoveryKey:
-        """Tests a backup store and adds it, or gives an existing store other credentials or another URL. Returns
-        the recovery key.
+        """Tests an S3 location for backups and adds it to the swarm, or gives an existing backup store other
+        credentials or another URL. Returns the recovery key, which decrypts all backups of the swarm.
         """
         name, url = request.name, request.url
         if not _NAME.fullmatch(name):
@@ -98,8 +98,8 @@ class BackupStoreControl:
         return pb.RecoveryKey(key=key)
 
     async def _probe(self, new: BackupStore) -> None:
-        """Tests that the store's bucket can be used. If an existing store gets another location, that location
-        must have its backups.
+        """Tests that the S3 bucket of the backup store ``new`` can be used, and raises an error if not. If ``new``
+        gives an existing backup store another location, that location must have this swarm's backups.
         """
         known = stores_of(self._store.view)
         moves = any(old.name == new.name and not _same_location(old, new) for old in known.stores)
@@ -151,8 +151,8 @@ def _remove_backups(name: str, tx: Transaction) -> None:
 
 
 def _refuse_used(view: View, name: str, *, force: bool) -> None:
-    """Raises InUse if a volume names the store for its backups or, unless ``force`` is set, if the store has
-    backups.
+    """Raises InUse if a volume's settings name the backup store ``name`` for its backups or, unless ``force`` is
+    set, if that backup store has backups.
     """
     for volume in view.volumes.values():
         if volume.settings.backup_to == name:

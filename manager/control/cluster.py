@@ -85,11 +85,11 @@ class ClusterControl:
 
 
 def encrypt_swarm(tx: Transaction, ingress_id: str) -> None:
-    """Completes a transaction that has turned on the swarm's encryption: replaces an unused ingress network by an
-    encrypted network.
+    """Completes a transaction that has turned on the encryption of the swarm's networks: replaces an unused
+    ingress network by an encrypted network with the ID ``ingress_id``.
 
-    Raises FailedPrecondition if a node's release is too old, or if a node that is up cannot use WireGuard and so
-    would lose its published ports.
+    Raises FailedPrecondition if a node's release is too old, if a service publishes WireGuard's port, or if a node
+    that is up cannot use WireGuard and so would lose its published ports.
     """
     view = tx.view
     require_support(view, NetworkTransport.ENCRYPTED, "--encrypted")

@@ -1,6 +1,7 @@
 """Shows the state of domains and the swarm's CA for domains, renews certificates, and releases closed paths.
 
-A closed path is a protected path that has lost its service, and answers 403.
+A closed path is a URL path that was protected, for example by a login, and has lost its service. The swarm's proxy
+answers 403 there.
 """
 
 from msgspec.structs import replace
@@ -54,9 +55,11 @@ class DomainControl:
 
     @handles(calls.LIST_DOMAINS, local=lambda request: request.stale)
     async def statuses(self, request: pb.ListDomainsRequest, _context: HandlerContext) -> pb.ListReply:
-        """Returns the status of each domain and closed path that the caller sees, sorted by name and path.
+        """Returns the status of each domain and closed path that the caller sees, sorted by name and path. A
+        closed path is a protected URL path that answers 403 because it has lost its service.
 
-        A stale read is answered from this manager's own store. Only the leader knows of failing requests.
+        A request with ``stale`` is answered from this manager's own copy of the state. Only the leader knows
+        whether HTTP requests to the domains fail.
         """
         await wait_until_readable(self._store, self._raft, request.stale)
         view, slices = callers_view(self._store.view), Slices(self._clock)
@@ -68,8 +71,8 @@ class DomainControl:
         return list_reply(sorted(found, key=lambda status: (status.name, status.path)))
 
     async def diagnose(self, service: Service) -> tuple[DomainStatus, ...]:
-        """Returns the status of each domain of one service. This also asks the host of the newest serving task
-        whether that task listens on the domains' ports.
+        """Returns the status of each domain of one service. This also asks the host of the newest task that may
+        get traffic whether that task listens on the domains' ports.
         """
         if not service.endpoint.domains:
             return ()
@@ -103,8 +106,8 @@ class DomainControl:
     async def root_certificate(self, _request: pb.Empty, _context: HandlerContext) -> pb.DomainCA:
         """Returns the root certificate of the swarm's CA for domains, in PEM.
 
-        The CA is created if it does not exist, so that clients can trust it before the first domain. A viewer may
-        change nothing, and gets NotFound instead.
+        The CA is created if it does not exist, so that clients can trust it before the first domain. A user with
+        the role viewer may change nothing, and gets NotFound in that case.
         """
         await self._raft.read_barrier()
 
@@ -147,7 +150,9 @@ class DomainControl:
 
     @handles(calls.RELEASE_DOMAIN)
     async def release(self, request: pb.ReleaseDomainRequest, _context: HandlerContext) -> pb.Empty:
-        """Releases a closed path: a protected path that has lost its service, and has answered 403 since then."""
+        """Makes the swarm forget a protected URL path that has lost its service, and has answered 403 since then.
+        The path's requests then go to the service of a shorter path, if there is one.
+        """
         domain, _ = parse_domain(request.name.removeprefix("https://"))
         await self._store.update(
             lambda tx: release_path(tx, domain, require_caller(tx.view, ORIGIN.get())), reason=f"release {domain}"
@@ -156,7 +161,9 @@ class DomainControl:
 
 
 def _sign_again(tx: Transaction, record: DomainCertificate) -> list[str]:
-    """Gives a name a new certificate of the swarm's CA. Returns warnings."""
+    """Gives the domain name of ``record`` a new certificate of the swarm's own CA. Returns a warning if that
+    replaces a certificate from an ACME server, and else an empty list.
+    """
     tx.update(with_issued(record, local_ca.sign(ensure_keys(tx), record.name, tx.now), tx.now))
     if record.issued is None or not record.issued.directory:
         return []

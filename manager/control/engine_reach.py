@@ -1,5 +1,5 @@
-"""The calls behind ``exec`` and other uses of a node's engine: connects a manager with that engine, checks whether
-an operator may enter a container, and passes signals on.
+"""The calls behind ``exec`` and other uses of a node's Docker engine. They connect a manager with that engine,
+check whether a user may enter a container, and pass signals on.
 """
 
 import asyncio
@@ -99,10 +99,11 @@ class EngineReach:
 
     @handles(calls.CREATE_EXEC)
     async def authorise_exec(self, request: pb.CreateExecRequest, _context: HandlerContext) -> pb.Empty:
-        """Checks that the caller may start a process in a task's container.
+        """Checks that the caller may start a process in a task's container. Admins, and callers on a host's
+        socket, always may.
 
-        Raises NotFound for a task that the caller does not see, and PermissionDenied for a task with privileges
-        that the caller could not give to a service.
+        For other users, raises NotFound for a task that the user does not see, and PermissionDenied for a
+        standalone container or for a task with privileges that the user could not give to a service.
         """
         view = self._store.view
         user = require_caller(view, ORIGIN.get())
@@ -119,14 +120,19 @@ class EngineReach:
 
     @handles(calls.SIGNAL_EXEC)
     async def signal(self, request: pb.SignalExecRequest, _context: HandlerContext) -> pb.Empty:
-        """Sends a signal to the process of an exec in a container. Raises the node's error, or Unavailable."""
+        """Sends a signal to the process of an exec in a container, through the node that the request names. Passes
+        on the node's error. Raises NotFound for an unknown node, and Unavailable if the node does not answer.
+        """
         query = ExecSignal(exec_id=request.exec_id, signal=request.signal)
         await self._queries.ask(self._store.view.nodes.find(request.node_id).id, SIGNAL_EXEC, query)
         return pb.Empty()
 
 
 def require_rights_of(view: View, task: Task) -> None:
-    """Raises PermissionDenied if the task has anything that the caller could not give to a service."""
+    """Raises PermissionDenied if the task has a privilege, mount, secret, config or network that the calling user
+    could not give to a service, or that the swarm's policy does not allow. Admins, and callers on a host's socket,
+    always pass.
+    """
     user = require_caller(view, ORIGIN.get())
     if user is None or user.role == "admin":
         return

@@ -1,4 +1,4 @@
-"""Applies Docker's list filters to the objects in the store.
+"""Applies Docker's list filters to the swarm's objects, such as services, tasks and nodes.
 
 An object has to match one value of each filter, but all values of a filter for labels. An unknown filter is
 refused, as a typing error would otherwise list everything.
@@ -27,11 +27,11 @@ MAX_VALUES: Final = 10_000
 
 
 def select(view: View, kind: str, filters: Filters) -> list[Stored]:
-    """Returns the objects of ``kind`` that pass all filters, oldest first. Backups take no filters, and each is
-    followed by its other copies.
+    """Returns the objects of ``kind``, such as ``service``, that pass all filters, oldest first. Backups take no
+    filters, and each is followed by its copies in other places.
 
-    Raises InvalidArgument for an unknown kind or filter, and NotFound if a filter names a service or node that
-    does not exist.
+    Raises InvalidArgument for an unknown kind or an invalid filter, and NotFound if a filter names a service or
+    node that does not exist.
     """
     if kind == "service":
         return [*_passing(view, view.services.values(), _SERVICE, filters)]
@@ -58,7 +58,9 @@ def select(view: View, kind: str, filters: Filters) -> list[Stored]:
 
 
 def _backups_with_copies(view: View) -> list[Stored]:
-    """Returns the best copy of each backup, each followed by that backup's other copies."""
+    """Returns all stored copies of the backups, with the copies of one backup next to each other. The copy that is
+    best to restore from, such as an intact and reachable one, comes first among them.
+    """
     backups = records.listed(view)
     copies = records.by_original(backups)
     found: list[Stored] = []
@@ -74,8 +76,8 @@ def _files(view: View, kind: FileKind, filters: Filters) -> list[Stored]:
 
 
 def _candidate_tasks(view: View, filters: Filters) -> Iterator[Task]:
-    """Yields all tasks that can pass the filters, and as few other tasks as the store's indexes allow. This has to
-    be fast, as clients that wait for a service poll its tasks.
+    """Yields all tasks that can pass the filters, and as few other tasks as the indexes of ``view`` allow. This
+    has to be fast, as clients that wait for a service poll its tasks.
     """
     ids = dict.fromkeys(filters.get("id", ()))
     if ids and all(len(value) == ID_LENGTH for value in ids):
@@ -215,7 +217,9 @@ def _node_of_task(view: View, values: Sequence[str]) -> _Predicate[Task]:
 
 
 def _nodes_named(view: View, value: str) -> list[Node]:
-    """Returns the node with this ID, or else all nodes with this host name. Raises NotFound if no node matches."""
+    """Returns the node with this ID, or else all nodes with this host name, or else the one node that ``value``
+    names otherwise, such as by a prefix of its ID. Raises NotFound if no node matches.
+    """
     if view.nodes.get(value) is None:
         named = [node for node in view.nodes.named(value) if node.description.hostname == value]
         if named:

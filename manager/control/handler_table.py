@@ -1,5 +1,5 @@
-"""The table that says which method handles each call of the Control service. The decorator ``handles`` fills
-it.
+"""The table that says which method handles each call of the managers' gRPC service Control. The decorator
+``handles`` fills it.
 """
 
 from collections.abc import Awaitable, Callable, Iterable
@@ -13,7 +13,9 @@ COMMIT_RESERVE_S = 1.0
 
 
 class HandlerContext(NamedTuple):
-    """What a handler knows about a call besides its request."""
+    """What the handler of a gRPC call knows besides the request: how long the caller waits, through which manager
+    the call came, and gRPC's own context.
+    """
 
     #: How long the caller waits.
     timeout_s: float

@@ -24,8 +24,8 @@ class HostLossControl:
 
     @handles(calls.PLAN_HOST_LOSS)
     async def plan(self, request: pb.HostLossRequest, _context: HandlerContext) -> pb.ListReply:
-        """Returns the plan for the loss of the node that the request names, or else the plans for all hosts. Each
-        plan has only the part that the caller may see.
+        """Returns a plan that says what would become of each service if the node that the request names were lost,
+        or else such a plan for each host. Each plan has only the part that the caller may see.
         """
         await self._raft.read_barrier()
         view = callers_view(self._store.view)
@@ -40,8 +40,8 @@ class HostLossControl:
 
 
 def find_node_id(view: View, ref: str) -> str:
-    """Returns the ID of the node that ``ref`` names. That may be a removed node, if it still has recorded volumes.
-    Raises NotFound.
+    """Returns the ID of the node that ``ref`` names. That may be a removed node, if the swarm still has records of
+    volumes on it. Raises NotFound if no node matches.
     """
     try:
         return view.nodes.find(ref).id

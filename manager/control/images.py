@@ -92,8 +92,10 @@ class ImageControl:
     async def _ask(
         self, query: Query[ImageFilter, Reply], request: ImageFilter, node_ref: str, extra_s: float
     ) -> tuple[Mapping[str, Node], Answers[Reply]]:
-        """Sends a query to the nodes that ``node_ref`` names, or to all, and returns those nodes and their
-        answers. If no node has replied, raises the first error that is not retryable.
+        """Sends a query to the nodes that ``node_ref`` names, or to all, and returns those nodes by ID and their
+        answers. ``extra_s`` is added to the query's timeout.
+
+        If no node has sent a reply, not even an invalid one, raises the first error that is not retryable.
         """
         await self._raft.read_barrier()
         nodes = asked_nodes(self._store.view, node_ref)
@@ -109,8 +111,9 @@ class ImageControl:
         """Starts copying an image to all nodes, or to the node that the request names, and returns each node's
         progress.
 
-        If nodes have different builds, the build on the manager that the user talks to is preferred. Raises
-        NotFound if no node has the image.
+        If nodes have different builds under the image's name, the build on the manager that the user talks to is
+        preferred. Raises NotFound if no node has the image, and Unavailable if others have it but that manager has
+        not said whether it has a newer build.
         """
         name = request.name
         if not is_image_reference(name) or "@" in name:
@@ -135,15 +138,19 @@ class ImageControl:
 
     @handles(calls.COPY_IMAGES)
     async def copy(self, request: pb.CopyImagesRequest, _context: HandlerContext) -> pb.ListReply:
-        """Orders the missing copies of these services' images, and returns the transfers that are under way or
-        have failed.
+        """Has nodes fetch those images of the request's services that they lack from other nodes. Returns the
+        transfers that are under way or have failed.
         """
         await self._raft.read_barrier()
         return list_reply(await self._upkeep.copy_for(set(request.services)))
 
     @handles(calls.FIND_IMAGE)
     async def find(self, request: pb.FindImageRequest, _context: HandlerContext) -> pb.ListReply:
-        """Returns the copies of an image that the nodes have."""
+        """Returns nodes that have the image which the request names, each with a description of its build, the
+        best source for a transfer first.
+
+        Workers are asked only if the request's ``key`` identifies a build, and no manager has that build.
+        """
         return list_reply(await self._copies.find(request.name, request.key))
 
     @handles(calls.GIVE_IMAGE)
@@ -154,7 +161,9 @@ class ImageControl:
         return pb.Empty()
 
     async def _progress(self, push: ImagePush, name: str, node_ref: str) -> ImagePush:
-        """Asks the nodes to get the image of a push, and returns the push with each node's progress."""
+        """Asks the nodes that ``node_ref`` names, or all nodes, to fetch the build of the image ``name`` that
+        ``push`` identifies. Returns ``push`` with each node's progress in its ``arrivals``.
+        """
         nodes = asked_nodes(self._store.view, node_ref)
         request = ImageQuery(name=name, key=push.key, push_id=push.push_id)
         answers = await self._queries.ask_all(PUSH_IMAGE, dict.fromkeys(nodes, request))

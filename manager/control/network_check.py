@@ -1,4 +1,6 @@
-"""Checks the data plane: every host checks its own part, and probes all other hosts and their containers."""
+"""Carries out ``network check``: every host checks its own setup of the overlay networks, and probes all other
+hosts and their containers.
+"""
 
 from collections.abc import Container, Mapping
 
@@ -70,10 +72,12 @@ def _without_ingress_mtu(report: NodeReport, ingress: Container[str]) -> NodeRep
 
 
 def with_paths(report: NodeReport, reports: Mapping[str, NodeReport]) -> NodeCheck:
-    """Returns a host's report with a finding for each container that did not answer the host's probes.
+    """Returns a host's report of a network check, with a finding added for each container that did not answer the
+    host's probes.
 
     ``reports`` are those of all hosts, by node ID. A container is left out if its own host reports that it does
-    not run. Findings beyond ``MAX_NAMED`` are only counted.
+    not run, or if it is a standalone container and its host has not said whether it runs. Added findings beyond
+    ``MAX_NAMED`` are only counted.
     """
     findings = [
         _unanswered_finding(silent, reports) for silent in report.unanswered if not _may_be_idle(silent, reports)

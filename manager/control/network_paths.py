@@ -1,4 +1,6 @@
-"""Collects what the hosts' regular probes have found. Unlike ``network check``, it probes and repairs nothing."""
+"""Collects what the hosts have found by regularly probing each other over the network. Unlike ``network check``,
+this module probes and repairs nothing.
+"""
 
 import asyncio
 import math
@@ -59,9 +61,11 @@ class NetworkPaths:
 
 
 def merged(nodes: Iterable[Node], answers: Answers[ProbedPaths]) -> SwarmPaths:
-    """Merges the hosts' probe results into one matrix, whose rows and columns are the nodes sorted by host name.
+    """Merges what each host has found by probing the other hosts into one matrix, whose rows and columns are the
+    nodes sorted by host name.
 
-    Each host numbers the kinds of path in its own way, so they are renumbered for one common list of kinds.
+    Each cell is the number of a probe result (a ``PathKind``). Each host numbers these results in its own way, so
+    they are renumbered for one common list.
     """
     ordered = sorted(nodes, key=lambda node: (node.description.hostname, node.id))
     indexes = [node.mesh_index for node in ordered]

@@ -30,8 +30,8 @@ _MAX_NAMED = 5
 
 
 def add_network(tx: Transaction, spec: NetworkSpec, network_id: str) -> Network:
-    """Creates a network in a transaction, with its subnet and VNI allocated, and returns it. Raises AlreadyExists
-    for a name that is taken, or for a second ingress network.
+    """Creates a network in a transaction, with its subnet and its VXLAN ID allocated, and returns it. Raises
+    AlreadyExists for a name that is taken, or for a second ingress network.
     """
     if tx.view.networks.by_name(spec.name) is not None:
         raise AlreadyExists(f"network with name {spec.name} already exists")
@@ -53,7 +53,7 @@ class NetworkControl:
 
     @handles(calls.CREATE_NETWORK)
     async def create(self, request: pb.CreateRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Stores a new network, with its subnet and VNI."""
+        """Validates and stores a new network, with its subnet and its VXLAN ID allocated, and returns it."""
         spec = decoded(request.spec, NetworkSpec)
         await run_check(specs.check_network, spec)
         network_id = new_id()

@@ -1,4 +1,4 @@
-"""Begins the failover of a lost node."""
+"""Begins the failover of a lost node: its services continue on other nodes, from copies of their volumes."""
 
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import Clock
@@ -46,7 +46,9 @@ class NodeFailoverControl:
 
     @handles(calls.FAILOVER_NODE)
     async def fail_over(self, request: pb.FailoverRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Starts the failover of a node and returns its operation, or returns the failover that is in progress.
+        """Starts the failover of a lost node, whose services then continue on other nodes from copies of their
+        volumes. Returns the operation, the stored object that tracks this work. If such a failover is in progress,
+        returns its operation.
 
         If the request has the ``token`` of a plan that the user has seen, the failover starts only if that plan
         still holds.

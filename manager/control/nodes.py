@@ -1,5 +1,5 @@
-"""Updates, removes, readmits, promotes and demotes nodes, and adds a manager's leadership and reachability for
-clients.
+"""Updates, removes, promotes and demotes nodes, and readmits nodes whose certificate is no longer accepted. Also
+tells clients whether a manager leads and is reachable.
 """
 
 from collections.abc import Callable, Sequence
@@ -91,7 +91,9 @@ class _DataOnNode(NamedTuple):
 
 
 class NodeHandlers:
-    """Handles the calls that update, remove and readmit nodes. Runs on the leader only, except for ``shown``."""
+    """Handles the calls that update and remove nodes, and that let a node return whose certificate is no longer
+    accepted. Runs on the leader only, except for ``shown``.
+    """
 
     def __init__(
         self,
@@ -158,7 +160,9 @@ class NodeHandlers:
         return object_reply(self.shown(self._store.view.nodes.get(built.id) or built))
 
     async def _check_promotion(self, ref: str, spec: NodeSpec) -> None:
-        """Raises FailedPrecondition if ``spec`` promotes a node that the others cannot connect to."""
+        """Raises FailedPrecondition if ``spec`` promotes the node ``ref`` to a manager although it is behind NAT,
+        so that other nodes may be unable to connect to it.
+        """
         view = self._store.view
         node = view.nodes.find(ref)
         if spec.role is NodeRole.MANAGER and node.spec.role is not NodeRole.MANAGER:
@@ -168,8 +172,9 @@ class NodeHandlers:
             )
 
     def _require_readable_format(self, node: Node) -> None:
-        """Raises FailedPrecondition for a node whose release cannot read what managers store. If its agent has not
-        reported the release yet, the node itself notices when it becomes a manager."""
+        """Raises FailedPrecondition if the node's release of pyswarm is too old to read the managers' Raft log. A
+        node that has not reported its release yet passes: it notices the problem itself when it becomes a manager.
+        """
         description = node.description
         if description.engine.plugins and read_by(description) < self._store.log_format:
             raise FailedPrecondition(
@@ -202,9 +207,12 @@ class NodeHandlers:
     async def remove(self, ref: str, *, force: bool) -> list[str]:
         """Removes a node, whose certificate is refused from then on. Returns warnings for the user.
 
-        Without ``force``, this refuses a node that is not down, or that has the data of services, the last copy of
-        a lost volume, or the only copy of a backup. The slots that have data there keep waiting for the node. The
-        leader's loops give up the node's tasks and replace them later, as they may be too many for one change.
+        A manager is refused, unless it is down and ``force`` is set. Without ``force``, this also refuses a node
+        that is not down, or that has the data of services, the last copy of a lost volume, or the only copy of a
+        backup.
+
+        Replicas that have data on the node keep waiting for it, provided that all managers are upgraded. The
+        leader replaces the node's tasks later, as they may be too many for one transaction.
         """
         now = timestamp(self._clock.now())
         former_member_id = await self._remove_lost_manager_from_raft(ref, force=force)
@@ -243,8 +251,8 @@ class NodeHandlers:
         return await self._store.update(build, reason="node remove")
 
     def _failover_advice(self, view: View, node: Node) -> str:
-        """Returns a sentence to append to a refusal, which advises a failover. It is empty unless the node is down
-        and its data has copies.
+        """Returns a sentence to append to an error message, which advises a failover: continuing on other nodes
+        from copies of the node's volumes. It is empty unless the node is down and its data has such copies.
         """
         if not node.status.is_away:
             return ""
@@ -253,8 +261,8 @@ class NodeHandlers:
 
     @handles(calls.READMIT_NODE)
     async def readmit(self, request: pb.ReadmitRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Allows a node that is down to return to the swarm for a limited time, although its certificate is no
-        longer accepted.
+        """Allows a node that is down to return to the swarm within the next hour (``READMISSION``), although its
+        certificate is no longer accepted. Returns the node.
         """
 
         def build(tx: Transaction) -> Node:
@@ -286,8 +294,8 @@ class NodeHandlers:
 
 
 def removals_to_keep(cluster: Cluster, now: datetime) -> dict[str, datetime]:
-    """Returns the removed nodes that the swarm still has to remember, with the times of their removal: those whose
-    certificates may still be valid.
+    """Returns the IDs of the removed nodes that the swarm still has to remember, with the times of their removal:
+    those whose certificates may still be valid.
 
     The last ``REMOVALS_KEPT`` are always kept, as this manager's clock may be wrong, and a certificate that is
     forgotten too early would be accepted again.
@@ -308,8 +316,10 @@ def _not_down(tx: Transaction, node: Node, backups: Sequence[Backup]) -> str:
 
 
 def _require_no_needed_data(node_id: str, data: _DataOnNode, remedies: list[str]) -> None:
-    """Raises FailedPrecondition if the node has data of slots, the last copy of a lost volume, or the only copy of
-    a backup."""
+    """Raises FailedPrecondition if a node that is to be removed has the data of services' replicas, the last
+    standby or backup of a lost volume, or the only copy of a backup. ``remedies`` are advice about its volumes,
+    for the message.
+    """
     if data.slots:
         consequences = "; ".join([_fate_of_slots(data.is_kept), *remedies])
         raise FailedPrecondition(f"node {node_id} has the data of {data.slots}. After --force, {consequences}")
@@ -327,7 +337,9 @@ def _require_no_needed_data(node_id: str, data: _DataOnNode, remedies: list[str]
 
 
 def _removal_warnings(node_id: str, data: _DataOnNode, remedies: list[str]) -> list[str]:
-    """Returns the warnings about the data that was on a removed node, with the ``remedies`` for its volumes."""
+    """Returns the warnings about the data that was on a removed node. They include the ``remedies``, which advise
+    how to get its volumes back.
+    """
     warnings = []
     if data.slots:
         warnings.append(f"node {node_id} has the data of {data.slots}: {_fate_of_slots(data.is_kept)}")
@@ -354,7 +366,9 @@ def _still_a_manager(node: Node) -> str:
 
 
 def _fate_of_slots(keeps_data: bool) -> str:
-    """Returns words for a message that say what becomes of the slots with data on a removed node."""
+    """Returns words for a message that say what becomes of the slots (replicas of services) with data on a removed
+    node: they wait for its host if ``keeps_data`` is set, and else start elsewhere without their data.
+    """
     if not keeps_data:
         return "these slots start on other nodes without their data, as not all managers are known to be upgraded"
     return "these slots wait until its host joins again"
@@ -365,14 +379,17 @@ def _is_manager(node: Node) -> bool:
 
 
 def cluster_of(view: View) -> Cluster:
-    """Returns the cluster object. Raises NotFound if the swarm is not initialised yet."""
+    """Returns the cluster object, which has the swarm's settings. Raises NotFound if the swarm is not initialised
+    yet.
+    """
     if view.cluster is None:
         raise NotFound("the swarm is not initialised yet")
     return view.cluster
 
 
 def require_version(obj: Service | Node | Cluster, version: int) -> None:
-    """Raises UpdateOutOfSequence when the object has changed since the caller read it.
+    """Raises UpdateOutOfSequence if the object has changed since the caller read it. ``version`` is the object's
+    version index that the caller saw.
 
     For a service or node only changes of the spec count, as the managers write its state all the time.
     """

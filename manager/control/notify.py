@@ -1,4 +1,6 @@
-"""Adds, lists, tests and removes the targets of notifications."""
+"""Adds, lists, tests and removes the URLs to which the swarm sends notifications about its problems, and silences
+those notifications.
+"""
 
 from datetime import timedelta
 
@@ -33,7 +35,9 @@ MAX_TARGETS = 10
 
 
 class NotifyControl:
-    """Handles the calls about notification targets and silences. Runs on the leader, except for stale reads.
+    """Handles the calls that manage the targets of notifications about the swarm's problems, and that silence
+    those notifications for a time. Runs on the leader, except for a list request that accepts stale data.
+
     ``node_id`` is this manager's node.
     """
 
@@ -95,7 +99,9 @@ class NotifyControl:
 
     @handles(calls.TEST_NOTIFIER)
     async def test(self, request: pb.NotifierRequest, _context: HandlerContext) -> pb.Empty:
-        """Sends a test message, or calls the heartbeat URL. Raises FailedPrecondition if that fails."""
+        """Sends a test message to the notification target that the request names, or calls its URL if the target
+        only gets heartbeats. Raises FailedPrecondition if that fails.
+        """
         await self._raft.read_barrier()
         target, now = _find(stored_in(self._store.view), request.name), timestamp(self._clock.now())
         title = f"Notifications to {target.name} work"
@@ -110,6 +116,9 @@ class NotifyControl:
     async def silence(self, request: pb.SilenceRequest, _context: HandlerContext) -> pb.Empty:
         """Silences notifications for some time from now: all of them, or only those that the reboot of one node
         causes. A duration of 0 ends the silence.
+
+        While a manager runs release 0.5, a request for one node silences all notifications. Without notification
+        targets, nothing is stored.
         """
         if request.duration_s > MAX_SILENCE_S:
             raise InvalidArgument("a silence lasts at most 24h")

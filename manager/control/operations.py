@@ -1,4 +1,6 @@
-"""Lists and cancels long operations, and begins moves, drains and failovers."""
+"""Lists and cancels operations, which are long work on volumes such as backups. Also begins the operations that
+move a volume, drain a node of its data, or continue a volume from its standby copy.
+"""
 
 from collections.abc import Callable
 
@@ -27,8 +29,8 @@ _FOR_ADMINS = frozenset({"move", "drain", "failover", "node-failover"})
 
 
 class OperationControl:
-    """Handles the calls that list and cancel operations, and that begin moves, drains and failovers of volumes.
-    Runs on the leader, except for stale reads.
+    """Handles the calls that list and cancel operations (long work on volumes, such as backups), and that begin
+    moves, drains and failovers of volumes. Runs on the leader, except for a list request that accepts stale data.
     """
 
     def __init__(
@@ -47,8 +49,8 @@ class OperationControl:
 
     @handles(calls.LIST_OPERATIONS, local=lambda request: request.stale)
     async def find(self, request: pb.OperationRequest, _context: HandlerContext) -> pb.ListReply:
-        """Returns the status of the operation that the request names, or else of all operations that the caller
-        sees, the newest first.
+        """Returns the status of the operation (long work on volumes, such as a backup) that the request names, or
+        else of all operations that the caller sees, the newest first.
         """
         await wait_until_readable(self._store, self._raft, request.stale)
         view = callers_view(self._store.view)
@@ -58,8 +60,8 @@ class OperationControl:
         )
 
     def _status(self, view: View, op: Operation) -> OperationStatus:
-        """Returns an operation with its progress, for clients. While the operation waits for child operations, the
-        step and the progress of one child are shown.
+        """Returns an operation (long work on volumes, such as a move) with its progress, for clients. While the
+        operation has running child operations, the step and the progress of one child are shown.
         """
         parts = _running_children(view, op) if not op.state.ended else []
         shown = min(parts, key=lambda part: bool(self._progress(part.id).waits_for), default=op)
@@ -68,8 +70,8 @@ class OperationControl:
 
     @handles(calls.CANCEL_OPERATION)
     async def cancel(self, request: pb.OperationRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Cancels an operation, and each of its running child operations that can still be cancelled. Returns the
-        operation.
+        """Cancels an operation (long work on volumes, such as a move), and each of its running child operations
+        that can still be cancelled. Returns the operation.
         """
 
         def build(tx: Transaction) -> Operation:
@@ -89,7 +91,7 @@ class OperationControl:
     @handles(calls.MOVE_VOLUME)
     async def move(self, request: pb.MoveVolumeRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Begins to move a volume to another node, together with the volumes that must stay on one node with it.
-        Returns the operation.
+        Returns the operation, the stored object that tracks the move.
         """
         if not request.target:
             raise InvalidArgument("the node to move the volume to is missing")
@@ -110,14 +112,19 @@ class OperationControl:
 
     @handles(calls.PLAN_FAILOVER)
     async def plan_failover(self, request: pb.FailoverRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Returns the plan for a failover of the volume ``NAME`` or ``HOST/NAME``, and starts nothing."""
+        """Returns the plan for continuing the volume ``NAME`` or ``HOST/NAME`` from its standby copy on another
+        node, and starts nothing.
+        """
         volume = await self._resolve_with_group(request.ref)
         return object_reply(failover.plan(self._store.view, volume, timestamp(self._clock.now())))
 
     @handles(calls.FAILOVER_VOLUME)
     async def fail_over(self, request: pb.FailoverRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Starts the failover of a volume, and returns its operation. If the request has the ``token`` of a plan
-        that the user has seen, the failover starts only if that plan still holds.
+        """Starts continuing a volume from its standby copy on another node. Returns the operation, the stored
+        object that tracks this failover.
+
+        If the request has the ``token`` of a plan that the user has seen, the failover starts only if that plan
+        still holds.
         """
         volume = await self._resolve_with_group(request.ref)
         return object_reply(
@@ -128,7 +135,7 @@ class OperationControl:
 
     async def _resolve_with_group(self, ref: str) -> Volume:
         """Returns the volume that ``ref`` names. Raises PermissionDenied unless the caller sees all volumes that
-        fail over with it.
+        must stay on one node with it, and so change their node together with it.
         """
         volume = await self._volumes.resolve(ref)
         view = self._store.view
@@ -137,5 +144,7 @@ class OperationControl:
 
 
 def _running_children(view: View, op: Operation) -> list[Operation]:
-    """Returns the running child operations of an operation."""
+    """Returns the running operations that ``op`` has started as parts of its work, such as the moves of single
+    volumes.
+    """
     return [o for o in view.operations.values() if o.spec.parent == op.id and o.state is OperationState.RUNNING]

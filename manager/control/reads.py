@@ -43,7 +43,9 @@ _FIND: Mapping[str, Callable[[View, str], Object]] = {
 
 
 class Reads:
-    """Handles the calls that get and list objects. Runs on the leader, except for stale reads."""
+    """Handles the calls that get and list the swarm's objects, such as services and nodes. Runs on the leader,
+    except for requests that accept stale data, which any manager answers.
+    """
 
     def __init__(
         self,
@@ -90,7 +92,8 @@ class Reads:
         """Returns one page of the objects of a kind that pass the filters, oldest first, and the cursor for the
         next page.
 
-        The kind ``service_status`` lists the numbers of each service's tasks, and ``audit`` lists the audit trail.
+        The kind ``service_status`` lists the numbers of each service's tasks. The kinds ``audit`` (the audit
+        trail), ``user`` and ``registry`` have no pages. The last two ignore filters, and are sorted by name.
         """
         kind = request.kind
         wanted = decode_filters(request.filters)
@@ -115,8 +118,8 @@ class Reads:
 
 
 async def wait_until_readable(store: Store, raft: RaftLeadership, stale: bool) -> None:
-    """Waits until this manager's store has every committed change. With ``stale`` it does not wait, but raises
-    Unavailable if the store has no state yet.
+    """Waits until this manager's copy of the swarm's state has every committed change. With ``stale`` it does not
+    wait, but raises Unavailable if the manager has no state yet.
     """
     if not stale:
         await raft.read_barrier()

@@ -36,7 +36,9 @@ class RecoveryControl:
 
     @handles(calls.PLAN_RECOVERY)
     async def plan(self, request: pb.RecoveryRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Returns which nodes a recovery would remove and which volumes it would restore, and changes nothing."""
+        """Returns which lost nodes a recovery would remove, and which of their volumes it would restore from
+        backups on other nodes. Changes nothing.
+        """
         return object_reply(await self._plan(request))
 
     async def _plan(self, request: pb.RecoveryRequest) -> RecoveryPlan:
@@ -54,8 +56,9 @@ class RecoveryControl:
 
     @handles(calls.RECOVER_VOLUMES)
     async def recover(self, request: pb.RecoveryRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Removes the lost nodes, and begins to restore their volumes from backups. Returns the plan, with an
-        operation or a problem for each volume. The call can be retried for the volumes that had a problem.
+        """Removes the lost nodes, and begins to restore their volumes from backups. Returns the plan, in which
+        each volume has the ID of the operation that restores it, or the problem that prevents that. The call can
+        be retried for the volumes that had a problem.
         """
         plan = await self._plan(request)
         # Removing a node deletes the records of volumes that no slot waits for.
@@ -68,8 +71,8 @@ class RecoveryControl:
         return object_reply(replace(plan, volumes=tuple(begun)))
 
     async def _begin(self, planned: PlannedRestore, lost: Volume) -> PlannedRestore:
-        """Begins one planned restore, and returns it with its operation's ID, or with the problem that prevents
-        it.
+        """Begins to restore the volume ``lost`` from a backup, as ``planned``. Returns ``planned`` with the ID of
+        the operation that does the work, or with the problem that prevents it.
         """
         if planned.problem:
             return planned

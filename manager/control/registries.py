@@ -34,7 +34,7 @@ class RegistryControl:
 
     @handles(calls.LOGIN_REGISTRY)
     async def login(self, request: pb.LoginRegistryRequest, _context: HandlerContext) -> pb.Empty:
-        """Stores credentials, in place of earlier ones for the same registry."""
+        """Stores the swarm's credentials for an image registry, in place of earlier ones for the same registry."""
         registry = request.ref
         for what, text, limit in (
             ("user name", request.username, MAX_NAME_CHARS),

@@ -20,8 +20,9 @@ PAGE_BYTES = 8 * 1024 * 1024
 
 
 def encoded(obj: Object) -> bytes:
-    """Encodes an object as MessagePack for clients. Secrets' payloads, credentials, the keys of CAs and backups,
-    and the internal parts of the cluster object are left out.
+    """Encodes an object as MessagePack for clients. From secrets, services and tasks, the payload and the registry
+    credentials are left out. From the cluster object, the private keys of CAs, the users, the registry logins, the
+    settings of backup stores and notifications, and some internal fields are left out.
     """
     if isinstance(obj, Secret):
         obj = replace(obj, spec=replace(obj.spec, data=b""), deployed_digest=b"")

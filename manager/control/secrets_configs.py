@@ -71,8 +71,8 @@ def _require_unused(view: View, obj: Secret | Config, users: list[Service], why:
 
 
 def _needing_for_domains(view: View, file: Secret | Config) -> list[Service]:
-    """Returns the services whose update may still be rolled back to a spec that names this secret for its
-    domains.
+    """Returns the services whose update may still be rolled back to a spec that names this secret as the
+    certificate or the passwords of its domains. The list is empty for a config.
     """
     if not isinstance(file, Secret):
         return []
@@ -88,7 +88,8 @@ def _needing_for_domains(view: View, file: Secret | Config) -> list[Service]:
 
 def _check_for_domains(view: View, file: Secret | Config, data: bytes, stack: str) -> None:
     """Raises InvalidArgument if domains have their certificate, passwords or DNS credentials from the secret, and
-    its new content ``data`` is not valid for that use.
+    its new content ``data`` is not valid for that use. Raises PermissionDenied if a user who is no admin changes
+    DNS credentials.
 
     In a deployment of ``stack``, a certificate is not checked against the domains' names, as the deployment
     changes its services' domains only afterwards.
@@ -103,11 +104,13 @@ def _check_for_domains(view: View, file: Secret | Config, data: bytes, stack: st
 
 
 def _deployed_labels(view: View, found: Secret | Config, labels: dict[str, str], stack: str) -> dict[str, str]:
-    """Returns the labels that a secret or config gets when a deployment of ``stack`` sends ``labels`` for it.
+    """Returns the labels that the secret or config ``found`` gets when a deployment of ``stack`` sends ``labels``
+    for it.
 
-    Raises AlreadyExists if the secret or config belongs to another stack that is isolated: that stack's operator
-    may have created it to get this deployment's content. A secret or config of any other stack is shared by name,
-    as in Docker.
+    Raises AlreadyExists if ``found`` belongs to another stack to which a user with the role operator is or was
+    limited: that user may have created it to get this deployment's content. A secret or config of any other stack
+    is shared by name, as in Docker. It keeps the other stack's label if such a user is or was limited to
+    ``stack``.
     """
     owner, isolated = stack_of(found, view), isolated_stacks(view)
     if not stack or owner in ("", stack):
@@ -180,11 +183,12 @@ class FileControl:
     async def update(
         self, kind: FileKind, ref: str, version: int, spec: SecretSpec | ConfigSpec, stack: str = ""
     ) -> Secret | Config:
-        """Changes the labels of a secret or config, and stores a new version if the content differs. A spec
-        without content keeps the current content.
+        """Changes the labels of a secret or config, and stores a new version of its content if the content
+        differs. A spec without content keeps the current content. Returns the secret or config.
 
-        ``stack`` names the stack whose deployment this update is part of (``Secret.deployed_with``). A deployment
-        also keeps the current content if the stack's file has not changed since its last deployment.
+        ``version`` is the object's version index that the caller has read. ``stack`` names the stack whose
+        deployment this update is part of, or is empty. A deployment also keeps the current content if it sends the
+        same content as the stack's last deployment, so that it does not undo a manual update.
         """
 
         def build(tx: Transaction) -> str:
@@ -251,7 +255,8 @@ class FileControl:
         await self._store.update(build, reason=f"{kind} remove")
 
     async def wait_for_updates(self, kind: FileKind, ref: str, limit_s: float) -> None:
-        """Waits briefly while a secret or config is needed only by updates that have replaced all their tasks.
+        """Waits briefly while a secret or config is needed only for the rollback of rolling updates that have
+        replaced all their tasks.
 
         Scripts remove the old secret as soon as the new tasks run, which is before the update is complete.
         """
@@ -262,7 +267,8 @@ class FileControl:
     @contextmanager
     def _keeping_deployed(self, tx: Transaction, kind: FileKind, file_id: str) -> Iterator[None]:
         """Wraps the removal of versions of a secret or config, so that it stays known which content a stack last
-        deployed. If the removal loses that content's digest, the digest is stored in the newest version.
+        deployed. If the removal loses that content's digest, the digest is stored in the newest version, provided
+        that all managers can read it there.
         """
         digest = last_deployed(tx.view, kind, file_id)
         yield

@@ -40,7 +40,8 @@ def callers_auth(view: View, auth: str) -> GivenAuth:
     the user who gave it.
 
     The tasks of a service without credentials get the swarm's. So if ``auth`` is empty and the caller may not use
-    the swarm's credentials, the result is ``ANONYMOUS``.
+    the swarm's credentials, the result is ``ANONYMOUS``: explicitly blank credentials, which keep the swarm's from
+    being used.
     """
     caller = require_caller(view, ORIGIN.get())
     if auth:
@@ -51,9 +52,10 @@ def callers_auth(view: View, auth: str) -> GivenAuth:
 def kept_auth(view: View, service: Service, spec: ServiceSpec, auth_from: str) -> GivenAuth:
     """Returns the registry credentials for a service that is updated to ``spec`` by a request without credentials.
 
-    ``auth_from`` chooses between the credentials of the current and of the previous spec. The service keeps them
-    if that spec has the same image. For another image it keeps them only if the registry is the same, as another
-    registry would learn them, and if the caller gave them or may use the swarm's logins.
+    ``auth_from`` chooses between the credentials of the current and of the previous spec (``previous-spec``). The
+    service keeps them if that spec has the same image. For another image it keeps them only if the registry is the
+    same, as another registry would learn them, and if the caller gave them or may use the swarm's own registry
+    credentials. Otherwise the service gets no credentials.
     """
     if auth_from == "previous-spec":
         former, auth = service.previous_spec, service.previous_pull_auth

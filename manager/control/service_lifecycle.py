@@ -40,7 +40,11 @@ class ServiceLifecycle:
 
     @handles(calls.STOP_SERVICE)
     async def stop(self, request: pb.StopServiceRequest, _context: HandlerContext) -> pb.WarningsReply:
-        """Marks the service as stopped; the orchestrator ends its tasks."""
+        """Marks the service as stopped, so that the leader ends its tasks.
+
+        With a timeout of 0, tasks that were stopping already get SIGKILL now. Returns a warning for each task that
+        did not get that signal.
+        """
         grace_ns = request.timeout_s * SECOND_NS if request.HasField("timeout_s") else None
 
         def build(tx: Transaction) -> list[Task]:
@@ -59,8 +63,8 @@ class ServiceLifecycle:
 
     @handles(calls.START_SERVICE)
     async def start(self, request: pb.StartServiceRequest, _context: HandlerContext) -> pb.Empty:
-        """Starts a stopped service, and gives a task to each slot that has none. A job continues its current run,
-        or waits for its schedule.
+        """Starts a stopped service, and gives a task to each replica that has none. A job service continues its
+        current run, or waits for its schedule.
         """
 
         def build(tx: Transaction) -> Service:

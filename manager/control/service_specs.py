@@ -22,8 +22,11 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import only_scales_or_rela
 
 
 def stored_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """Returns the spec as it is stored, with the IDs of networks and the mode's numbers filled in. Raises
-    PyswarmError if a secret, config or network does not exist.
+    """Returns the spec as it is stored: networks are given by their IDs, and the defaults for the number of
+    replicas, or for a job's concurrency and completions, are filled in.
+
+    Raises a PyswarmError if a secret, config or network does not exist, or if a network is the ingress network or
+    is given twice.
     """
     require_files(view, spec)
     targets: dict[str, NetworkAttachmentConfig] = {}
@@ -50,8 +53,9 @@ def changed_spec(spec: ServiceSpec, view: View, service: Service) -> ServiceSpec
     """Returns the spec to store when a user updates ``service`` to ``spec``. Raises an error if that update is not
     allowed, such as a change of name or mode.
 
-    The result has the newest versions of the secrets and configs that the service follows. But if the update only
-    scales or relabels the service, it does not bring back a version from which the service was rolled back.
+    The result has the newest versions of those secrets and configs whose new versions the service gets
+    automatically. But if the update only scales or relabels the service, it does not bring back a version from
+    which the service was rolled back.
     """
     if spec.name != service.spec.name:
         raise InvalidArgument("renaming services is not supported")
@@ -69,6 +73,8 @@ def changed_spec(spec: ServiceSpec, view: View, service: Service) -> ServiceSpec
 
 
 def require_allowed_by_policy(view: View, spec: ServiceSpec) -> None:
-    """Raises PermissionDenied if the spec needs a permission that the swarm's policy does not allow."""
+    """Raises PermissionDenied if the spec needs a permission, such as for bind mounts or added capabilities, that
+    the swarm's settings do not allow for services.
+    """
     cluster = view.cluster
     specs.check_policy(spec, (cluster.spec if cluster is not None else ClusterSpec()).pyswarm.policy)

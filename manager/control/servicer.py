@@ -1,4 +1,6 @@
-"""Serves the calls of ``proto.control.calls``: forwards each to the leader, authorises, audits and counts it."""
+"""Serves the calls of the managers' gRPC service Control (``proto.control.calls``). Most calls are forwarded to
+the leader, which authorises and audits those that need a role. All calls are counted in the metrics.
+"""
 
 from collections.abc import AsyncIterator, Callable
 from functools import partial
@@ -86,11 +88,11 @@ REPLAY_TIMEOUT_S = 10.0
 
 
 class ControlServicer:
-    """The gRPC server side of the Control service. It passes each call to its handler, or forwards the call to the
-    leader.
+    """The gRPC server side of the service Control, through which users' requests read and change the swarm. It
+    passes each call to its handler, or forwards the call to the leader.
 
     Every manager runs this servicer. Only managers may call it (``proto.roles``); ``admit`` checks that for calls
-    that come on a stream.
+    that come on a multiplexed stream.
     """
 
     def __init__(
@@ -260,8 +262,8 @@ class ControlServicer:
         return reply
 
     async def _wait_for_replay(self, timeout_s: float) -> None:
-        """Waits a limited time until a restarted manager has replayed its log. Until then it has only its last
-        snapshot, as after each new certificate.
+        """Waits a limited time until a restarted manager has replayed its Raft log. Until then the manager has
+        only the state in its last snapshot.
 
         If the wait ends first, this raises Unavailable for a user with a certificate, as the snapshot does not
         know which users were removed since. Other callers go on.

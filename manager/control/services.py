@@ -148,7 +148,9 @@ class ServiceControl:
 
 
 class ServiceChanges:
-    """Validates changes of services and commits them to the store. Every method may raise NotLeader."""
+    """Validates changes of services and commits them to the swarm's replicated state. Every method may raise
+    NotLeader.
+    """
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
@@ -159,8 +161,8 @@ class ServiceChanges:
         return self._store.can_store(features.MANAGED_VOLUMES)
 
     async def create(self, spec: ServiceSpec, registry_auth: str = "", *, starts: bool = True) -> StoredService:
-        """Validates and stores a new service. A service without a name gets a random name. If ``starts`` is false,
-        a job does not run now.
+        """Validates and stores a new service, and returns it with warnings. A service without a name gets a random
+        name. If ``starts`` is false, a job service does not run now.
         """
         if not spec.name:
             services = self._store.view.services
@@ -189,9 +191,11 @@ class ServiceChanges:
         *,
         starts: bool = True,
     ) -> StoredService:
-        """Validates a new spec and gives it to a service, whose current spec becomes its previous spec.
+        """Validates a new spec and gives it to a service. Returns the service with warnings.
 
-        If ``starts`` is false, a job does not run now and a stopped service stays stopped.
+        The current spec usually becomes the previous spec, the target of a rollback. The previous spec may stay
+        instead while the current one is not yet known to work. If ``starts`` is false, a job service does not run
+        now and a stopped service stays stopped.
         """
         present = callers_view(self._store.view).services.find(ref)
         await run_check(specs.check_service, spec, present.spec)
@@ -201,8 +205,9 @@ class ServiceChanges:
         )
 
     async def restart(self, ref: str, version: int) -> StoredService:
-        """Replaces a service's tasks as a forced update does, but keeps the build of the image. The previous spec
-        stays too, unless a failed restart would be rolled back to it.
+        """Replaces a service's tasks as ``service update --force`` does, but does not look for a newer build of
+        the image. The service's previous spec stays, unless a failed restart would be rolled back to it
+        automatically.
         """
 
         def change(view: View, service: Service) -> ServiceSpec:
@@ -215,8 +220,8 @@ class ServiceChanges:
     async def rollback(
         self, ref: str, version: int, registry_auth: str = "", auth_from: str = ""
     ) -> StoredService:
-        """Rolls a service back: swaps its current and its previous spec, and with them the registry credentials.
-        Labels that protect the service's domains or ports are kept.
+        """Rolls a service back: swaps its current and its previous spec, and by default with them the registry
+        credentials. Labels that restrict who reaches the service's domains or ports are kept.
         """
         warnings: list[str] = []
 
@@ -351,8 +356,9 @@ class ServiceChanges:
 
 
 def _rolls_back_on_failure(spec: ServiceSpec) -> bool:
-    """Returns whether a failed update to this spec is rolled back automatically. The rollback of a failed restart
-    must not lead to an earlier release of the application.
+    """Returns whether a failed update to this spec is rolled back automatically. A restart of such a service has
+    to replace its previous spec, as a failed restart would otherwise lead to an earlier release of the
+    application.
     """
     return spec.update_config is not None and spec.update_config.failure_action == "rollback"
 
@@ -402,7 +408,7 @@ def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
 
 def with_endpoint(view: View, service: Service) -> Service:
     """Returns the service with the ports, domains and virtual IPs of its spec allocated. Raises an error if the
-    caller may not have them, or if they are taken. ``view`` is the whole store, before the change.
+    caller may not have them, or if they are taken. ``view`` is the swarm's whole state, before the change.
     """
     visible = callers_view(view)
     # This comes first, as the other errors would tell which names are in use.
@@ -413,8 +419,11 @@ def with_endpoint(view: View, service: Service) -> Service:
 
 
 def require_free_names(view: View, spec: ServiceSpec, before: ServiceSpec | None = None) -> None:
-    """Raises AlreadyExists if ``spec`` newly uses a name that a standalone container has on one of its networks,
-    or a volume that another stack owns.
+    """Raises AlreadyExists if ``spec`` newly uses a name that a standalone container has on one of its networks.
+
+    It is also raised if ``spec`` newly mounts another stack's volume as its own stack's, and a user with the role
+    operator is or was limited to one of the two stacks. That check is skipped for a caller who is limited to
+    stacks, whose rights are checked elsewhere.
 
     ``spec`` is in its stored form, with the IDs of networks. ``before`` is None for a new service.
     """
@@ -439,10 +448,12 @@ def _removing_options(labels: Iterable[str]) -> list[Option]:
 
 
 def _next_run(service: Service, spec: ServiceSpec, now: datetime, is_rollback: bool) -> JobStatus:
-    """Returns the status that a job has after an update to ``spec``.
+    """Returns the status that a job service has after an update to ``spec``, which says whether and when it runs
+    again.
 
-    Each update makes a job without a schedule run again. The exception is an update that no user has asked for,
-    which only removes the constraint that pinned the job to a host, or names the job's host paths in a label.
+    Each update makes a job without a schedule run again. The exception is an update that ``compose up`` makes by
+    itself, which only removes the constraint that kept the job on one host, or names the job's host paths in a
+    label.
     """
     is_forced = not is_rollback and spec.task_template.force_update > service.spec.task_template.force_update
     if (scheduled := updated_status(service, spec, now, is_forced=is_forced)) is not None:

@@ -140,11 +140,11 @@ class StackCheck:
 
 
 def _refusal_if_unaware_of_move(view: View, services: Sequence[ServiceSpec]) -> StackRefusal | None:
-    """Returns a refusal if a spec belongs to a project that has moved in from Docker Compose, but lacks the label
-    that shows this; else None.
+    """Returns a refusal if a spec belongs to a project that the swarm has taken over from Docker Compose, but
+    lacks the label that shows this; else None.
 
-    Clients of earlier releases do not read where such a project has its data, and would give it empty volumes. So
-    would a rollback to before the move.
+    Clients before release 0.5 do not read where such a project has its data, and would give it empty volumes. So
+    would a rollback to a deployment from before the takeover.
     """
     moved = {config.spec.labels.get(MOVED_IN_LABEL) for config in view.configs.values()} - {None}
     for spec in services:
@@ -174,9 +174,11 @@ def _add_network(tx: Transaction, spec: NetworkSpec) -> Network:
 
 
 def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str], is_upgraded: bool) -> Service:
-    """Creates or updates a service in the trial transaction, with the checks of a real request, and returns it.
+    """Creates or updates a service in a transaction that is never committed, with the checks of a real request,
+    and returns it.
 
-    Secrets and configs that do not exist yet get placeholders, whose IDs are collected in ``made``.
+    Secrets and configs that do not exist yet get placeholders. The IDs of those that the containers use are
+    collected in ``made``. ``is_upgraded`` says whether all managers know of volumes with settings, such as a size.
     """
     present = callers_view(tx.view).services.by_name(spec.name)
     visible = callers_view(tx.view, present)
@@ -215,8 +217,8 @@ def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str], i
 
 
 def _add_placeholder(tx: Transaction, kind: FileKind, name: str, stack: str) -> str:
-    """Adds to the trial transaction a placeholder for a secret or config that the deployment will create before
-    its services. The real payload is checked then.
+    """Adds a placeholder for a secret or config that the deployment will create before its services. ``tx`` only
+    tests the deployment, and is never committed. The real payload is checked when it is created.
 
     Returns the placeholder's ID. That ID is new, as the ID in the request may be that of an object which the
     caller does not see.

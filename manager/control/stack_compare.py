@@ -31,7 +31,9 @@ class StackComparison:
 
     @handles(calls.COMPARE_STACK)
     async def compare(self, request: pb.CompareStackRequest, context: HandlerContext) -> pb.CompareStackReply:
-        """Finds the secrets and configs with another content, and the services whose image has a new build."""
+        """Returns the names of the request's secrets and configs whose content a deployment would change, and of
+        its services whose image has a new build.
+        """
         changed = self._changed_files
         return pb.CompareStackReply(
             secrets=await changed("secret", [decoded(spec, SecretSpec) for spec in request.secrets]),

@@ -1,4 +1,6 @@
-"""Answers ``pyswarm status`` and ``pyswarm support``."""
+"""Answers ``pyswarm status``, which lists the swarm's problems, and ``pyswarm support``, which collects the hosts'
+diagnostic reports.
+"""
 
 import asyncio
 from functools import partial
@@ -41,7 +43,9 @@ class StatusControl:
 
     @handles(calls.GET_HOST_REPORT)
     async def host_report(self, request: pb.HostReportRequest, _context: HandlerContext) -> pb.HostReport:
-        """Returns a node's checks and logs."""
+        """Asks a node for its diagnostic report, with the results of its host's checks and its logs, and returns
+        that report.
+        """
         node = self._store.view.nodes.find(request.node)
         return pb.HostReport(report=await self._queries.ask(node.id, NODE_REPORT, None, host_report.TIMEOUT_S))
 

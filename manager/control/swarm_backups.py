@@ -28,7 +28,8 @@ PIECE_BYTES = 1024 * 1024
 
 class RaftPosition(RaftLeadership, Protocol):
     """The interface to Raft that a backup of the swarm needs: leadership, and the term and generation that the
-    backup records.
+    backup records. The generation identifies one history of the managers' Raft group; ``--force-new-cluster``
+    begins a new one.
     """
 
     @property
@@ -50,10 +51,11 @@ async def make_backup(store: Store, raft: RaftPosition, clock: Clock) -> SwarmBa
 
 
 def backup_of_folder(folder: Path, clock: Clock, given: UnlockKeys | None = None) -> SwarmBackupFile:
-    """Returns a backup of the swarm's state that is read from a manager's ``raft`` folder.
+    """Returns a backup of the swarm's state that is read from a manager's ``raft`` folder. ``given`` are unlock
+    keys for a swarm with autolock.
 
     Raises RaftStorageError if the folder is damaged, NewerRelease if this release cannot read it, SwarmLocked if
-    its unlock key is not among the keys ``given``, and FailedPrecondition if there is no swarm in it.
+    its unlock key is not given, and FailedPrecondition if there is no swarm in it.
     """
     log = read_log(folder, given)
     store = Store(clock)

@@ -1,6 +1,7 @@
-"""Answers the calls about usage and metrics.
+"""Answers the calls about resource usage and metrics.
 
-They wait at no read barrier: samples are seconds old anyway.
+Unlike other reads, they do not first confirm with Raft that the state is current, as the samples are seconds old
+anyway.
 """
 
 from pyswarm.common.docker.labels import STACK_LABEL

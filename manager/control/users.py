@@ -11,8 +11,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class UserControl:
-    """Handles the calls about users and their certificates, and audits a gateway's refusals. Runs on the leader
-    only, except for ``certify_server``.
+    """Handles the calls about users of the API over TCP and their certificates. It also records in the audit trail
+    the requests that a gateway, the process that serves Docker's HTTP API, has refused. Runs on the leader only,
+    except for ``certify_server``.
     """
 
     def __init__(self, users: UserActions, auditor: Auditor) -> None:
@@ -43,7 +44,9 @@ class UserControl:
 
     @handles(calls.AUDIT_REFUSAL)
     async def audit_refusal(self, request: pb.AuditRefusalRequest, context: HandlerContext) -> pb.Empty:
-        """Records in the audit trail a request that a gateway has refused."""
+        """Records in the audit trail a request that a gateway, the process that serves Docker's HTTP API, has
+        refused.
+        """
         self._auditor.refused(decoded(request.event, ClusterEvent), context.grpc, entered=context.forwarded_by)
         return pb.Empty()
 

@@ -53,11 +53,11 @@ class WhyControl:
 
     @handles(calls.WHY)
     async def why(self, request: pb.WhyRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Returns a diagnosis of each slot of a service whose newest task does not run, and of the service's
-        volumes and domains.
+        """Returns a diagnosis of each slot (replica) of a service whose newest task does not run, and of the
+        service's volumes and domains. Slots beyond ``MAX_EXPLAINED`` are only counted.
 
-        The request's ``slot`` limits this to one slot or, for a global service, to one node. Raises NotFound for a
-        service, slot or node that does not exist.
+        The request's ``slot`` limits this to one slot or, for a global service, to one node, and leaves out the
+        domains. Raises NotFound for a service, slot or node that does not exist.
         """
         slot = request.slot
         await self._raft.read_barrier()
@@ -108,11 +108,11 @@ class WhyControl:
 
 
 def _diagnosis_of_waiting(placing: TaskDiagnosis, own: TaskDiagnosis | None, failures: str) -> TaskDiagnosis:
-    """Returns the diagnosis for a task that has no node yet: the scheduler's diagnosis ``placing``, with the
-    slot's earlier ``failures`` appended.
+    """Returns the diagnosis for a task that has no node yet: the scheduler's diagnosis ``placing``, with
+    ``failures`` appended, a text about the earlier tasks of the same replica.
 
-    If the scheduler rejects no node and the task only waits for its restart delay, returns the slot's diagnosis
-    ``own`` instead.
+    If the scheduler rejects no node and the task only waits for its restart delay, returns ``own`` instead, the
+    diagnosis from the replica's task history.
     """
     if own is not None and own.due != EPOCH and not placing.rejections:
         return own
@@ -120,8 +120,8 @@ def _diagnosis_of_waiting(placing: TaskDiagnosis, own: TaskDiagnosis | None, fai
 
 
 def _by_slot(service: Service, tasks: Iterable[Task]) -> list[list[Task]]:
-    """Groups tasks by slot, with the slots in order and each slot's oldest task first. For a job, only the tasks
-    of its current run are included.
+    """Groups tasks by slot (the replica's number, or the node for a global service), with the slots in order and
+    each slot's oldest task first. For a job service, only the tasks of its current run are included.
     """
     run = service.job_status.job_iteration.index if service.job_status is not None else None
     slots: dict[tuple[int, str], list[Task]] = {}

@@ -1,4 +1,4 @@
-"""Adds, lists and removes the DNS zones in which the swarm keeps records."""
+"""Adds, lists and removes the DNS zones in which the swarm keeps the DNS records of its domains."""
 
 from msgspec.structs import replace
 

@@ -43,8 +43,9 @@ class Auditor:
         role: str = "admin",
         permission: str = "",
     ) -> T:
-        """Authorises a request, runs ``act`` for it, and records the result in the audit trail. Returns or raises
-        what ``act`` does.
+        """Authorises a request for the gRPC method ``method``, awaits ``act``, which carries the request out, and
+        records the result in the audit trail. Returns or raises what ``act`` does. Errors that can be retried,
+        that leave the outcome unknown, or that are no PyswarmError are not recorded.
 
         ``entered`` is the node ID of the manager that forwarded the request, or empty if it was not forwarded. A
         user needs ``role``, and also ``permission`` if that is given; an admin needs neither. Raises
@@ -70,7 +71,12 @@ class Auditor:
         return reply
 
     def refused(self, event: ClusterEvent, context: Any, *, entered: str) -> None:
-        """Records in the audit trail a request that a manager's gateway has refused."""
+        """Records in the audit trail a request that a manager's gateway, the process that serves Docker's HTTP
+        API, has refused.
+
+        ``event`` describes the request. ``entered`` is the node ID of the manager that forwarded the event, or
+        empty if it was not forwarded.
+        """
         manager = self._store.view.nodes.display_name(entered or self._node_id)
         event = replace(event, time_ns=self._now_ns())
         result = event.attributes.get("result", PermissionDenied.code)

@@ -1,4 +1,4 @@
-"""Checks one request against its caller's rights, and builds the request's note for the audit trail."""
+"""Checks one request against its caller's rights, and builds the request's entry for the audit trail."""
 
 import re
 from typing import Any
@@ -31,14 +31,16 @@ MAX_NAME_CHARS = 128
 
 
 class _SpecName(msgspec.Struct):
-    """The only part of a spec that is read here."""
+    """The name in the spec of a service, network or other object. Decoding a request's spec into this type skips
+    all other fields.
+    """
 
     name: str = msgspec.field(name="Name", default="")
 
 
 class AuditedRequest:
-    """One audited call of the Control service. The store asks it whether a transaction is allowed, and for the
-    note to store with the transaction (``Requester``).
+    """One audited call of the managers' gRPC service Control. The swarm's state store asks this object whether a
+    transaction is allowed, and for the audit entry to store with the transaction (the interface ``Requester``).
 
     ``origin`` is the caller, and ``manager`` is the name of the manager at which the call has entered the swarm.
     """
@@ -100,7 +102,9 @@ def attributed(event: ClusterEvent, origin: Origin, manager: str, result: str) -
 
 
 def _verb_and_kind(method: str) -> tuple[str, str]:
-    """Splits a method's name into its verb and its kind of object, both in lower case."""
+    """Splits a gRPC method's name into its verb and its kind of object, both in lower case: ``CreateService``
+    gives ``("create", "service")``. The kind is empty for a name of one word.
+    """
     found = _METHOD.fullmatch(method)
     return (found[1].lower(), found[2].lower()) if found else (method.lower(), "")
 

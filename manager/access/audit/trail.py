@@ -1,4 +1,6 @@
-"""Reads the audit trail, and stores in batches the notes that belong to no change of the store."""
+"""Reads the audit trail, and stores in batches the audit entries of requests that have not changed the swarm's
+state, such as refused requests.
+"""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -27,9 +29,10 @@ _NOTES_PER_ENTRY = 200
 
 
 class AuditTrail:
-    """The audit trail on the leader: stores notes in batches, and reads all notes back.
+    """The audit trail on the leader. It stores in batches the entries (called notes) of requests that have not
+    changed the swarm's state, and reads all entries back.
 
-    A leader that stops loses the notes that it has collected in its last second.
+    A leader that stops loses the entries that it has collected in its last second.
     """
 
     def __init__(self, store: Store, clock: Clock) -> None:
@@ -43,8 +46,11 @@ class AuditTrail:
         self._refusals: Counter[str] = Counter()
 
     def add(self, event: ClusterEvent) -> None:
-        """Queues the note of a request that changed nothing in the store. Equal notes within a second become one
-        note with a count.
+        """Queues the audit entry of a request that has not changed the swarm's state, to be stored within a
+        second.
+
+        Queued entries that differ only in their time become one entry with a count. Once ``MAX_WAITING`` different
+        refusals of one caller are queued, further refusals keep only their caller, result and time.
         """
         if is_refusal(event) and _key_without_time(event) not in self._waiting:
             who = event.attributes.get("who", "")
@@ -72,10 +78,11 @@ class AuditTrail:
             log.warning("cannot record refused requests in the audit trail", count=len(events), reason=str(exc))
 
     async def read(self, filters: Mapping[str, Sequence[str]]) -> list[bytes]:
-        """Returns the notes that pass the filters, the oldest first, each encoded as a ``ClusterEvent``.
+        """Returns the entries of the audit trail that pass the filters, the oldest first, each encoded as a
+        ``ClusterEvent``. Queued entries are stored first.
 
-        The filters ``since`` and ``until`` are nanoseconds since 1970. ``type``, ``event``, ``id`` and attributes
-        can be filtered by their values.
+        The filters ``since`` and ``until`` are nanoseconds since 1970. Every other filter lists the wanted values
+        of an entry's ``type``, ``event`` (its action) or ``id``, or of one of its attributes.
         """
         await self._flush()
         wanted = dict(filters)
@@ -89,7 +96,7 @@ class AuditTrail:
         return found
 
     async def close(self) -> None:
-        """Stops the background task that stores the queued notes."""
+        """Stops the background task that stores the queued audit entries."""
         await self._owner.stop()
 
 

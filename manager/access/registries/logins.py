@@ -28,7 +28,8 @@ def awaits_image(task: Task) -> bool:
 
 def with_login(cluster: Cluster | None, task: Task) -> Task:
     """Returns the task with the swarm's credentials for its image's registry. The task is unchanged if it has
-    credentials of its service, or has no image to pull any more.
+    credentials of its service, if it has no image to pull any more, or if the swarm is not logged in to that
+    registry.
     """
     if task.pull_auth.value or not awaits_image(task):
         return task

@@ -32,9 +32,10 @@ SERVER_LIFE = timedelta(days=7)
 
 
 class UserActions:
-    """Manages the swarm's users and their CA, which are stored in the cluster object.
+    """Manages the swarm's users and the CA that signs their certificates. Both are stored in the cluster object,
+    which has the swarm's settings.
 
-    Changes run on the leader only. Any manager can list users and certify a server.
+    Changes run on the leader only. Any manager can list users and issue a certificate for a server of the API.
     """
 
     def __init__(self, store: Store, clock: Clock) -> None:
@@ -106,7 +107,10 @@ class UserActions:
         await self._change(build, "user remove")
 
     async def rotate_ca(self) -> None:
-        """Replaces the users' CA and revokes every user's certificate. The users keep their rights."""
+        """Replaces the users' CA and revokes every user's certificate. The users keep their rights.
+
+        Raises FailedPrecondition if the caller uses such a certificate, or if the CA does not exist yet.
+        """
         origin = ORIGIN.get()
         if origin is not None and origin.certificate:
             raise FailedPrecondition(
@@ -151,8 +155,12 @@ class UserActions:
         return certified, certificate.public_bytes(Encoding.PEM)
 
     async def _change(self, build: Callable[[Cluster], tuple[Access, T]], reason: str) -> T:
-        """Stores the access settings that ``build`` returns, and returns its other result. A stack that loses its
-        last limited operator is recorded, so that it stays isolated.
+        """Changes the swarm's users and their CA in one transaction. ``build`` gets the cluster object, and
+        returns the ``Access`` to store and a result, which this method returns.
+
+        A stack that loses the last operator who was limited to it is recorded, provided that all managers can
+        store that. The stack then stays isolated: other stacks do not share its volumes and secrets merely by
+        using the same names.
         """
 
         def change(tx: Transaction) -> T:
@@ -172,8 +180,8 @@ class UserActions:
 
 
 def check_user(user: User) -> None:
-    """Raises InvalidArgument if a user's name, role, stacks, allowance or permissions are invalid, or do not fit
-    together.
+    """Raises InvalidArgument if a user's name, role, stacks, permissions or allowance (of disk space for volumes)
+    are invalid, if an admin has stacks or permissions, or if a user has domains without being limited to stacks.
     """
     if len(user.name) > MAX_NAME_CHARS or not _NAME.fullmatch(user.name):
         raise InvalidArgument(
@@ -213,7 +221,9 @@ def _find(access: Access, name: str) -> User:
 
 
 def present_cluster(view: View) -> Cluster:
-    """Returns the cluster object. Raises Unavailable on a manager that has not read its log yet."""
+    """Returns the cluster object, which has the swarm's settings and users. Raises Unavailable on a manager that
+    has not read its Raft log yet.
+    """
     if view.cluster is None:
         raise Unavailable("this manager is still starting; try again in a moment")
     return view.cluster

@@ -1,5 +1,5 @@
-"""Limits the disk space that a limited user reserves for volumes with a size. The limit is the user's allowance.
-Pure.
+"""Limits the disk space that a user who is limited to certain stacks may reserve for volumes with a fixed size.
+The limit is called the user's allowance. Pure.
 
 All volumes of the user's stacks count, whoever made them. So do the volumes that the stacks' services are yet to
 get.
@@ -30,8 +30,8 @@ _MAX_SLOTS = 64
 
 
 class _Demand(NamedTuple):
-    """The volumes of one name that services may need: their size, and how many copies there may be, each on
-    another node.
+    """The volumes of one name that services may need. ``size_bytes`` is the disk space that each of them reserves,
+    and ``copies`` is how many such volumes there may be.
     """
 
     size_bytes: int = 0
@@ -39,7 +39,12 @@ class _Demand(NamedTuple):
 
 
 def require_allowance(user: User | None, view: View, more_bytes: int = 0) -> None:
-    """Raises PermissionDenied if the user's stacks, with ``more_bytes``, take more than the user's allowance."""
+    """Raises PermissionDenied if the volumes of the user's stacks, plus ``more_bytes``, reserve more disk space
+    than the user is allowed.
+
+    Volumes that the stacks' services are yet to get count too. Nothing is checked if the user is None or is not
+    limited to stacks.
+    """
     if user is None or not user.stacks:
         return
     services = (s for s in view.services.values() if s.spec.labels.get(STACK_LABEL) in user.stacks)
@@ -55,8 +60,8 @@ def require_allowance(user: User | None, view: View, more_bytes: int = 0) -> Non
 
 
 def needs_more_space(old: Service | None, new: Service, view: View) -> bool:
-    """Returns whether changing a service from ``old`` to ``new`` may lead to more or larger volumes with a
-    size.
+    """Returns whether changing a service from ``old`` to ``new`` may lead to more or larger volumes with a fixed
+    size, for which disk space is reserved. ``old`` is None for a new service.
     """
     before = _demands([old] if old is not None else [], view)
     pairs = ((demand, before.get(name, _Demand())) for name, demand in _demands([new], view).items())
@@ -64,8 +69,8 @@ def needs_more_space(old: Service | None, new: Service, view: View) -> bool:
 
 
 def _as_converted(view: View) -> Iterator[Volume]:
-    """Yields all volumes. A volume that is being converted to one with a size has the settings that it will have
-    afterwards.
+    """Yields all stored volumes. An ordinary volume that is being converted to a volume with a fixed size is
+    yielded with the settings that it will have afterwards.
     """
     running = (op for op in view.operations.values() if op.spec.kind == CONVERSION and not op.state.ended)
     planned = {op.spec.volumes: msgspec.msgpack.decode(op.data, type=ConversionData).settings for op in running}
@@ -73,15 +78,17 @@ def _as_converted(view: View) -> Iterator[Volume]:
 
 
 def _belongs_to(volume: Volume, user: User) -> bool:
-    """Returns whether a volume belongs to one of the user's stacks, by its label or else by its name."""
+    """Returns whether a volume belongs to one of the user's stacks. The volume's stack label decides. Without that
+    label, the volume's name has to begin with ``STACK_``.
+    """
     if stack := volume.spec.labels.get(STACK_LABEL):
         return stack in user.stacks
     return volume.spec.name.startswith(tuple(f"{stack}_" for stack in user.stacks))
 
 
 def _demands(services: Iterable[Service], view: View) -> dict[str, _Demand]:
-    """Returns the size and the number of copies of each volume with a size that the services may come to have, by
-    the volume's name.
+    """Returns, by volume name, the volumes with a fixed size that the services may come to have: the disk space
+    that each reserves, and how many volumes of that name there may be on all nodes.
     """
     found: dict[str, _Demand] = {}
     nodes = max(len(view.nodes), 1)
@@ -113,7 +120,12 @@ def _slot_count(service: Service) -> int:
 
 
 def _reserved_bytes(volumes: Iterable[Volume], demands: dict[str, _Demand]) -> int:
-    """Returns the bytes that the volumes reserve, together with the demanded volumes that do not exist yet."""
+    """Returns the disk space that the ``volumes`` reserve, plus the space for those volumes in ``demands`` that do
+    not exist yet.
+
+    ``demands`` has the size and the number of the volumes that services may need, by name. An existing volume
+    counts with the demanded size if that is larger.
+    """
     total, missing = 0, {name: demand.copies for name, demand in demands.items()}
     for volume in volumes:
         name, size_bytes = volume.spec.name, volume.settings.reserved_bytes

@@ -55,7 +55,8 @@ def certify(
     key in PEM.
 
     With names and addresses in ``served_at`` it is a server's certificate, and otherwise a user's client
-    certificate. Raises InvalidArgument for a request that cannot be read.
+    certificate. Raises InvalidArgument unless the request is readable, not too large, and signed by the P-256 key
+    that it holds.
     """
     public_key = requested_key(csr_pem)
     root, root_key = x509.load_pem_x509_certificate(ca[0]), load_pem_private_key(ca[1], password=None)

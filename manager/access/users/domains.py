@@ -1,7 +1,8 @@
-"""Decides which domains the services of a limited user may get. Pure.
+"""Decides which domains a user who is limited to certain stacks may give to services. Pure.
 
 - An admin has to grant the name to the user, as ``NAME`` or by a pattern ``*.NAME``.
-- No service and no closed path outside the user's stacks may have the name, even with another path.
+- No service outside the user's stacks may have the name, even with another URL path. Nor may another stack have a
+  closed path there: a protected path that answers 403 because it has lost its service.
 - A name that another stack's wildcard serves has to be granted as that exact name.
 - A wildcard must not cover a name of which other stacks serve only some paths.
 - A service keeps the domains that it has.
@@ -24,7 +25,7 @@ MAX_PATTERNS = 100
 
 def parse_patterns(texts: tuple[str, ...]) -> tuple[str, ...]:
     """Normalizes the domains that an admin grants to a user, and drops duplicates. Each is a name, or ``*.NAME``
-    for all names below ``NAME``. Raises InvalidArgument.
+    for all names below ``NAME``. Raises InvalidArgument for an invalid domain, and for more than ``MAX_PATTERNS``.
     """
     if len(texts) > MAX_PATTERNS:
         raise InvalidArgument(f"{len(texts)} domains are given, at most {MAX_PATTERNS} are allowed for a user")
@@ -43,11 +44,12 @@ def _is_granted(name: str, patterns: Iterable[str]) -> bool:
 
 
 def require_own_domains(user: User | None, service: Service, view: View) -> None:
-    """Raises PermissionDenied if a limited user gives the service a domain that was not granted to the user, or
-    that another stack has.
+    """Raises PermissionDenied if a user who is limited to certain stacks gives the service a domain that was not
+    granted to the user, or that would share requests or a name with another stack.
 
-    ``view`` is the whole store, before the change. A service keeps the domains that it has, whoever gave them.
-    They are checked again only if the service gets another certificate, or a redirect becomes an ordinary domain.
+    ``view`` is the swarm's whole state, before the change. A service keeps the domains that it has, whoever gave
+    them. They are checked again only if the service gets another certificate, or a redirect becomes an ordinary
+    domain.
     """
     if user is None or not user.stacks:
         return
@@ -81,11 +83,11 @@ def require_own_domains(user: User | None, service: Service, view: View) -> None
 
 
 def _require_apart_from_wildcards(user: User, claimed: Iterable[str], foreign: Collection[Domain]) -> None:
-    """Raises PermissionDenied if a claimed name would take requests from the ``foreign`` domains of other stacks,
-    because one of the two is a wildcard.
+    """Raises PermissionDenied if one of the domain names ``claimed``, which the user wants for a service, would
+    take requests from the ``foreign`` domains of other stacks, because one of the two is a wildcard.
 
-    An exact name takes requests from the wildcard that covers it, so it needs a grant of that exact name. A
-    wildcard gets the paths that an exact name below it does not serve.
+    An exact name takes requests from the wildcard that covers it, so an admin has to have granted that exact name
+    to the user. A wildcard gets the URL paths that an exact name below it does not serve.
     """
     names = {domain.name for domain in foreign}
     for name in claimed:

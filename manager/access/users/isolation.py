@@ -1,7 +1,7 @@
 """Says which stacks are isolated, and which services a stack's services can depend on. Pure.
 
-A stack is isolated if it has or had an operator who is limited to stacks. Other stacks share names as they do in
-Docker.
+A stack is isolated if a user with the role operator is or was limited to it, alone or among other stacks. Stacks
+that are not isolated share volumes and secrets by name, as they do in Docker.
 """
 
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -10,8 +10,8 @@ from pyswarm.manager.consensus.state import View
 
 
 def isolated_stacks(view: View) -> frozenset[str]:
-    """Returns the names of the stacks that have or had a limited operator, and so may hold what that operator put
-    there.
+    """Returns the names of the stacks to which a user with the role operator is or was limited. Such a stack may
+    hold what that user put there.
     """
     return view.cluster.access.isolated_stacks if view.cluster is not None else frozenset()
 
@@ -25,11 +25,12 @@ def is_named_for_stack(name: str, spec: ServiceSpec) -> bool:
 
 
 def find_dependency(view: View, spec: ServiceSpec, name: str) -> Service | None:
-    """Returns the service that ``spec`` depends on by this name, or None if it does not exist or does not count.
+    """Returns the service ``name`` that ``spec`` depends on. Returns None if that service does not exist, or has
+    to be hidden from the spec's stack.
 
-    An operator of ``shop`` may depend on any ``shop_*`` before it exists. If a service of the stack ``shop_eu``
-    has that name and such an operator does not see it, the service does not count: the waiting tasks would report
-    its state to the operator.
+    A user with the role operator who is limited to the stack ``shop`` may depend on any ``shop_*`` before it
+    exists. If a service of another stack, such as ``shop_eu``, has that name and such a user does not see it, the
+    service is hidden: the waiting tasks would report its state to the user.
     """
     found = view.services.by_name(name)
     if found is None or not is_named_for_stack(name, spec):

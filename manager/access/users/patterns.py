@@ -51,10 +51,11 @@ def pattern_of(text: str, spec: ServiceSpec) -> Pattern:
 
 
 def patterns_of(texts: tuple[str, ...], spec: ServiceSpec) -> tuple[Pattern, ...]:
-    """Returns for each template a pattern that matches every name that it can expand to.
+    """Returns for each Go template in ``texts`` a pattern that matches every name that it can expand to in a task
+    of ``spec``.
 
-    The templates share one budget of expansion steps. Once that is spent, a pattern has only the text before the
-    template's first action.
+    The templates share one limit on the steps that expanding them may take. Once that is reached, a pattern fixes
+    only the text before the template's first ``{{``.
     """
     return _patterns(texts, _values(spec)) if any(map(has_template, texts)) else tuple(map(Pattern, texts))
 
@@ -76,8 +77,9 @@ def _pattern(text: str, values: TemplateValues, budget: StepBudget) -> Pattern:
 
 
 def reads_labels(texts: Iterable[str], spec: ServiceSpec) -> bool:
-    """Returns whether the service's labels may change what one of the templates expands to. A template that cannot
-    be expanded within the budget of steps counts as reading the labels.
+    """Returns whether the service's labels may change what one of the Go templates ``texts`` expands to. A
+    template that contains the word ``Labels``, is invalid, or takes too many steps to expand counts as reading the
+    labels.
     """
     values, budget = _values(spec), StepBudget(_MAX_STEPS)
     for text in filter(has_template, texts):
@@ -89,8 +91,8 @@ def reads_labels(texts: Iterable[str], spec: ServiceSpec) -> bool:
 
 
 def _fixed_expansion(text: str, values: TemplateValues, budget: StepBudget) -> str | None:
-    """Returns what a template expands to if that is the same for all tasks. Returns None otherwise, or if it
-    cannot be expanded.
+    """Returns what a Go template expands to, if it reads nothing but the service's name and labels, and so is the
+    same for all tasks. Returns None otherwise, or if it cannot be expanded.
     """
     found = try_expand(text, values, budget)
     return found.text if found is not None and found.read <= _KNOWN else None

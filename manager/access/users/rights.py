@@ -1,15 +1,16 @@
-"""Decides what users of the swarm may change. Pure.
+"""Decides what users of the swarm may change. A user has the role admin, operator or viewer. Pure.
 
 - An admin may do everything, and so may a caller on a host's socket, for whom the user is None. A viewer changes
   nothing.
-- An operator changes services, networks, secrets and configs, and backs up and restores volumes. A limited
-  operator may do that only within the user's stacks.
+- An operator changes services, networks, secrets and configs, and backs up and restores volumes. An operator who
+  is limited to certain stacks may do that only within those stacks.
 - An option that gives access to the host needs a permission in ``User.allowed``.
-- A limited operator's tasks use no secret, config, network or volume of another stack.
+- The tasks of such a limited operator use no secret, config, network or volume of another stack.
 - A service that has more than the operator could give it may still be scaled. The operator may not change its
-  tasks, expose more of its ports, update the secrets and configs that it follows, or start processes in it.
+  tasks, expose more of its ports, update the secrets and configs whose new versions it gets automatically, or
+  start processes in it.
 
-``visibility`` decides what users see.
+The module ``visibility`` decides what users see.
 """
 
 from collections.abc import Iterator
@@ -88,14 +89,20 @@ def require_bind(user: User | None, what: str = WORDS["bind"]) -> None:
 
 
 def require_writable(user: User | None, volume: Volume) -> None:
-    """Raises PermissionDenied if the volume's files are a host's own, and the user may not mount those. Call it
-    with the record that a name was resolved to, since a volume with ``o: bind`` is another name for a path."""
+    """Raises PermissionDenied if the volume stands for a directory or file of a host, and the user may not use
+    bind mounts.
+
+    That applies to a volume whose name is a host's path, and to a volume with the option ``o: bind``. So call this
+    with the stored volume that a name was resolved to, as the name alone does not show it.
+    """
     if is_path(volume.spec.name) or bound_path(volume.spec.options):
         require_bind(user)
 
 
 def require_own_group(user: User | None, volume: Volume, view: View) -> None:
-    """Raises PermissionDenied if the volume changes its host only together with data of another stack."""
+    """Raises PermissionDenied if the user does not see all volumes that have to stay on one node with this volume,
+    for example because one task mounts them. Moving the volume would move another stack's data too.
+    """
     if user is not None and not all(sees(user, member, view) for member in group_of(view, volume).volumes):
         raise PermissionDenied(
             f"volume {volume.spec.name} stays on one host with data that does not belong to "
@@ -116,7 +123,9 @@ def may_use_logins(user: User | None) -> bool:
 
 
 def require_owner(user: User | None, obj: Stored, view: View) -> None:
-    """Raises PermissionDenied if the user is limited to stacks, and the object belongs to none of them."""
+    """Raises PermissionDenied if the user is limited to certain stacks, and the object does not belong to those
+    stacks alone or is the ingress network, which all stacks share.
+    """
     if user is None or not user.stacks:
         return
     if not owns(user, obj, view):
@@ -129,10 +138,12 @@ def require_owner(user: User | None, obj: Stored, view: View) -> None:
 
 
 def check_change(user: User, tx: Transaction, kind: str) -> None:
-    """Raises PermissionDenied if the transaction changes an object of ``kind`` in a way that the user may not.
+    """Raises PermissionDenied if the transaction changes an object of ``kind``, such as ``service``, in a way that
+    the user may not.
 
-    The objects that it replaces or deletes were found in the user's view, so the user sees them. Objects of other
-    kinds are not checked: they follow from the request, as the network for published ports does.
+    Whether the user sees the objects that the transaction replaces or deletes is not checked again, as they were
+    looked up among those that the user sees. Objects of other kinds are not checked: they follow from the request,
+    as the network for published ports does.
     """
     for old, new in tx.changed(kind):
         if new is not None:
@@ -142,8 +153,8 @@ def check_change(user: User, tx: Transaction, kind: str) -> None:
 
 
 def _require_no_move_record(obj: Stored | None) -> None:
-    """Raises PermissionDenied if the object is the config that records how a project has moved in from Docker
-    Compose.
+    """Raises PermissionDenied if the object is the config that records how the swarm has taken a project over from
+    Docker Compose.
 
     Only admins may change that config, as it says which paths of a host the next ``compose up`` mounts.
     """
@@ -152,9 +163,10 @@ def _require_no_move_record(obj: Stored | None) -> None:
 
 
 def check_object(user: User | None, old: Stored | None, new: Stored, view: View) -> None:
-    """Raises PermissionDenied unless the user may create the object ``new``, or change ``old`` into it.
+    """Raises PermissionDenied unless the user may create the object ``new``, or change ``old`` into it. Raises
+    NotFound if a service gets a dependency on a service that the user does not see.
 
-    ``old`` is None for a new object. ``view`` is the whole store, and has ``new`` already.
+    ``old`` is None for a new object. ``view`` is the swarm's whole state, and has ``new`` already.
     """
     if user is None or user.role == "admin":
         return
@@ -173,16 +185,19 @@ def check_object(user: User | None, old: Stored | None, new: Stored, view: View)
 
 
 def check_exec(user: User, service: Service, running: ServiceSpec, view: View) -> None:
-    """Raises PermissionDenied if a container of ``service``, created from the spec ``running``, has anything that
-    the user could not give to a service. A process in it would have that too."""
+    """Raises PermissionDenied if a container of ``service``, created from the spec ``running``, has a privilege,
+    mount, secret, config or network that the user could not give to a service. A process that the user starts in
+    the container would have that too.
+    """
     _check_tasks(user, running, service.spec, view)
     for name, what in sorted(_host_resource_options(running, view)):
         _require_permission(user, name, what)
 
 
 def _check_service(user: User, old: Service | None, spec: ServiceSpec, view: View) -> None:
-    """Raises PermissionDenied unless the user may give ``spec`` to a service, and NotFound if a limited user adds
-    a dependency that the user does not see. ``old`` is None for a new service.
+    """Raises PermissionDenied unless the user may give ``spec`` to a service, and NotFound if a user who is
+    limited to certain stacks adds a dependency that the user does not see. ``old`` is the service before the
+    change, or None for a new service.
     """
     before = old.spec if old is not None else None
     # As with the swarm's policy, a service may still be scaled when its user could not create it.
@@ -197,8 +212,11 @@ def _check_service(user: User, old: Service | None, spec: ServiceSpec, view: Vie
 
 
 def _require_visible_dependencies(user: User, spec: ServiceSpec, earlier: list[ServiceSpec], view: View) -> None:
-    """Raises NotFound if ``spec`` has a new dependency that is not named for its stack, and is no service that the
-    user sees. ``earlier`` are the service's current and previous spec."""
+    """Raises NotFound if ``spec`` newly depends on a service whose name does not begin with ``STACK_`` for the
+    spec's stack, and the user sees no service of that name.
+
+    ``earlier`` are the service's current and previous spec, whose dependencies are not new.
+    """
     known = {dependency.service for former in earlier for dependency in former.pyswarm.depends_on}
     for dependency in spec.pyswarm.depends_on:
         name = dependency.service
@@ -221,8 +239,8 @@ def _ports(spec: ServiceSpec) -> set[tuple[str, int]]:
 
 
 def _routes(service: Service | None) -> set[tuple[Domain, int]]:
-    """Returns the domains that are routed to a service, each with the container port that it reaches. Domains
-    expose a service as published ports do.
+    """Returns the domains that are routed to a service, each with the container port that it reaches. Domains that
+    only redirect are left out. Domains expose a service as published ports do.
     """
     endpoint = service.endpoint if service is not None else Endpoint()
     ports, redirects = endpoint.domain_target.ports, endpoint.domain_options.redirects
@@ -234,8 +252,8 @@ def _routes(service: Service | None) -> set[tuple[Domain, int]]:
 
 
 def _check_followers(user: User, new: Secret | Config, view: View) -> None:
-    """Raises PermissionDenied if a service follows the secret or config, and the user may not change that
-    service's tasks. A following service is updated to each new version.
+    """Raises PermissionDenied if a service is updated automatically to each new version of the secret or config,
+    and the user may not change that service's tasks.
     """
     kind = key_of(new)[0]
     for service in users_of(view, new):
@@ -252,10 +270,11 @@ def _check_followers(user: User, new: Secret | Config, view: View) -> None:
 
 
 def _changes_tasks(before: ServiceSpec, spec: ServiceSpec, view: View) -> bool:
-    """Returns whether tasks of ``spec`` would differ from tasks of ``before``.
+    """Returns whether tasks of ``spec`` may differ from tasks of ``before``.
 
-    They differ if the task template does, if changed labels may affect a template, or if the service changes its
-    stack while it shares a network namespace.
+    They may differ if the task template does, if changed labels may affect a Go template in the spec or in one of
+    its secrets or configs, or if the service changes its stack while it shares a network namespace with another
+    service.
     """
     if spec.task_template != before.task_template:
         return True
@@ -278,8 +297,12 @@ def _changes_tasks(before: ServiceSpec, spec: ServiceSpec, view: View) -> bool:
 
 
 def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view: View) -> None:
-    """Raises PermissionDenied unless the user may run tasks of ``spec``: the user has every permission that they
-    need, and they use nothing of another stack.
+    """Raises PermissionDenied unless the user may run tasks of ``spec``: the user has the permissions that they
+    need, such as ``bind``, and they use no secret, config, network or volume of a stack that the user does not
+    see.
+
+    The permissions and networks of services that share the tasks' network namespace count too. ``before`` is the
+    service's spec before the change, or None.
     """
     template = spec.task_template
     # Tasks that share a network namespace reach each other's listening ports, also on the loopback interface.
@@ -324,10 +347,10 @@ def _require_permission(user: User, name: str, what: str) -> None:
 
 
 def _host_resource_options(spec: ServiceSpec, view: View) -> Iterator[tuple[str, str]]:
-    """Yields the spec's options that take resources or ports from the host's own processes, each as its permission
-    and its description.
+    """Yields the spec's options that take resources or ports from the host's own processes. Each is a pair of the
+    permission that it needs and words for an error message, such as ``("ulimit", "--ulimit nice=5")``.
 
-    Operators of release 0.2 needed no permission for these options, so a service keeps the options that it has.
+    Release 0.2 required no permission for these options, so a service may keep the options that it has.
     """
     container = spec.task_template.container_spec
     if container.oom_score_adj < 0:
@@ -343,8 +366,9 @@ def _host_resource_options(spec: ServiceSpec, view: View) -> Iterator[tuple[str,
 
 
 def _permissions_for_remote_access(spec: TaskSpec) -> dict[str, str]:
-    """Returns the permission that a task needs if the host's engine would connect to another machine for it, as
-    ``{permission: description}``; else an empty dict.
+    """Returns ``{"network-host": words for an error message}`` if the task has a log driver or a volume for which
+    the host's Docker engine may connect to another machine, and else an empty dict. The key is the permission that
+    a user needs for that.
 
     A remote log driver or a remote volume connects from the host's own address, which other machines may trust.
     """

@@ -1,4 +1,5 @@
-"""The store as a user sees it. For a user who is limited to stacks, the objects of other stacks do not exist.
+"""The swarm's state as a user sees it. For a limited user, who is limited to certain stacks, the objects of other
+stacks do not exist.
 
 - A user without stacks sees everything.
 - A limited user sees the objects of the user's stacks, all nodes, and the networks that belong to no stack, but no
@@ -7,7 +8,7 @@
   stacks.
 - A request that changes a service also sees what the service refers to already, as an admin may have given it an
   object of another stack.
-- Every name or ID in a request is resolved in ``callers_view``. The whole store is only for what stacks share,
+- Every name or ID in a request is resolved in ``callers_view``. The whole state is only for what stacks share,
   such as the names, ports and addresses that are taken.
 """
 
@@ -55,11 +56,11 @@ T = TypeVar("T", bound=Stored)
 
 
 def require_caller(view: View, origin: Origin | None) -> User | None:
-    """Returns the stored user who has the origin's certificate, or None for a caller without a user's certificate,
-    who has no limits.
+    """Returns the stored user whose certificate the sender of a request (``origin``) has shown. Returns None for a
+    sender without a user's certificate, such as a caller on the host's socket, who has no limits.
 
-    Raises PermissionDenied if the user was removed or has a newer certificate, and Unavailable while this manager
-    is starting.
+    Raises PermissionDenied if the user was removed or the certificate was revoked, and Unavailable while this
+    manager is starting.
     """
     if origin is None or not origin.certificate:
         return None
@@ -75,7 +76,7 @@ def require_caller(view: View, origin: Origin | None) -> User | None:
 
 
 def callers_view(view: View, service: Service | None = None) -> View:
-    """Returns the part of ``view`` that the sender of the current request may see.
+    """Returns the part of ``view``, the swarm's state, that the sender of the current request may see.
 
     Pass ``service`` for a change of that service. The result then includes what the service already refers to, as
     an admin may have given it a network or secret of another stack.
@@ -84,8 +85,8 @@ def callers_view(view: View, service: Service | None = None) -> View:
 
 
 def view_for(user: User | None, view: View, service: Service | None = None) -> View:
-    """Returns the part of ``view`` that ``user`` may see, and the objects that ``service`` refers to, if it is
-    given.
+    """Returns the part of ``view``, the swarm's state, that ``user`` may see. If ``service`` is given, the result
+    also has the objects that its current and previous spec refer to.
     """
     if user is None or not user.stacks:
         return view
@@ -95,10 +96,10 @@ def view_for(user: User | None, view: View, service: Service | None = None) -> V
 
 
 def sees(user: User, obj: object, view: View) -> bool:
-    """Returns whether a user may see an object. ``view`` is the whole store.
+    """Returns whether a user may see an object. ``view`` is the swarm's whole state.
 
-    A limited user sees the objects of the user's stacks, networks without a stack, and the kinds of objects that
-    never belong to a stack, such as nodes.
+    A user who is not limited to certain stacks sees everything. Any other user sees the objects of the user's
+    stacks, networks without a stack, and the kinds of objects that never belong to a stack, such as nodes.
     """
     if not user.stacks or not isinstance(
         obj, Service | Task | Network | Secret | Config | Volume | Operation | Backup | Deployment
@@ -117,8 +118,8 @@ def owns(user: User, obj: Stored, view: View) -> bool:
 
 
 def sees_listed(user: User, volume: VolumeInfo, view: View) -> bool:
-    """Returns whether a user may see a volume that a node has listed. If the store has a record of the volume,
-    that record decides, as a node could claim any label.
+    """Returns whether a user may see a volume that a node has listed. If the managers have a record of the volume,
+    that record decides, as a node could report any label. Otherwise the volume's stack label decides.
     """
     if volume.stored is not None:
         return sees(user, volume.stored, view)
@@ -143,7 +144,9 @@ def _has_all(user: User, stacks: set[str]) -> bool:
 
 
 def _stacks_of_data(obj: Volume | Backup | Operation, view: View) -> set[str]:
-    """Returns the stacks whose data is in a volume or a backup, or in the volumes of an operation."""
+    """Returns the names of the stacks whose data is in a volume or a backup, or in the volumes that an operation,
+    such as a move, works on.
+    """
     if isinstance(obj, Volume) and is_path(obj.spec.name):
         return stacks_of_path(view, obj)
     stacks = stacks_in(obj.spec.labels)
@@ -159,7 +162,7 @@ def stack_of(obj: Stored, view: View) -> str:
     """Returns the name of the stack to which an object belongs, or an empty string.
 
     A task belongs to the stack of its service, and all versions of a secret or config to the stack of the newest
-    version. For volumes, backups and operations, use ``owns``.
+    version. For volumes, backups and operations on volumes, the result is always empty: use ``owns``.
     """
     if isinstance(obj, Task):
         service = view.services.get(obj.service_id)
@@ -185,7 +188,9 @@ def _referred_to(spec: ServiceSpec, view: View) -> Iterable[str]:
 
 
 class _LimitedTable(Table[T]):
-    """A table of the store that hides the objects for which ``is_visible`` is false."""
+    """A read-only table of the swarm's objects of one kind, which hides the objects for which ``is_visible`` is
+    false.
+    """
 
     def __init__(self, whole: Table[T], is_visible: Callable[[Stored], bool]) -> None:
         super().__init__(whole.kind)
@@ -223,7 +228,9 @@ class _Volumes(_LimitedTable[Volume], VolumeTable):
 
 
 class _LimitedView(View):
-    """A view of the store that hides what a limited user may not see."""
+    """Read access to the swarm's state that hides what a user who is limited to certain stacks may not see: all
+    DNS zones, and the services, volumes and other objects of stacks for which ``is_visible`` is false.
+    """
 
     def __init__(self, whole: View, is_visible: Callable[[Stored], bool]) -> None:
         self._whole = whole

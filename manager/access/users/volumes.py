@@ -5,7 +5,7 @@
 - So a volume belongs to the stack that has it: one of the stack's services mounts it, or the volume has the
   stack's label.
 - If several stacks have a volume, the owner is the stack with the longest name that begins the volume's name.
-- A limited user may mount only volumes of the user's stacks.
+- A user who is limited to certain stacks may mount only volumes of those stacks.
 """
 
 from collections.abc import Iterator, Sequence
@@ -24,8 +24,8 @@ from pyswarm.manager.resources.volume_records.paths import paths_on
 
 
 class _StackVolumes(NamedTuple):
-    """The fact that a stack has the volumes whose names match ``names``. ``stack`` is empty for a service without
-    a stack.
+    """A stack, and a pattern (``names``) for the names of volumes that the stack mounts or may otherwise own.
+    ``stack`` is empty for a service without a stack.
     """
 
     stack: str
@@ -55,8 +55,8 @@ def require_own_volumes(
     """Raises PermissionDenied if the user is limited to stacks, and a task of ``spec`` could mount a volume that
     does not belong to them.
 
-    ``before`` is the service's spec before the change. ``on_nodes`` are the volumes that the engines have listed;
-    the store knows only the volumes that keep data on a host.
+    ``before`` is the service's spec before the change. ``on_nodes`` are the volumes that the nodes' Docker engines
+    have listed, as ``view``, the swarm's state, does not have a record of every volume.
     """
     mounts = mounted_volumes(spec)
     if not user.stacks or not mounts:
@@ -81,8 +81,8 @@ def require_own_volumes(
 
 
 def require_own_path(user: User | None, node_id: str, path: str, view: View) -> None:
-    """Raises PermissionDenied if a path on the node is, contains or lies in a recorded path that the user does not
-    see.
+    """Raises PermissionDenied if ``path`` is, contains or lies in a host path of that node which the swarm has
+    recorded as a project's data, and whose record the user does not see.
     """
     if user is None:
         return
@@ -114,8 +114,12 @@ def bound_mount(spec: ServiceSpec, before: ServiceSpec | None, view: View, on_no
 
 
 def contested_volumes(view: View, spec: ServiceSpec, before: ServiceSpec | None) -> list[tuple[Mount, Pattern]]:
-    """Returns the new mounts in ``spec`` whose volumes are named for the spec's stack and concern an isolated
-    stack: either the spec's stack is isolated, or the name could also be an isolated stack's.
+    """Returns the volume mounts of ``spec`` that ``before`` lacks, and that could take another stack's volume by
+    its name. Each mount comes with the pattern of the names that its source can expand to.
+
+    These are the mounts whose volume's name begins with ``STACK_`` for the spec's stack, if that stack is isolated
+    or the name could also be an isolated stack's. A stack is isolated if a user with the role operator is or was
+    limited to it.
 
     An admin who names a volume ``shop_data`` in the stack ``backup`` asks for the volume of ``shop``. But
     ``shop_eu_data`` is ambiguous, as it is also what ``stack deploy`` calls the volume ``data`` of ``shop_eu``.
@@ -135,11 +139,13 @@ def contested_volumes(view: View, spec: ServiceSpec, before: ServiceSpec | None)
 def require_no_adoption(
     view: View, spec: ServiceSpec, before: ServiceSpec | None, on_nodes: Sequence[VolumeInfo] = ()
 ) -> None:
-    """Raises AlreadyExists if a service newly mounts, as its own stack's, a volume that another stack owns, and
-    one of the two stacks is isolated. The operators of one stack could then reach the other stack's data.
+    """Raises AlreadyExists if a service newly mounts, as its own stack's, a volume that another stack owns, and a
+    user with the role operator is or was limited to one of the two stacks. That user could then reach the other
+    stack's data.
 
     A mount of an external volume is allowed, as the admin has asked for that volume, unless the mount would make
-    this stack its owner.
+    this stack its owner. ``before`` is the service's spec before the change, and ``on_nodes`` are the volumes that
+    the nodes have listed.
     """
     contested = contested_volumes(view, spec, before)
     if not contested:
@@ -200,11 +206,14 @@ def _running_specs(view: View) -> Iterator[ServiceSpec]:
 
 
 def _suspected_owners(view: View, on_nodes: Sequence[VolumeInfo], own_stacks: Sequence[str]) -> set[_StackVolumes]:
-    """Returns the claims that other isolated stacks may have to volumes without a stack's label, because of the
-    volumes' names. An operator of such a stack could have filled the volume.
+    """Returns the stacks that may own a volume in ``on_nodes`` that has no stack label, each with that volume's
+    name.
 
-    These claims count only against mounts that have a stack's label, as such a mount's own volume would have the
-    label too. An admin creates external volumes without it.
+    A stack counts if the volume's name begins with ``STACK_``, the stack is not among ``own_stacks``, and a user
+    with the role operator is or was limited to it. That user could have filled the volume.
+
+    Callers hold the result only against mounts that have a stack label, as such a mount's own volume would have
+    the label too. An admin creates external volumes without it.
     """
     others = isolated_stacks(view).difference(own_stacks)
     unlabelled = {volume.name for volume in on_nodes if not volume.labels.get(STACK_LABEL)}

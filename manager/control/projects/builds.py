@@ -1,8 +1,9 @@
-"""Finds out whether the hosts still have the images that a rollback needs. The history and the rollback both ask
-here, so that the history says ``image gone`` exactly if a rollback would refuse.
+"""Finds out whether the hosts still have the locally built images that the rollback of a Compose project needs.
+The list of the project's deployments and the rollback both ask here, so that the list says ``image gone`` only if
+a rollback would refuse.
 
-The hosts are asked each time. What the store knows of their images is some seconds old, and in a restored swarm it
-describes hosts that may no longer exist.
+The hosts are asked each time. What the managers have stored about their images is some seconds old, and in a
+restored swarm it describes hosts that may no longer exist.
 """
 
 import asyncio
@@ -21,15 +22,15 @@ _LISTING_TIMEOUT_S = 3.0
 
 
 class LocalBuild(NamedTuple):
-    """One build of an image that no registry has."""
+    """One build of an image that no registry has. ``image`` is its name, and ``key`` identifies its content."""
 
     image: str
     key: str
 
 
 def needed_builds(view: View, deployment: Deployment) -> set[LocalBuild]:
-    """Returns the locally built images that a rollback to the deployment would start. A build is left out if its
-    service has it already, or is a job, as a rollback runs no jobs.
+    """Returns the locally built images that a project's rollback to ``deployment`` would start. A build is left
+    out if its service has it already, or if the service is a job, as a rollback runs no jobs.
     """
     present = services_of(view, deployment.spec.name)
     builds = set()
@@ -43,15 +44,15 @@ def needed_builds(view: View, deployment: Deployment) -> set[LocalBuild]:
 
 
 async def is_gone(copies: ImageCopies, build: LocalBuild) -> bool:
-    """Returns whether the build is missing from all hosts that are up. Raises Unavailable while a host that may
-    have it cannot be asked, and NotFound if the hosts have only parts of the image.
+    """Returns whether this build of a container image is missing from all hosts that are up. Raises Unavailable
+    while a host that may have it cannot be asked, and NotFound if the hosts have only parts of the image.
     """
     return all(copy.key != build.key for copy in await copies.find(build.image, build.key))
 
 
 async def gone_builds(copies: ImageCopies, builds: Iterable[LocalBuild]) -> set[LocalBuild]:
-    """Returns the builds that no host which is up has any more. A build is not among them while a host that may
-    have it does not answer.
+    """Returns those ``builds`` of container images that no host which is up has completely any more. A build is
+    not among them while a host that may have it does not answer.
     """
     gone = set()
 

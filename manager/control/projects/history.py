@@ -1,4 +1,6 @@
-"""Records the deployments of projects, and lists them."""
+"""Records each deployment of a Compose project, that is each ``compose up`` or rollback that changes it, and lists
+them.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -95,8 +97,9 @@ class ProjectHistory:
 
     @handles(calls.UPDATE_DEPLOYMENT)
     async def finish(self, request: pb.DeploymentRequest, _context: HandlerContext) -> pb.Empty:
-        """Records the state that the client reports for its deployment. The first such call also records the
-        project's specs as the deployment has left them.
+        """Records the state that the client reports for its deployment of a project: ``starting``, ``incomplete``,
+        ``healthy`` or ``failed``. The first such call also records the project's specs as the deployment has left
+        them.
         """
         await self._locks.require(request.name, request.token)
         if request.state not in ("starting", "incomplete", "healthy", "failed"):
@@ -128,7 +131,9 @@ class ProjectHistory:
 
     @handles(calls.REMOVE_DEPLOYMENT)
     async def remove(self, request: pb.DeploymentRequest, _context: HandlerContext) -> pb.Empty:
-        """Deletes the project's history. Its backups then expire like any others."""
+        """Deletes the records of the project's past deployments. The backups that were kept for these deployments
+        then expire like any others.
+        """
         require_project(self._store.view, request.name)
 
         def build(tx: Transaction) -> None:
@@ -140,11 +145,10 @@ class ProjectHistory:
         return pb.Empty()
 
     async def _snapshot(self, project: str, only: set[str] | None = None) -> DeploymentSnapshot:
-        """Takes a snapshot of the project for its history, and returns it. With ``only``, it has just the services
-        of these names.
+        """Returns the project's present specs and the content of its secrets and configs, for its history of
+        deployments. With ``only``, the result has just the services of these names.
 
-        The copies of the snapshot's secrets and configs are stored here, as together they may not fit into one
-        transaction.
+        The copies of the secrets and configs are stored here, as together they may not fit into one transaction.
         """
 
         def add(tx: Transaction, file: DeploymentFile) -> bool:
@@ -159,8 +163,9 @@ class ProjectHistory:
 
 
 def _services_kept_by_rollback(view: View, project: str) -> set[str] | None:
-    """Returns the names of the services that the latest deployment keeps if it is a rollback, and else None. A
-    rollback removes the other services last.
+    """If the project's latest deployment is a rollback, returns the names of the services in the deployment that
+    it returns to. Returns None otherwise, or if that deployment is no longer stored. A rollback removes the other
+    services last.
     """
     history = history_of(view, project)
     for deployment in history:

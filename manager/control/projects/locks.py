@@ -28,8 +28,9 @@ _TIMEOUT = timedelta(seconds=LOCK_TIMEOUT_S)
 
 
 def require_project(view: View, name: str) -> None:
-    """Raises PermissionDenied unless the caller may change the project: as an admin, or as an operator who is not
-    limited to other stacks. Raises InvalidArgument for a name that is empty or too long.
+    """Raises PermissionDenied if the calling user may not change the project ``name``. That needs the role admin,
+    or the role operator without a limit to other stacks. A caller on a host's socket always may. Raises
+    InvalidArgument for a name that is empty or too long.
     """
     caller = require_caller(view, ORIGIN.get())
     if caller is not None:
@@ -51,7 +52,9 @@ def callers_name(view: View) -> str:
 
 
 class ProjectLocks:
-    """Grants, renews and releases the locks of projects. Runs on the leader only."""
+    """Grants, renews and releases the locks that let one command at a time change a Compose project. Runs on the
+    leader only.
+    """
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
@@ -95,8 +98,9 @@ class ProjectLocks:
         return next((lock for lock in found if lock is not None and _is_valid(lock, now)), None)
 
     async def require(self, project: str, token: str) -> None:
-        """Raises an error unless the caller may change the project, and no other command has its lock. If the
-        caller's lock is only in the leader's memory, it is stored now.
+        """Raises an error if the caller may not change the project, or if the project is locked with another token
+        than ``token``. If the caller's lock is only in the leader's memory, it is written to the swarm's
+        replicated state now.
         """
         require_project(self._store.view, project)
         held = self.held(project)
@@ -106,8 +110,9 @@ class ProjectLocks:
             await self._grant(project, token, held.holder, store=True)
 
     async def _grant(self, project: str, token: str, holder: str, *, store: bool) -> None:
-        """Grants the project's lock for a new lease, in the leader's memory. With ``store``, it is also written to
-        the store.
+        """Grants or renews the project's lock for ``LOCK_TIMEOUT_S`` seconds, in the leader's memory. With
+        ``store``, the lock is also written to the swarm's replicated state, provided that all managers can read
+        locks.
         """
         now = timestamp(self._clock.now())
         lock = ProjectLock(

@@ -1,7 +1,7 @@
-"""Returns a project to an earlier deployment.
+"""Returns a Compose project to an earlier deployment.
 
-The leader does this, as only it has the contents of secrets and the keys of images. Each step is checked and
-audited as if the user had asked for it alone.
+The leader does this, as clients do not get the contents of secrets or the keys that identify the builds of images.
+Each step is checked and audited as if the user had asked for it alone.
 """
 
 from collections.abc import Awaitable, Callable, Iterable
@@ -84,7 +84,7 @@ class ProjectRollback:
     @handles(calls.ROLLBACK_PROJECT)
     async def roll_back(self, request: pb.RollbackRequest, context: HandlerContext) -> pb.WarningsReply:
         """Makes the changes that the project still needs to match an earlier deployment, and returns warnings. No
-        job runs, and stopped services stay stopped.
+        job service runs, and stopped services stay stopped.
 
         Services that the earlier deployment lacks may be left, as the newer code may call them until it is
         replaced. A second request with ``prune`` removes only those services.
@@ -118,8 +118,9 @@ class ProjectRollback:
         return pb.WarningsReply(warnings=warnings)
 
     async def _checked_plan(self, request: pb.RollbackRequest) -> RollbackPlan:
-        """Returns the plan for a rollback. Raises FailedPrecondition if it lacks an external secret or config, or
-        if one of its networks or services would be refused.
+        """Returns the steps that return a project to an earlier deployment. Raises the error that would stop them,
+        such as FailedPrecondition if an external secret or config is missing, or if a network or service would be
+        refused.
         """
         await self._raft.read_barrier()
         view = self._store.view
@@ -135,7 +136,9 @@ class ProjectRollback:
         await self._store.update(lambda tx: add_network(tx, spec, network_id), reason="network create")
 
     async def _put_file(self, project: str, step: FileStep) -> None:
-        """Creates a secret or config with the content that the history has kept, or updates it to that content."""
+        """Creates a secret or config with the content that it had in an earlier deployment of the project, or
+        updates it to that content.
+        """
         view = self._store.view
         content = view.deployment_files.find(step.copy_id).content
         if step.is_new:
@@ -150,8 +153,9 @@ class ProjectRollback:
 
 
 def _restored_already(view: View, project: str, plan: RollbackPlan) -> str:
-    """Returns the result of the restore that an earlier attempt at this rollback has completed, or an empty
-    string.
+    """Finds out whether an earlier attempt at this rollback has restored the project's volumes from backups
+    already. If so, returns that restore's timestamp, which is part of the names under which it has kept the
+    replaced data. Otherwise returns an empty string.
 
     A retried rollback must not restore the data again, as that would undo what was written since.
     """

@@ -17,7 +17,7 @@ SpecOf = Callable[[str], ServiceSpec | None]
 
 def require_dependencies(view: View, spec: ServiceSpec) -> None:
     """Raises InvalidArgument if the service would wait for ever for a service that it depends on, or whose network
-    it uses.
+    namespace it is to share. A service that does not exist yet is allowed.
     """
 
     def spec_of(name: str) -> ServiceSpec | None:
@@ -29,9 +29,11 @@ def require_dependencies(view: View, spec: ServiceSpec) -> None:
 
 def check_dependencies(spec: ServiceSpec, spec_of: SpecOf) -> None:
     """Raises InvalidArgument if a service of this spec could never start: its dependencies form a cycle, it waits
-    for the completion of a service that is no job, or it is an invalid sidecar.
+    for the completion of a service that is no job, or it is to share another service's network namespace and
+    cannot.
 
-    A dependency that does not exist is allowed, as it may still be created.
+    ``spec_of`` returns the spec of the service with a name, or None. A dependency that does not exist is allowed,
+    as it may still be created.
     """
     check_sidecar(spec, spec_of)
     for dependency in spec.pyswarm.depends_on:

@@ -46,8 +46,13 @@ def check_domains(spec: ServiceSpec) -> None:
 
 
 def require_proxy_ports(view: View, service: Service, visible: View) -> None:
-    """Raises InvalidArgument if the change makes the proxy compete for its ports on some host, with a task or with
-    a program of the host. ``view`` is the whole store, before the change."""
+    """Raises InvalidArgument if the change of ``service`` makes the swarm's HTTP proxy compete for its ports on
+    some host.
+
+    A port that the service newly publishes in host mode is checked against the proxy. The swarm's first domain,
+    which starts the proxy, is checked against such ports and against the hosts' own programs. ``view`` is the
+    swarm's whole state before the change, and ``visible`` is the part that the error may name.
+    """
     stored = view.services.get(service.id)
     gets_domain = bool(service.endpoint.domains) and (stored is None or not stored.endpoint.domains)
     gets_port = any(stored is None or port not in stored.endpoint.ports for port in proxy_ports(service, "host"))

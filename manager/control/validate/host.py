@@ -99,10 +99,11 @@ def _check_bandwidth(spec: TaskSpec) -> None:
 
 
 def check_networks(spec: TaskSpec, endpoint: EndpointSpec) -> None:
-    """Raises InvalidArgument if a task uses the engine's network ``host``, ``bridge`` or ``none`` together with
-    something that needs a network of the cluster.
+    """Raises InvalidArgument if a task uses the Docker engine's network ``host``, ``bridge`` or ``none`` together
+    with a setting that such a network does not support.
 
-    Such a task has no other network, no aliases, and no ports on the routing mesh.
+    Such a task has no other network, no aliases, no driver options, no endpoint mode ``dnsrr`` and no ports on the
+    routing mesh. Only on ``bridge`` may it publish ports in host mode.
     """
     engine = next((a for a in spec.networks if a.target in ENGINE_NETWORKS), None)
     if engine is None:

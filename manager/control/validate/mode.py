@@ -98,8 +98,9 @@ def check_update_config(config: UpdateConfig, *, rollback: bool = False) -> None
 
 
 def check_extras(extras: ServiceExtras, name: str) -> None:
-    """Raises InvalidArgument for invalid dependencies, progress deadline or volume placement of the service
-    ``name``. This does not look at other services.
+    """Raises InvalidArgument if the settings that pyswarm adds to the spec of the service ``name`` are invalid:
+    its dependencies, how long an update may go without progress, or whether tasks stay on the node of their
+    volumes. This does not look at other services.
     """
     seen: set[str] = set()
     for dependency in extras.depends_on:

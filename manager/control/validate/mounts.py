@@ -27,7 +27,9 @@ _OTHER_TYPES = ("image", "npipe", "cluster")
 
 
 def check_mounts(spec: ContainerSpec, expand: Expand) -> None:
-    """Raises InvalidArgument for the first mount that would fail on every host."""
+    """Raises InvalidArgument for too many mounts, or for the first mount that would fail on every host. ``expand``
+    fills in Go templates with the values of a made-up task.
+    """
     if len(spec.mounts) > MAX_MOUNTS:
         raise InvalidArgument(
             f"ContainerSpec: {len(spec.mounts)} mounts are given, at most {MAX_MOUNTS} are allowed"

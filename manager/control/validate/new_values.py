@@ -1,6 +1,7 @@
-"""Checks that apply only to values which a service does not have yet. Pure.
+"""Checks that apply only to values which a service does not have yet, such as control characters in names. Pure.
 
-Earlier releases stored what these checks refuse, and such a service can still be scaled and changed otherwise.
+Earlier releases of pyswarm stored what these checks refuse, and such a service can still be scaled and changed
+otherwise.
 """
 
 from collections.abc import Iterator
@@ -34,7 +35,9 @@ class _Violation(NamedTuple):
 
 
 class _Text(NamedTuple):
-    """A text that the engine passes on to the kernel, or writes into a file of the container."""
+    """A string in a service's spec that the Docker engine passes on to the kernel, or writes into a file of the
+    container. ``where`` names the setting, for an error message.
+    """
 
     where: str
     text: str
@@ -44,8 +47,11 @@ class _Text(NamedTuple):
 
 
 def check_new_values(spec: ServiceSpec, present: ServiceSpec | None) -> None:
-    """Raises InvalidArgument for the first refused value in ``spec`` that the ``present`` spec does not have as
-    well. Refused are control characters, too many values in constraints, and too costly templates in names.
+    """Raises InvalidArgument for the first refused value in ``spec`` that the service's ``present`` spec does not
+    have as well.
+
+    Refused are control characters in names such as the host name, NUL in other strings, too many values in
+    placement constraints, and Go templates in the host name or in volume names that take too many steps to expand.
     """
     tolerated: set[_Violation] | None = None
     for violation in _violations(spec):

@@ -20,8 +20,10 @@ _SPREAD_OVER = ("node.labels.", "engine.labels.")
 
 
 def check_resources(resources: ResourceRequirements) -> None:
-    """Raises InvalidArgument for limits and reservations that no node could meet. A reservation above the limit is
-    allowed, as in Docker, though it wastes room on a node."""
+    """Raises InvalidArgument for invalid resource limits and reservations, such as amounts that are negative, too
+    small, or more than any node could have. A reservation above the limit is allowed, as in Docker, though it
+    wastes room on a node.
+    """
     limits, reserved = resources.limits, resources.reservations
     for nano_cpus in (limits.nano_cpus, reserved.nano_cpus):
         if nano_cpus != 0 and nano_cpus < MIN_NANO_CPUS:

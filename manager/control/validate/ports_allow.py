@@ -21,8 +21,9 @@ def check_ports_allow(spec: ServiceSpec) -> None:
 
 
 def port_warnings(service: Service, before: Service | None) -> Iterator[str]:
-    """Yields warnings about published ports that a change has opened to more clients, and about an allow list
-    without ports. ``before`` is None for a new service.
+    """Yields warnings about a service's published ports: ports that a change has opened to more clients, a
+    database's port that is newly open to everybody, and a list of allowed clients without any port. ``before`` is
+    None for a new service.
     """
     name, endpoint = service.spec.name, service.endpoint
     if endpoint.ports_allow and not endpoint.ports:

@@ -44,8 +44,8 @@ def _check_templating(driver: Driver | None) -> None:
 
 
 def check_file_update(old: SecretSpec | ConfigSpec, new: SecretSpec | ConfigSpec) -> None:
-    """Raises InvalidArgument unless an update of a secret or config changes only its labels and its content, and
-    they are valid. The content may be left out.
+    """Raises InvalidArgument if an update of a secret or config changes its name, changes its template driver
+    without giving content, or has an invalid spec. The content may be left out.
     """
     if new.name != old.name or (not new.data and new.templating not in (None, old.templating)):
         raise InvalidArgument("only updates to Labels and Data are allowed")

@@ -14,8 +14,10 @@ from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_s
 
 
 def check_sidecar(spec: ServiceSpec, spec_of: Callable[[str], ServiceSpec | None]) -> None:
-    """Raises InvalidArgument if the spec is a sidecar's, and its tasks could never join the network namespace of
-    its owner's tasks. An owner that does not exist is allowed, as it may still be created.
+    """Raises InvalidArgument if the spec's tasks are to run in the network namespace of another service's tasks,
+    and never could. That other service need not exist, as it may still be created.
+
+    ``spec_of`` returns the spec of the service with a name, or None.
     """
     if not (name := owner_name(spec)):
         return
@@ -31,10 +33,11 @@ def check_sidecar(spec: ServiceSpec, spec_of: Callable[[str], ServiceSpec | None
 
 
 def require_no_sidecar_gains_network(view: View, spec: ServiceSpec, before: ServiceSpec | None) -> None:
-    """Raises FailedPrecondition if ``spec`` gives a network of another stack to sidecars of an isolated stack.
+    """Raises FailedPrecondition if ``spec`` adds another stack's network to a service with sidecars (services that
+    run in its network namespace), and a user with the role operator is or was limited to the service's stack.
 
-    A limited operator may have chosen what those sidecars run, and whoever adds the network names only their
-    owner. A sidecar that is created afterwards is checked against its own creator's rights.
+    That user may have chosen what the sidecars run, and whoever adds the network does not name them. A sidecar
+    that is created afterwards is checked against its own creator's rights.
     """
     stack = spec.labels.get(STACK_LABEL, "")
     if stack not in isolated_stacks(view):
@@ -56,7 +59,9 @@ def require_no_sidecar_gains_network(view: View, spec: ServiceSpec, before: Serv
 
 
 def _possible_sidecars(view: View, owner: ServiceSpec) -> list[str]:
-    """Returns the names of the services that use the owner's network, or would after an automatic rollback."""
+    """Returns the names of the services whose tasks run in the network namespace of the service ``owner``, or
+    would after an automatic rollback.
+    """
     names = []
     for service in view.services.values():
         if not same_stack(owner.labels, service):
@@ -67,8 +72,8 @@ def _possible_sidecars(view: View, owner: ServiceSpec) -> list[str]:
 
 
 def _conflict(spec: ServiceSpec) -> str:
-    """Returns why the spec's own network settings keep it from being a sidecar, or an empty string if they do
-    not.
+    """Returns why the spec's own network settings keep its tasks from running in another service's network
+    namespace, or an empty string if they do not.
     """
     template = spec.task_template
     container, bandwidth = template.container_spec, template.pyswarm.bandwidth

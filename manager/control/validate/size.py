@@ -1,8 +1,8 @@
 """Limits the size of a service's spec and the lengths of its lists, and the size of some settings of the swarm.
 Pure.
 
-The spec is in the record of each change of each of its tasks, and a change of the service also stores the previous
-spec. So a service with a larger spec could be created, but not changed.
+The spec is in the Raft log entry of each change of each of the service's tasks, and a change of the service also
+stores the previous spec. So a service with a larger spec could be created, but not changed.
 """
 
 from typing import Final
@@ -50,7 +50,9 @@ def check_amounts(spec: ServiceSpec) -> None:
 
 
 def check_log_driver(spec: ClusterSpec) -> None:
-    """Raises InvalidArgument if the swarm's log driver has more options than a task can carry."""
+    """Raises InvalidArgument if the swarm's default log driver with its options has more than
+    ``MAX_LOG_DRIVER_BYTES``. It is stored in each task.
+    """
     size = len(msgspec.msgpack.encode(spec.log_driver))
     if size > MAX_LOG_DRIVER_BYTES:
         raise InvalidArgument(
@@ -59,8 +61,9 @@ def check_log_driver(spec: ClusterSpec) -> None:
 
 
 def check_policy_size(policy: Policy) -> None:
-    """Raises InvalidArgument if the policy's node constraints, for all permissions together, list more values than
-    a service's constraints may.
+    """Raises InvalidArgument if the node constraints in the swarm's policy together list more values than a
+    service's constraints may. These constraints say on which nodes services may use a permission, such as bind
+    mounts.
     """
     if message := too_many_values(text for texts in policy.nodes.values() for text in texts):
         raise InvalidArgument(message)

@@ -128,8 +128,9 @@ def _check_container(spec: ServiceSpec, present: ServiceSpec | None) -> None:
 
 
 def _has_costly_templates_of(container: ContainerSpec, present: ServiceSpec) -> bool:
-    """Returns whether the container has the same templates as the ``present`` spec, and those already exceed the
-    budget of expansion steps. An earlier release has stored them, so they are tolerated.
+    """Returns whether the container has the same host name, environment and mounts as the ``present`` spec, and
+    the Go templates in them already take more steps to expand than is allowed. An earlier release of pyswarm has
+    stored them, so they are tolerated.
     """
     stored = present.task_template.container_spec
     if (container.hostname, container.env, container.mounts) != (stored.hostname, stored.env, stored.mounts):
@@ -223,8 +224,9 @@ def _check_policy(given: Policy) -> None:
 
 
 def check_policy(spec: ServiceSpec, given: Policy) -> None:
-    """Raises PermissionDenied for the first permission that the spec needs and the swarm's policy does not
-    allow."""
+    """Raises PermissionDenied for the first permission that the spec needs, such as for bind mounts or added
+    capabilities, and that the swarm's policy ``given`` does not allow.
+    """
     if missing := policy.permissions_of(spec.task_template) - set(given.allowed):
         name = min(missing)
         raise PermissionDenied(

@@ -30,9 +30,10 @@ async def run_check(check: Callable[[*Args], None], *args: *Args) -> None:
 
 async def first_failure(checks: Sequence[Callable[[], None]]) -> tuple[int, PyswarmError] | None:
     """Runs the checks in order on the thread for checks. Returns the position and the error of the first check
-    that fails, or None if all pass.
+    that raises a PyswarmError, or None if all pass.
 
-    The checks must be pure. Many run in one turn of the thread, as each turn waits for the processor twice.
+    The checks must be pure. They are handed to the thread in batches, as each handover waits twice for the
+    processor.
     """
     waiting = deque(checks)
 

@@ -1,1 +1,3 @@
-"""The calls of the Control service about volumes, recorded host paths, and their backups."""
+"""The calls of the managers' gRPC service Control about volumes, about host paths that the swarm manages like
+volumes, and about their backups.
+"""

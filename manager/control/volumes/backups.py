@@ -70,7 +70,10 @@ class VolumeBackups:
 
     @handles(calls.BACKUP_VOLUME)
     async def create(self, request: pb.BackupVolumeRequest, _context: HandlerContext) -> pb.BackupOperation:
-        """Starts a backup of the volume ``NAME`` or ``HOST/NAME``. Without ``max_pause`` nothing is paused."""
+        """Starts a backup of the volume ``NAME`` or ``HOST/NAME``, and returns the operation that tracks it. The
+        request's ``max_pause`` is how long the volume's containers may be paused for it; without it they are not
+        paused.
+        """
         store_name, max_pause = request.store, request.max_pause
         try:
             max_pause_s = parse_pause(max_pause or "0")
@@ -99,15 +102,17 @@ class VolumeBackups:
 
     @handles(calls.DOWNLOAD_BACKUP)
     async def download(self, request: pb.ReadVolumeBackupRequest, context: HandlerContext) -> pb.BackupOperation:
-        """Has a node send the archive of a backup to the caller's gateway."""
+        """Has a node send a backup as an archive to the manager that the user talks to, which passes it on to the
+        user. Returns the operation that tracks the download, and that node's ID.
+        """
         operation, node_id = await self._read(request, context.entry_node_id, is_download=True)
         return pb.BackupOperation(operation=encoded(operation), node_id=node_id)
 
     async def _read(
         self, request: pb.ReadVolumeBackupRequest, gateway_id: str, *, is_download: bool
     ) -> tuple[Operation, str]:
-        """Starts the verification or the download of a backup. Returns the operation, and the ID of the node that
-        reads the backup.
+        """Starts the verification or the download of a backup. Returns the operation that tracks it, and the ID of
+        the node that reads the backup. ``gateway_id`` is the node ID of the manager that the user talks to.
         """
 
         def build(tx: Transaction) -> tuple[Operation, str]:
@@ -139,10 +144,11 @@ class VolumeBackups:
 
     @handles(calls.RESTORE_VOLUME)
     async def restore(self, request: pb.RestoreVolumeRequest, context: HandlerContext) -> pb.BackupOperation:
-        """Starts restoring a volume or a host's path, from a backup or else from an archive that the gateway will
-        send. Returns the operation, and the ID of the node that gets the data.
+        """Starts restoring a volume or a host's path, from a backup or else from an archive that the user will
+        upload. Returns the operation that tracks the restore, and the ID of the node that gets the data.
 
-        The restore creates a new volume, unless the request says ``replace``.
+        The restore creates a new volume, unless the request says ``replace``. With ``replace``, the source may
+        also be another volume.
         """
         name = request.name
         _check_restore_request(request, self._store.view)
@@ -195,10 +201,12 @@ class VolumeBackups:
     async def _replace(
         self, request: pb.RestoreVolumeRequest, found: Sequence[VolumeInfo], gateway_id: str
     ) -> pb.BackupOperation:
-        """Starts replacing the data of one of the volumes ``found``, which have the name in the request.
+        """Starts replacing the data of one of the volumes ``found``, which have the name in the request. Returns
+        the operation that tracks this, and the ID of the node that gets the data.
 
-        The request's node chooses among them. If it has none of them, it is the node that is to get a volume whose
-        own node is gone.
+        If the node that the request names has one of the volumes, that volume is replaced. Otherwise the named
+        node is the new place for a volume whose own node is gone. ``gateway_id`` is the node ID of the manager
+        that the user talks to.
         """
         if request.settings or request.labels:
             raise InvalidArgument(
@@ -251,7 +259,9 @@ class VolumeBackups:
 
 
 def _readable_backup(view: View, ref: str) -> Backup:
-    """Returns the backup that a restore is to read. Raises FailedPrecondition if no host that is up has it."""
+    """Returns the backup that ``ref`` names, for a restore. Raises FailedPrecondition if the backup is on a node
+    that is down or was removed.
+    """
     backup = records.find_backup(callers_view(view), ref)
     if not records.is_reachable(view, backup.repository):
         raise FailedPrecondition(
@@ -277,8 +287,10 @@ def _check_restore_request(request: pb.RestoreVolumeRequest, view: View) -> None
 def _paths_in_question(
     view: View, caller: User | None, request: pb.RestoreVolumeRequest, existing: list[VolumeInfo]
 ) -> list[VolumeInfo]:
-    """Returns those of the ``existing`` records of a path that the caller sees, and that the restore would replace
-    or collide with."""
+    """Returns those entries of ``existing``, which lists one host path on several nodes, that the caller sees and
+    that the restore would replace or collide with. Without ``replace``, only the node that the request names
+    counts.
+    """
     if not request.replace:
         # The same path on another host is other data.
         existing = [volume for volume in existing if request.node in (volume.hostname, volume.node_id)]
@@ -300,7 +312,9 @@ def _checked_settings(
     view: View, caller: User | None, request: pb.RestoreVolumeRequest, backup: Backup | None
 ) -> VolumeSettings:
     """Returns the settings of a volume that a restore creates: the size and file system of the backup's volume,
-    overridden by the request. Raises an error if they are invalid, or exceed the caller's allowance."""
+    overridden by the request. Raises an error if they are invalid, or reserve more disk space than the calling
+    user is allowed.
+    """
     name = request.name
     original = backup.spec.settings if backup is not None and not is_path(name) else VolumeSettings()
     inherited = VolumeSettings(size_bytes=original.size_bytes, file_system=original.file_system)
@@ -327,10 +341,11 @@ def _check_path(request: pb.RestoreVolumeRequest, caller: User | None) -> None:
 
 
 def _path_labels(caller: User | None, backup: Backup | None) -> dict[str, str]:
-    """Returns the labels of a host's path that a restore creates.
+    """Returns the labels for the swarm's record of a host's path that a restore creates.
 
-    If the caller is limited to stacks, the path gets a label for stacks, so that the caller sees it. Otherwise the
-    path belongs to no stack until a project uses it.
+    If the caller is limited to stacks, a label names the stacks of the backup, or else the caller's, so that the
+    caller sees the path. Otherwise the path belongs to no stack until a project uses it. The backup's label that
+    marks a single file is kept.
     """
     backup_labels = backup.spec.labels if backup is not None else {}
     labels = {}
@@ -374,8 +389,9 @@ def _node_of_original(view: View, backup: Backup) -> Node | None:
 
 
 def _choose_node(view: View, backup: Backup | None) -> Node:
-    """Chooses the node for a restored volume: the node of the backup's volume, or else the node with the fewest
-    volumes. Raises NotFound if no node is active, up and upgraded.
+    """Chooses the node for a restored volume, among the nodes that are active, up and of a release that can
+    restore: the node of the backup's volume, or else the node with the fewest recorded volumes. Raises NotFound if
+    there is no such node.
     """
     home = _node_of_original(view, backup) if backup is not None else None
     counts = Counter(volume.node_id for volume in view.volumes.values())
@@ -387,8 +403,10 @@ def _choose_node(view: View, backup: Backup | None) -> Node:
 
 
 def _stack_label(view: View, name: str, caller: User | None, backup: Backup | None) -> dict[str, str]:
-    """Returns the stack label for a restored volume, or an empty dict. The volume belongs to the stack with the
-    longest name that begins the volume's name, as if that stack had deployed it.
+    """Returns the stack label for a restored volume, or an empty dict.
+
+    The volume belongs to the stack with the longest name for which ``name`` begins with ``STACK_``, as if that
+    stack had deployed it. For a caller who is limited to stacks, only those stacks count.
     """
     if caller is not None and caller.stacks:
         known = list(caller.stacks)

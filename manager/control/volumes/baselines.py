@@ -50,7 +50,9 @@ class Baselines:
 
     @handles(calls.GET_BASELINE)
     async def get(self, request: pb.BaselineRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Returns a volume's stored baseline, and the volume's state. No node is asked."""
+        """Returns a volume's stored baseline, the list of the files that a client has sent to it. The reply also
+        has facts about the volume, such as its host and the operation that is using it. No node is asked.
+        """
         await self._raft.read_barrier()
         view = self._store.view
         volume = _volume(view, request.name)
@@ -85,16 +87,18 @@ class Baselines:
 
     @handles(calls.RECORD_VOLUME)
     async def record(self, request: pb.BaselineRequest, _context: HandlerContext) -> pb.Empty:
-        """Stores a new baseline for a volume. Raises UpdateOutOfSequence if the stored baseline does not have the
-        request's ``version``, or while files are being sent to the volume.
+        """Stores a new baseline for a volume: the list of the files that a client has sent to it. Raises
+        UpdateOutOfSequence if the stored baseline does not have the request's ``version``, or while files are
+        being sent to the volume.
         """
         await self._store.update(lambda tx: _record(tx, request), reason="baseline")
         return pb.Empty()
 
     @handles(calls.SYNC_VOLUME)
     async def sync(self, request: pb.BaselineRequest, context: HandlerContext) -> pb.BackupOperation:
-        """Replaces a volume's baseline, and starts an operation that writes the archive which the gateway will
-        send into the volume.
+        """Replaces a volume's baseline, the list of the files that a client has sent to it, and starts writing the
+        archive that the client will upload into the volume. Returns the operation that tracks this, and the ID of
+        the volume's node.
 
         Both are one transaction, so that the baseline always names what may have been written.
         """
@@ -108,8 +112,9 @@ class Baselines:
 
 
 def _volume(view: View, ref: str) -> Volume:
-    """Returns the record of the volume or of the path ``HOST:/PATH`` that ``ref`` names. Raises an error unless
-    there is exactly one, and the caller may write to it.
+    """Returns the swarm's record of the volume or of the path ``HOST:/PATH`` that ``ref`` names. Of several
+    volumes, those in which a service keeps data are preferred. Raises an error unless that leaves exactly one, and
+    the caller may write to it.
     """
     hostname, name = split_ref(ref)
     named = [
@@ -135,7 +140,12 @@ def _content(request: pb.BaselineRequest) -> bytes:
 
 
 def _record(tx: Transaction, request: pb.BaselineRequest) -> Volume:
-    """Stores the request's baseline, deletes some baselines of removed volumes, and returns the volume."""
+    """Stores the request's baseline, the list of the files that a client has sent to a volume, and returns that
+    volume. Also deletes some baselines of removed volumes.
+
+    Raises UpdateOutOfSequence if the stored baseline does not have the request's ``version``, or while files are
+    being sent to the volume.
+    """
     volume, content = _volume(tx.view, request.name), _content(request)
     present, running = tx.view.baselines.get(volume.uid), steps.running_on(tx.view, volume.id)
     is_written = running is not None and running.spec.kind == sync.KIND

@@ -1,6 +1,8 @@
-"""Shows the copies of a slot's volumes, and lets an admin choose the one that the slot uses.
+"""Shows the copies of the volumes of a slot (a numbered replica of a service), and lets an admin choose the copy
+that the slot uses.
 
-A copy is a volume of the same name on another node in which no slot keeps data. Only the nodes know of them.
+A copy is a volume of the same name on another node in which no slot keeps data. Copies are found by asking the
+nodes.
 """
 
 from collections.abc import Collection, Mapping
@@ -56,8 +58,8 @@ MAX_VOLUMES, MAX_COPIES = 50, 10
 
 
 class VolumeCopies:
-    """Finds unused volumes on other nodes that have the name of a slot's volume, and handles ``volume adopt``.
-    Runs on the leader only.
+    """Finds unused volumes on other nodes that have the same name as a volume of a service's replica. Also handles
+    ``volume adopt``, which makes a replica use such a volume. Runs on the leader only.
     """
 
     def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
@@ -66,10 +68,10 @@ class VolumeCopies:
         self._queries = queries
 
     async def of(self, service: Service, slot: int | None) -> list[VolumeCopy]:
-        """Returns what ``service why`` shows about the volumes of a service, or of one slot: each volume, followed
-        by its unused copies on other nodes.
+        """Returns what ``service why`` shows about the volumes of a service, or of its replica number ``slot``:
+        each volume, followed by the unused volumes of the same name on other nodes.
 
-        A volume is shown only if it has such copies, or if its data will not come back with its node.
+        A volume is shown only if there are such unused volumes, or if its data will not come back with its node.
         """
         if not follows(service.spec.pyswarm) or not _claimed(self._store.view, service):
             return []
@@ -84,10 +86,10 @@ class VolumeCopies:
 
     @handles(calls.ADOPT_VOLUME)
     async def adopt(self, request: pb.AdoptVolumeRequest, _context: HandlerContext) -> pb.WarningsReply:
-        """Makes the swarm use the volume or path that a node has under the request's name, for the slot that the
-        request names, if any.
+        """Makes the swarm use the data that a node has in the volume or host path that the request names. The
+        request's ``slot``, such as ``db.1``, may name the replica that is to use it.
 
-        No data is deleted. Returns notes for the user, such as which copies are no longer used.
+        No data is deleted. Returns notes for the user, such as which volumes are no longer used.
         """
         name = request.name
         await self._raft.read_barrier()
@@ -125,8 +127,11 @@ class VolumeCopies:
         return pb.WarningsReply(warnings=notes)
 
     async def _accept_link(self, node_id: str, path: str) -> list[str]:
-        """Records the new target of a recorded path whose symbolic links have changed. Returns a note for the
-        user, or an empty list if there was nothing to record.
+        """Updates the swarm's record of a host path whose symbolic links now lead elsewhere, so that restores go
+        to the new target. Returns a list with a note for the user, or an empty list if there was nothing to
+        record.
+
+        Raises FailedPrecondition if the swarm cannot keep data at the new target.
         """
         record = self._store.view.volumes.get(volume_id(node_id, path))
         if record is None:
@@ -152,8 +157,11 @@ class VolumeCopies:
         return [f"{ref} is restored at {info.real_path} from now on"]
 
     async def _paths_on(self, node_id: str, name: str) -> set[str]:
-        """Returns which host paths exist on the node, among ``name`` and the paths that would be adopted together
-        with it.
+        """Returns which host paths exist on the node and can be managed by the swarm, among ``name`` and the paths
+        that must be on one node with it.
+
+        ``name`` also counts without existing if the node once had outdated data there, and the swarm has no record
+        of that path on any node.
         """
         view = self._store.view
         used = (
@@ -178,7 +186,9 @@ class VolumeCopies:
 
 
 def _claimed(view: View, service: Service) -> list[tuple[VolumeClaim, Volume]]:
-    """Returns the claims of the service's slots, each with its volume, sorted by slot and volume name."""
+    """Returns each volume in which a numbered replica of the service keeps data, as a pair of the claim (the entry
+    that names the replica) and the volume. The pairs are sorted by replica number and volume name.
+    """
     found = []
     for volume in view.volumes.values():
         for claim in volume.claims:
@@ -193,7 +203,7 @@ def _slot_name(service: Service, claim: VolumeClaim) -> str:
 
 
 def _slots_using(view: View, node_id: str, name: str) -> list[str]:
-    """Returns the names of the slots, such as ``db.1``, that keep data in the node's volume ``name``."""
+    """Returns the names of the replicas, such as ``db.1``, that keep data in the node's volume ``name``."""
     volume = view.volumes.get(volume_id(node_id, name))
     if volume is None:
         return []
@@ -205,8 +215,9 @@ def _slots_using(view: View, node_id: str, name: str) -> list[str]:
 
 
 def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Collection[str]]) -> list[VolumeCopy]:
-    """Returns entries for a slot's volume and for its unused copies on other nodes, each with a hint. The list is
-    empty if there is nothing to tell.
+    """Returns the entries that ``service why`` shows for the volume of the replica ``slot``, and for the unused
+    volumes of the same name on other nodes. An entry may have a hint with a command. The list is empty if there is
+    nothing to tell.
 
     ``names`` has the names of the volumes on each node that has answered.
     """
@@ -250,7 +261,9 @@ def _node_problem(node: Node | None) -> str:
 
 
 def _unused_copy(view: View, slot: str, name: str, node: Node) -> VolumeCopy:
-    """Returns the entry for the node's unused volume ``name``, with the command that gives it to the slot."""
+    """Returns the entry that ``service why`` shows for the node's unused volume ``name``, with the command that
+    gives that volume to the replica ``slot``.
+    """
     adopt = command_line("pyswarm volume adopt", on_host(view.nodes.ref_of(node.id), name), slot)
     return VolumeCopy(
         slot=slot,
@@ -263,8 +276,8 @@ def _unused_copy(view: View, slot: str, name: str, node: Node) -> VolumeCopy:
 
 
 def _recovery_hint(view: View, volume: Volume) -> str:
-    """Returns a hint with the command that recovers a lost volume from its standby or backup, or an empty string
-    if it has neither.
+    """Returns a hint with the command that recovers a lost volume from its standby copy or its backup, or that
+    shows how it could be recovered. Returns an empty string if the volume has neither.
     """
     if (copy := newest_copy(view, volume)) is None:
         return ""
@@ -278,8 +291,8 @@ def _recovery_hint(view: View, volume: Volume) -> str:
 
 
 def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collection[str]) -> list[str]:
-    """Gives the volume ``name`` of the node ``target`` to the slot or service that ``slot_ref`` names. Returns
-    notes for the user. ``names`` are the volumes that the node has.
+    """Gives the volume ``name`` of the node ``target`` to the replica or service that ``slot_ref`` names, such as
+    ``db.1``. Returns notes for the user. ``names`` are the volumes that the node has.
     """
     view = tx.view
     if ":" in slot_ref:
@@ -317,8 +330,11 @@ def _adopt_path(tx: Transaction, path: str, target: str, names: Collection[str])
 
 
 def _adopt_group(tx: Transaction, first: Volume, target: str, names: Collection[str]) -> list[str]:
-    """Makes the slots that use the volume ``first`` use the volumes of the same names on the node ``target``, for
-    its whole group. No data is copied. Returns notes for the user.
+    """Makes the replicas that use the volume ``first`` use the volume of that name on the node ``target`` instead.
+    The same goes for all volumes that must be on one node with ``first``.
+
+    ``names`` are the volumes that ``target`` has. No data is copied. Returns notes about the volumes that are no
+    longer used.
     """
     view, name = tx.view, first.spec.name
     node, group = view.nodes.find(target), group_of(view, first)
@@ -356,8 +372,8 @@ def _is_slot(view: View, slot_ref: str) -> bool:
 
 
 def _volume_of_slot(view: View, slot_ref: str, name: str) -> Volume:
-    """Returns the volume ``name`` of a slot. ``slot_ref`` is like ``db.2``, or like ``db`` if only one slot of
-    that service has such a volume.
+    """Returns the volume ``name`` of a service's replica. ``slot_ref`` is like ``db.2``, or like ``db`` if only
+    one replica of that service has such a volume.
     """
     service_ref, _, number = slot_ref.partition(".")
     service = view.services.find(service_ref)

@@ -1,7 +1,8 @@
-"""Leads the services of stacks to volumes that existed before them, such as those that Docker Compose and Docker
-Swarm leave behind.
+"""Gets the services of stacks placed on the nodes with volumes that existed before them, such as those that Docker
+Compose and Docker Swarm leave behind.
 
-The scheduler knows only recorded volumes, so these volumes are recorded before the service is stored.
+The scheduler knows only the volumes of which the swarm has a record, so these volumes are recorded before the
+service is stored.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -47,8 +48,8 @@ _Listed = Mapping[str, Mapping[str, VolumeInfo]]
 async def record_existing(
     store: Store, queries: QueryBroker, spec: ServiceSpec, present: Service | None
 ) -> list[str]:
-    """Looks on the nodes for the volumes that a stack's service newly mounts, and records a claim for the service
-    on each volume that is on exactly one node. Returns warnings.
+    """Looks on the nodes for the volumes that a stack's service newly mounts. For each volume that exactly one
+    eligible node has, records that the service keeps its data there. Returns warnings.
 
     A Compose project's tasks then go to that node, and the tasks of other stacks prefer it. ``present`` is None
     for a new service.
@@ -91,8 +92,12 @@ def _by_name_and_node(
     replies: Mapping[str, list[VolumeInfo]],
     hostnames: Mapping[str, str],
 ) -> _Listed:
-    """Returns the volumes with these names in the nodes' replies, except for volumes with the option ``device``.
-    Raises FailedPrecondition if Docker Compose still uses one of them."""
+    """Returns the volumes with these ``names`` in the nodes' replies, by name and then by node ID. Volumes with
+    the option ``device`` are left out.
+
+    Raises FailedPrecondition if ``spec`` is a service of ``stack deploy``, and Docker Compose still runs
+    containers of the same project on one of the volumes that the swarm has no record of.
+    """
     listed: dict[str, dict[str, VolumeInfo]] = {name: {} for name in names}
     for node_id, infos in replies.items():
         for info in infos:
@@ -133,11 +138,11 @@ def _warnings(
 
 
 def _require_unused(view: View, spec: ServiceSpec, info: VolumeInfo, hostname: str) -> None:
-    """Raises FailedPrecondition if the service would be led to a volume that Docker Compose still runs containers
-    on.
+    """Raises FailedPrecondition if containers run on the volume ``info``, and Docker Compose has made that volume
+    for a project with the name of the spec's stack.
 
-    Only volumes without a record are checked, as no task has used those. A Compose project's services are not
-    checked, as ``compose up`` has asked the hosts itself.
+    Only volumes of which the swarm has no record are checked, as no task has used those. The services of pyswarm's
+    own ``compose up`` are not checked, as that command has asked the hosts itself.
     """
     stack = spec.labels[STACK_LABEL]
     is_used_by_compose = info.has_running_user and info.labels.get(COMPOSE_PROJECT_LABEL) == stack
@@ -151,7 +156,7 @@ def _require_unused(view: View, spec: ServiceSpec, info: VolumeInfo, hostname: s
 
 def _may_have_existing_volumes(view: View, spec: ServiceSpec, present: Service | None) -> bool:
     """Returns whether existing volumes have to be looked for: the service belongs to a stack that the caller may
-    use, mounts a new volume, and its tasks follow their data.
+    use, mounts a new volume, is not global, and keeps its tasks on the nodes of their volumes.
     """
     stack, user = spec.labels.get(STACK_LABEL), require_caller(view, ORIGIN.get())
     if not stack or (user is not None and user.stacks and stack not in user.stacks):
@@ -163,7 +168,9 @@ def _may_have_existing_volumes(view: View, spec: ServiceSpec, present: Service |
 
 
 def _volumes_by_first_slot(spec: ServiceSpec) -> Iterator[tuple[int, VolumeSpec]]:
-    """Yields each named volume of the spec once, after the number of the first slot that mounts it."""
+    """Yields each named volume of the spec once, as a pair of the number of the first replica that mounts it and
+    the volume. At most ``_MAX_SLOTS`` replicas are looked at.
+    """
     seen: set[str] = set()
     for slot in range(1, min(max(spec.replicas, 1), _MAX_SLOTS) + 1):
         task = Task(id="", service_name=spec.name, service_labels=spec.labels, slot=slot, spec=spec.task_template)
@@ -175,8 +182,10 @@ def _volumes_by_first_slot(spec: ServiceSpec) -> Iterator[tuple[int, VolumeSpec]
 
 
 def _is_undecided(view: View, spec: ServiceSpec, name: str) -> bool:
-    """Returns whether it is still undecided where the service has its data in a volume called ``name``, because no
-    record in the store settles that.
+    """Returns whether none of the swarm's records of volumes called ``name`` settles where the service has its
+    data.
+
+    A record settles that, for example, if it names this service as a user, or if the volume comes from a restore.
     """
     for volume in volumes_named(view, name):
         if volume.restore is not RestoreState.NONE or volume.removed_node is not None or volume.is_labelled:
@@ -187,10 +196,12 @@ def _is_undecided(view: View, spec: ServiceSpec, name: str) -> bool:
 
 
 def _holders(view: View, spec: ServiceSpec, volume: VolumeSpec, listed: _Listed) -> list[str]:
-    """Returns the IDs of the nodes whose volume of this name may have the service's data.
+    """Returns the IDs of the nodes whose volume of this name may have the service's data. ``listed`` has the
+    nodes' volumes, by name and then by node ID.
 
-    If the store has records of that name, as from ``volume adopt``, only their nodes count. Among several nodes,
-    the service's constraints decide. Data that the swarm has given up never counts.
+    If the swarm has records of that name, as from ``volume adopt``, only their nodes count. Otherwise all nodes
+    count, except those that may still have the data of a removed volume of that name. Among several nodes, only
+    those that meet the service's constraints are returned.
     """
     outdated = _nodes_with_given_up_data(view, volume.name)
     infos = listed[volume.name]
@@ -206,7 +217,9 @@ def _holders(view: View, spec: ServiceSpec, volume: VolumeSpec, listed: _Listed)
 
 
 def _nodes_with_given_up_data(view: View, name: str) -> set[str]:
-    """Returns the IDs of the nodes that may still have given-up or outdated data of a removed volume."""
+    """Returns the IDs of the nodes that may still have data of a removed volume called ``name``: because the node
+    did not answer at the removal, or because the volume had continued on another node before.
+    """
     node_ids: set[str] = set()
     if view.cluster is None:
         return node_ids
@@ -218,7 +231,8 @@ def _nodes_with_given_up_data(view: View, name: str) -> set[str]:
 
 
 def _claim(tx: Transaction, node_id: str, mounted: VolumeSpec, claim: VolumeClaim) -> None:
-    """Adds a claim to the record of the node's volume, and creates that record if there is none.
+    """Adds ``claim``, which says that a service's replica keeps data in a volume, to the swarm's record of the
+    node's volume. Creates that record if there is none.
 
     The mount's options are not recorded here. They are left to the first task, which applies only the options that
     the record lacks.

@@ -1,5 +1,6 @@
-"""Carries out ``volume adopt`` where no existing slot is named: for data that the swarm has lost track of, for an
-engine's anonymous volume, and for a service that was renamed.
+"""Carries out ``volume adopt``, which makes the swarm use a volume that a node has, where the user names no
+replica of an existing service. That covers data that the swarm has lost track of, a Docker engine's anonymous
+volume, and a service that was renamed.
 """
 
 import re
@@ -27,12 +28,13 @@ from pyswarm.manager.volume_data.operations.steps import require_idle
 
 
 def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, str]) -> None:
-    """Makes the swarm use a volume that a node has, when the user has named no slot. ``labels`` are the volume's
-    labels on its engine.
+    """Makes the swarm use the volume ``name`` that a node has, when the user has not said for which service.
+    ``labels`` are the volume's labels on its Docker engine.
 
-    The volume takes the place of the missing volume of its name, or else returns to the slot whose image it was
-    made for. If its name has no record, it gets one, which chooses it among volumes of that name. Raises
-    InvalidArgument if the user has to name a slot.
+    The volume takes the place of a missing volume of its name. Or else, if it was made for a ``VOLUME`` of an
+    image, it returns to the replica that it was made for. If the swarm has no record of that name, it creates one,
+    so that services later prefer this volume to others of the name. Raises InvalidArgument if the user has to name
+    a service.
     """
     require_idle(tx.view, volume_id(node_id, name))
     here = tx.view.volumes.get(volume_id(node_id, name))
@@ -63,8 +65,9 @@ def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, s
 
 
 def adopt_anonymous(tx: Transaction, node_id: str, name: str, place: str) -> None:
-    """Gives an anonymous volume, which an engine has made for an image's ``VOLUME``, to a slot of a service that a
-    project is about to get. ``place`` is like ``shop/shop_db.1:/var/lib/mysql``.
+    """Gives an anonymous volume, which a Docker engine has made for an image's ``VOLUME``, to a replica of a
+    service that a project is about to get. ``place`` is ``PROJECT/SERVICE.REPLICA:PATH``, like
+    ``shop/shop_db.1:/var/lib/mysql``.
     """
     found = re.fullmatch(r"([\w-]+)/(\1_[\w.-]{1,63})\.([0-9]{1,9}):(/.+)", place, re.ASCII)
     if found is None or found[4] != clean_path(found[4]):
@@ -100,8 +103,11 @@ def adopt_renamed(tx: Transaction, volume: Volume, mount: ImageMount, service_na
 
 
 def _give_to_slot(tx: Transaction, volume: Volume, mount: ImageMount) -> None:
-    """Records the volume as the one that a slot of a future service gets for a ``VOLUME`` of its image. Raises
-    FailedPrecondition if that service exists, or has another volume there.
+    """Records the volume as the one that a replica of a future service gets for a ``VOLUME`` of its image.
+    ``mount`` names the service, the replica and the path.
+
+    Does nothing if that is recorded already. Otherwise raises FailedPrecondition if that service exists, or has
+    another volume there.
     """
     view, service_name = tx.view, mount.service_name
     if volume.spec.image_mount == mount:

@@ -1,4 +1,6 @@
-"""Where a node meets a manager's gateway, to exchange an archive with a client. Pure."""
+"""Finds the manager's address to which a node connects to send a volume's archive to a client of that manager, or
+to receive one. Pure.
+"""
 
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types.operation import StreamEnd

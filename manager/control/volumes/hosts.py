@@ -49,10 +49,11 @@ class HostSearch:
 
     @handles(calls.FIND_HOSTS)
     async def find(self, request: pb.FindHostsRequest, context: HandlerContext) -> pb.ListReply:
-        """Returns an answer for each node, the oldest node first: which of the query's placements it fits, which
-        of its paths it has, and for which of its groups of services it has room.
+        """Returns an answer for each node, the oldest node first. It says which of the query's placements
+        (constraints and platforms) the node meets, which of the query's host paths it has, and for which of the
+        query's groups of services that must share a node it has room.
 
-        A query for paths needs the permission to mount them.
+        A query for paths needs the permission for bind mounts.
         """
         query = decoded(request.query, HostsQuery)
         _check_query(query)
@@ -113,8 +114,8 @@ async def _fits_by_node(nodes: Sequence[Node], query: HostsQuery, slices: Slices
 
 
 def _group(specs: Sequence[ServiceSpec]) -> Group:
-    """Returns the group, that is the slots which must be on one node, that services with these specs would
-    form.
+    """Returns a ``Group``, a set of replicas that must be on one node, with all replicas of made-up services that
+    have these specs.
     """
     services = {}
     for number, spec in enumerate(specs):

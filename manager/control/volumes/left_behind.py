@@ -26,7 +26,8 @@ async def left_behind_warnings(
     """Returns warnings if a service that was just created will start without volumes of an earlier service of its
     name, because its tasks cannot run on their nodes or the volumes were deleted.
 
-    ``view`` is the whole store. The warnings name only volumes in the caller's view ``visible``.
+    ``view`` is the swarm's whole state. The warnings name only volumes in ``visible``, the part that the caller
+    may see.
     """
     if not (earlier := _earlier_volumes(visible, service)):
         return []
@@ -56,8 +57,11 @@ async def left_behind_warnings(
 
 
 def _earlier_volumes(view: View, service: Service) -> list[tuple[Task, list[Volume]]]:
-    """Returns, for each slot in which an earlier service of the same name kept data, a made-up task of the new
-    service and the earlier volumes that this task mounts.
+    """Returns, for each replica number under which a removed service of the same name kept data, a made-up task of
+    the new service and those of the removed service's volumes that this task mounts.
+
+    The list is empty for a Compose project's service, a global service, and a service whose tasks need not stay
+    with their volumes.
     """
     spec = service.spec
     if PROJECT_LABEL in spec.labels or not follows(spec.pyswarm) or spec.mode.is_global:
@@ -87,8 +91,9 @@ def _earlier_volumes(view: View, service: Service) -> list[tuple[Task, list[Volu
 async def _out_of_reach(
     view: View, service: Service, earlier: list[tuple[Task, list[Volume]]], slices: Slices
 ) -> list[Volume]:
-    """Returns the earlier volumes on nodes that the scheduler will not choose for the new tasks, for whatever
-    reason.
+    """Returns those volumes in ``earlier`` that are on nodes which the scheduler will not choose for the service's
+    tasks, for whatever reason. ``earlier`` pairs made-up tasks of the service with the volumes that a removed
+    service of the same name has left for them.
     """
     snapshot = await take_snapshot(view, view, slices)
     for own in view.tasks.by_service(service.id):

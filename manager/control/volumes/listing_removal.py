@@ -1,5 +1,6 @@
-"""Lists and removes volumes. The nodes know which volumes exist, and the store knows which services need their
-data."""
+"""Lists and removes volumes. The nodes know which volumes exist, and the managers' records say which services need
+their data.
+"""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
@@ -81,7 +82,7 @@ class VolumeControl:
         """Returns the volumes that pass the filters, sorted by host and name, and a warning for each node that did
         not answer.
 
-        For a node that did not answer, only the volumes that the store has recorded are listed.
+        For a node that did not answer, only the volumes of which the managers have a record are listed.
         """
         wanted = decode_filters(request.filters)
         check_filters(wanted)
@@ -121,7 +122,9 @@ class VolumeControl:
     def _shown(
         self, view: View, nodes: Mapping[str, Node], answers: Answers[list[VolumeInfo]], name: str = ""
     ) -> list[VolumeInfo]:
-        """Merges the nodes' answers with the store's records into the volumes that clients see."""
+        """Merges the volumes that the nodes have listed with the managers' records of volumes, and returns the
+        entries that clients see. With ``name``, only volumes of that name are returned.
+        """
         found: list[VolumeInfo] = []
         for node_id, node in nodes.items():
             hostname = node.display_name
@@ -144,11 +147,11 @@ class VolumeControl:
         return found
 
     async def resolve(self, ref: str) -> Volume:
-        """Returns the record of the one volume that ``NAME`` or ``HOST/NAME`` means among the volumes that the
-        caller sees.
+        """Returns the managers' record of the one volume that ``NAME`` or ``HOST/NAME`` means among the volumes
+        that the caller sees. For a volume with ``o: bind``, that may be the record of the host path behind it.
 
-        The record is created, with a ``uid``, even if no service keeps data in the volume. If the record exists
-        already, the volume's node need not answer.
+        A missing record is created, even if no service keeps data in the volume. It gets a ``uid``, the identity
+        that backups refer to. If the record exists already, the volume's node need not answer.
         """
         node_ref, name = split_ref(ref)
         if not name:
@@ -187,11 +190,12 @@ class VolumeControl:
 
     @handles(calls.REMOVE_VOLUME)
     async def remove(self, request: pb.VolumesRequest, _context: HandlerContext) -> pb.WarningsReply:
-        """Removes a volume with its data, so that no task has to follow it any more. Returns warnings that name
-        the affected services and copies.
+        """Removes a volume with its data, so that it no longer keeps tasks on its node. Of a host path, only the
+        swarm's record is removed, and the files stay. Returns warnings that name the affected services, standby
+        copies and backups.
 
-        With ``force`` it is no error if the volume does not exist, and if its node does not answer, the swarm
-        gives up the data there.
+        With ``force`` it is no error if all nodes answer that the volume does not exist. And if the volume's node
+        does not answer, ``force`` makes the swarm forget the data there.
         """
         name = request.name
         if not name:
@@ -216,8 +220,12 @@ class VolumeControl:
         return pb.WarningsReply(warnings=notes)
 
     async def _remove_one(self, volume: VolumeInfo, failed: PyswarmError | None, *, force: bool) -> list[str]:
-        """Removes a volume from its node first and then from the store, so that its claims stay if the engine
-        refuses. ``failed`` is the node's error from when it was asked for its volumes."""
+        """Removes a volume from its node first and then from the managers' records, so that it stays known which
+        services use it if the Docker engine refuses. Of a host path, only the record is removed. Returns notes for
+        the user.
+
+        ``failed`` is the node's error from when it was asked for its volumes, or None.
+        """
         query = VolumeQuery(name=volume.name, force=force)
         forget: Callable[[Transaction, str, str], None] = release_volume
         is_lost = volume.usage is not None and volume.usage.is_damaged
@@ -259,8 +267,12 @@ class VolumeControl:
 
     @handles(calls.PRUNE_VOLUMES)
     async def prune(self, request: pb.VolumesRequest, _context: HandlerContext) -> pb.ListReply:
-        """Removes the volumes that no container uses and in which no service keeps data; returns those that were
-        removed."""
+        """Removes the volumes that pass the filters, that no container uses and in which no service keeps data.
+        Returns those that were removed.
+
+        Volumes that may still be needed stay too, such as those that are being moved, and those that may be the
+        last copy of a lost volume.
+        """
         wanted = decode_filters(request.filters)
         order = prune_order(wanted)
         await self._raft.read_barrier()
@@ -288,8 +300,8 @@ class VolumeControl:
         return list_reply(gone, [*left_out(nodes, answers), *notes])
 
     async def _damaged(self, nodes: Mapping[str, Node]) -> dict[str, list[str]]:
-        """Returns, by node ID, the names of the damaged volumes that have a standby or backup. A prune spares
-        them, as that copy would be deleted or expire with the volume.
+        """Returns, by node ID, the names of the damaged volumes with a fixed size that have a standby copy or a
+        backup. A prune spares them, as that copy would be deleted or expire with the volume.
         """
         view = self._store.view
         sized = (v for v in view.volumes.values() if v.node_id in nodes and v.settings.size_bytes)
@@ -316,8 +328,8 @@ class VolumeControl:
 
 
 def _bound_record(view: View, volume: VolumeInfo) -> str:
-    """Returns ``NODE:/PATH`` for the recorded host path that has the files of a volume with the option ``o:
-    bind``. Returns an empty string if there is no such record.
+    """For a volume with the option ``o: bind``, returns ``NODE:/PATH`` of the host path that contains its files
+    and of which the swarm has a record. Returns an empty string if there is no such record.
     """
     path = innermost(paths_on(view, volume.node_id), bound_path(volume.options))
     return on_host(volume.node_id, path) if path else ""
@@ -336,8 +348,8 @@ def _with_set_members(view: View, listed: VolumeInfo) -> VolumeInfo:
 
 
 def _without_abandoned(found: list[VolumeInfo]) -> list[VolumeInfo]:
-    """Returns the volumes of one name that a user may mean. An unclaimed volume of a removed node is left out,
-    unless there are only such volumes.
+    """Returns the volumes of one name that a user may mean. A volume of a removed node in which no service keeps
+    data is left out, unless there are only such volumes.
     """
     return [v for v in found if v.claims or v.stored is None or v.stored.removed_node is None] or found
 
@@ -351,8 +363,9 @@ def _left_out(view: View, nodes: Mapping[str, Node], answers: Answers[list[Volum
 
 
 def _detach_standby(tx: Transaction, lost: VolumeInfo) -> None:
-    """Gives a lost volume another ``uid``, which detaches its standby. The standby then becomes an ordinary
-    volume, instead of being deleted with the lost volume or overwritten by an empty successor.
+    """Gives a lost volume's record another ``uid``, the identity by which its standby copy on another node refers
+    to it. The standby copy then becomes an ordinary volume, instead of being deleted with the lost volume or
+    overwritten by an empty volume that takes its place.
     """
     if (volume := tx.view.volumes.get(volume_id(lost.node_id, lost.name))) is not None:
         replication = Replication(epoch=volume.replication.epoch)
@@ -375,8 +388,8 @@ def _ambiguous(found: Sequence[VolumeInfo]) -> str:
 
 
 def _record_from_info(stored: Volume | None, info: VolumeInfo) -> Volume:
-    """Returns a listed volume's record, or a new record if ``stored`` is None, with the size and the file system
-    that its node reports.
+    """Returns the managers' record ``stored`` of a volume, or a new record if that is None. The result has the
+    size and the file system that the node reports in ``info``, and is marked as having data.
     """
     spec = VolumeSpec(name=info.name, options=info.options, labels=info.labels)
     volume = stored or Volume(id=volume_id(info.node_id, info.name), spec=spec, node_id=info.node_id)
@@ -408,8 +421,8 @@ def _with_removed_nodes(view: View, ref: str) -> dict[str, Node]:
 
 
 def _claims(view: View, node_id: str, name: str) -> tuple[VolumeClaim, ...]:
-    """Returns the claims that existing services have on a node's volume, with the slots numbered as users see
-    them.
+    """Returns the entries of a node's volume that say which replicas of existing services keep data in it. The
+    replicas of a job service are numbered from 0, as users see them.
     """
     volume = view.volumes.get(volume_id(node_id, name))
     if volume is None:
@@ -424,8 +437,9 @@ def _claims(view: View, node_id: str, name: str) -> tuple[VolumeClaim, ...]:
 
 
 def _with_lost(found: list[VolumeInfo], view: View, node_id: str) -> list[VolumeInfo]:
-    """Returns the volumes that a node has listed, and in addition its recorded host paths and the recorded volumes
-    that it has lost. Lost volumes are listed so that users can give them up.
+    """Returns the volumes ``found`` that a node has listed, and in addition the node's host paths of which the
+    swarm has a record, and the recorded volumes that the node no longer has. The latter are listed so that users
+    can remove their records.
     """
     shown = {volume.name: volume for volume in found}
     for volume in view.volumes.values():
@@ -446,7 +460,9 @@ def _with_lost(found: list[VolumeInfo], view: View, node_id: str) -> list[Volume
 
 
 def _info_from_record(volume: Volume) -> VolumeInfo:
-    """Returns a list entry for a volume that is made from its record in the store alone."""
+    """Returns an entry for a list of volumes that is made from the managers' record of the volume alone, without
+    asking its node.
+    """
     spec = volume.spec
     settings = volume.settings
     usage = (

@@ -1,9 +1,9 @@
 """Compares the options of a service's mounts with the volumes that exist on the nodes where it may run.
 
-- An engine uses an existing volume even if the mount has other options for it, so the data would silently go to
-  the old place. Such a difference is refused.
-- Only the engines know some volumes that a removed stack has left. So mounts that concern an isolated stack are
-  also compared with the labels of the engines' volumes.
+- A Docker engine uses an existing volume even if the mount has other options for it, so the data would silently go
+  to the old place. Such a difference is refused.
+- Only the engines know some volumes that a removed stack has left. So mounts are also compared with the labels of
+  the engines' volumes, if they concern a stack to which a user with the role operator is or was limited.
 - A mount that names an existing volume with ``o: bind`` is a bind mount, and needs that permission.
 - Mounts that a service has already are not checked.
 """
@@ -118,7 +118,9 @@ class MountedVolumes:
         return None
 
     def _needs_owners(self, caller: User | None, spec: ServiceSpec, present: Service | None) -> bool:
-        """Returns whether the engines' volumes are needed to decide if the caller may use the new mounts."""
+        """Returns whether the nodes have to be asked for their volumes to decide if the caller may use the mounts
+        that ``spec`` adds. Such a volume may turn out to be another stack's, or to be a bind mount.
+        """
         if (caller is not None and caller.stacks) or not may_bind(caller):
             return _has_new_volumes(spec, present)
         return bool(contested_volumes(self._store.view, spec, present.spec if present is not None else None))
@@ -126,8 +128,12 @@ class MountedVolumes:
     def _require_rights(
         self, caller: User | None, spec: ServiceSpec, present: Service | None, volumes: list[VolumeInfo]
     ) -> None:
-        """Raises PermissionDenied or AlreadyExists if the spec mounts a volume of another stack, or a volume
-        that is a bind mount which the caller may not use. ``volumes`` are the engines' volumes."""
+        """Raises PermissionDenied if the spec mounts a volume that the calling user may not use: another stack's,
+        or one that is in fact a bind mount. ``volumes`` are the volumes that the nodes have listed.
+
+        For a caller who is not limited to stacks, raises AlreadyExists if the spec would take another stack's
+        volume as its own, and a user with the role operator is or was limited to one of the two stacks.
+        """
         before = present.spec if present is not None else None
         if caller is not None and caller.stacks:
             require_own_volumes(caller, spec, before, self._store.view, volumes)

@@ -1,12 +1,12 @@
 """Decides which of the listed volumes are a stack's. ``compose down -v`` removes those.
 
-1. A volume that the swarm has created has the stack's label on its engine.
-2. An engine cannot add labels, so a volume that was there before the stack has the label only in its record. The
-   list shows that label if Docker Compose has made the volume for the same project, unless the node's release
-   cannot tell whether rule 3 applies. The record alone proves nothing: an external volume gets the label there
-   if its name begins with the stack's.
-3. A filter for a stack's label does not select a volume that has moved out to Docker Compose, although its engine
-   may still have the label.
+1. A volume that the swarm has created has the stack's label on its Docker engine.
+2. An engine cannot add labels, so a volume that was there before the stack has the label only in the managers'
+   record of it. The list shows that label if Docker Compose has made the volume for the same project, unless the
+   node's release cannot tell whether rule 3 applies. The record alone proves nothing: an external volume gets the
+   label there if its name begins with the stack's.
+3. A filter for a stack's label does not select a volume that Docker Compose has taken back from the swarm,
+   although its engine may still have the label.
 """
 
 from collections.abc import Collection, Sequence
@@ -26,10 +26,12 @@ from pyswarm.proto.queries import FOREIGN_USE
 
 
 def with_recorded_labels(volume: VolumeInfo, node: Node) -> VolumeInfo:
-    """Returns a listed volume with labels of its record added, as an engine cannot add labels to a volume.
+    """Returns a listed volume with labels added from the managers' record of it, as a Docker engine cannot add
+    labels to a volume.
 
     The volume of an image's ``VOLUME`` gets all recorded labels. A volume that Docker Compose has made for the
-    same project gets the stack's label. Other volumes are unchanged.
+    same project gets the stack's label, if the node's release can report whether Docker Compose uses the volume.
+    Other volumes are unchanged.
     """
     if volume.stored is None:
         return volume
@@ -50,10 +52,12 @@ def selects_stack(wanted: Filters) -> bool:
 async def without_moved_out(
     view: View, queries: QueryBroker, volumes: Sequence[VolumeInfo], silent_ids: Collection[str]
 ) -> tuple[list[VolumeInfo], list[str]]:
-    """Returns a stack's volumes without those that have moved out to Docker Compose, and a warning for each node
-    that did not answer which those are. On such a node, all unclaimed volumes are left out.
+    """Returns a stack's volumes without those that Docker Compose has taken back from the swarm, and a warning for
+    each node that did not answer which those are. On such a node, all volumes in which no service keeps data are
+    left out.
 
-    The nodes ``silent_ids`` have not listed their volumes, so they are not asked again.
+    The nodes ``silent_ids`` have not listed their volumes, so they are not asked again, and their volumes stay in
+    the result.
     """
     names_by_node: dict[str, list[str]] = {}
     for volume in volumes:

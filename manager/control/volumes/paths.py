@@ -101,8 +101,11 @@ def _may_see(caller: User | None, service_name: str) -> bool:
 
 
 def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInfo], *, adopts: bool) -> list[str]:
-    """Checks and records the paths that the services use on the node, and updates the records from the node's
-    report ``infos``. Returns warnings.
+    """Checks the host paths that services use on the node, and stores a record for each new path that has their
+    data, so that the swarm manages it like a volume. Returns warnings.
+
+    ``uses`` has the paths by service name. ``infos`` is the node's report about them, from which the records are
+    updated. With ``adopts``, records of these paths on other nodes are first moved to this node.
     """
     view, before = tx.view, paths_on(tx.view, node.id)
     notes = _adopt_copies(tx, node, uses, infos) if adopts else []
@@ -135,8 +138,9 @@ def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInf
 
 
 def _record_links(tx: Transaction, node: Node, infos: Mapping[str, PathInfo]) -> list[str]:
-    """Records where the paths' symbolic links lead, for paths that have no recorded target yet. Returns a warning
-    for each path whose backups could not be restored in place.
+    """Stores where the symbolic links of the node's recorded host paths lead, for paths that have no stored target
+    yet. ``infos`` is the node's report about the paths. Returns a warning for each path whose backups cannot, or
+    may not, be restored to the path itself.
     """
     view, warnings = tx.view, []
     reports = {volume_id(node.id, path): info for path, info in infos.items()}
@@ -153,8 +157,8 @@ def _record_links(tx: Transaction, node: Node, infos: Mapping[str, PathInfo]) ->
 
 
 def _adopt_copies(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInfo]) -> list[str]:
-    """Moves the records of the services' paths from other nodes to this node, which has the user's own copies of
-    the data. Returns notes for the user.
+    """Moves the swarm's records of the services' host paths from other nodes to ``node``, to which the user has
+    copied the data by hand. ``uses`` has the paths by service name. Returns notes for the user.
 
     A record that other services use too stays where it is.
     """
@@ -180,8 +184,8 @@ def _adopt_copies(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, P
 
 
 def adopt_copy(tx: Transaction, volume: Volume, node_id: str, slots: Iterable[Slot]) -> None:
-    """Makes the slots use the data that the node ``node_id`` has under the volume's name. Their tasks are
-    replaced, and no data is copied.
+    """Makes the replicas ``slots`` use the data that the node ``node_id`` has under the volume's name. Their tasks
+    are replaced, and no data is copied.
     """
     for service_id, slot in slots:
         replace_tasks(tx, service_id, slot, volume.node_id, VOLUME_ADOPTED)
@@ -207,7 +211,9 @@ def _require_no_data_elsewhere(view: View, service_name: str, path: str, node: N
 
 
 def _require_usable(view: View, node: Node, path: str, info: PathInfo) -> None:
-    """Raises an error if a path cannot be recorded on the node: the node rules it out, or it has outdated data."""
+    """Raises an error if the swarm cannot manage a host path of the node like a volume: the node's report ``info``
+    rules the path out, or the path still has data from before that data moved or failed over to another node.
+    """
     ref = on_host(node.description.hostname, path)
     if info.left_out:
         raise InvalidArgument(f"{ref} cannot be kept like a volume, as it {excerpt(info.left_out)}")
@@ -219,8 +225,11 @@ def _require_usable(view: View, node: Node, path: str, info: PathInfo) -> None:
 
 
 def _is_outdated(view: View, node_id: str, path: str) -> bool:
-    """Returns whether a path on the node lies in or contains an outdated copy, which a move or a failover has left
-    there. A copy does not count if a record on that node takes precedence for the path.
+    """Returns whether a host path on the node lies in or contains an outdated copy: data that stayed behind when a
+    path moved or failed over to another node.
+
+    An outdated copy does not count if the swarm has a record on this node of the path or of a directory above it,
+    unless the path lies in the copy and the copy lies below that record.
     """
     record = innermost(paths_on(view, node_id), path)
     names = (v.spec.name for v, copy in outdated_copies(view) if copy.node_id == node_id and is_path(v.spec.name))
@@ -237,9 +246,10 @@ def _is_outdated(view: View, node_id: str, path: str) -> bool:
 def without_outdated(
     view: View, node_id: str, paths: Sequence[str], states: Sequence[PathState]
 ) -> tuple[PathState, ...]:
-    """Returns the states of a node's paths, with MISSING for each path that lies in an outdated copy.
+    """Returns the ``states`` of a node's host paths, with MISSING for each path that lies in data which stayed
+    behind when a path moved or failed over to another node.
 
-    This protects clients of release 0.4, which read no details and take the oldest host that has data.
+    This protects clients of release 0.4, which read only the states, and choose the oldest host that has data.
     """
     names = [path for path, at in outdated_paths(view) if at == node_id]
     return tuple(
@@ -249,8 +259,9 @@ def without_outdated(
 
 
 def details_of(view: View, node_id: str, paths: Sequence[str], infos: Sequence[PathInfo]) -> list[PathDetails]:
-    """Returns the details of each of a node's paths: its record, the services that use it and that the caller may
-    see, and whether it is outdated or cannot be recorded.
+    """Returns details about each of a node's host ``paths``. They include the recorded path that contains it, the
+    services that use it and that the caller may see, whether its data was left behind by a move or failover, and
+    why the swarm cannot manage it, if so.
 
     ``infos`` is the node's report about the paths, and is empty if the node has not answered.
     """
@@ -275,8 +286,10 @@ def details_of(view: View, node_id: str, paths: Sequence[str], infos: Sequence[P
 
 
 def require_unused(view: View, volume: Volume) -> None:
-    """Raises VolumeInUse if a service or a task still uses a recorded path that is not lost. Without the record,
-    the service could start on another node although its data is on this one.
+    """Raises VolumeInUse if a service or a task still uses the host path whose record ``volume`` is to be removed.
+    Without the record, the service could start on another node although its data is on this one.
+
+    Nothing is raised if the path's node is gone or no longer has the path.
     """
     if is_lost(view, volume):
         return

@@ -30,7 +30,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class ProjectDataControl:
-    """Handles the calls that back up and restore all volumes and paths of a project. Runs on the leader only."""
+    """Handles the calls that back up and restore all volumes and host paths of a Compose project. Runs on the
+    leader only.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, surveys: Surveys, queries: QueryBroker) -> None:
         self._queries = queries
@@ -68,8 +70,8 @@ class ProjectDataControl:
 
     @handles(calls.PLAN_RESTORE)
     async def plan(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Returns what a restore of the project would put back. If a restore is in progress, returns that
-        operation instead.
+        """Returns which volumes and host paths a restore of the project would put back, and from where. If a
+        restore is in progress, returns the ID of its operation instead.
         """
         await self._raft.read_barrier()
         reports = await self._ask_about_paths(request.name)
@@ -95,8 +97,9 @@ class ProjectDataControl:
 
     @handles(calls.RESTORE_PROJECT)
     async def restore(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Starts restoring the project's data, and returns the plan with its operation. While a backup is in
-        progress, nothing starts and the reply says what to wait for.
+        """Starts restoring the project's volumes and host paths. Returns what is put back, with the ID of the
+        operation that tracks the restore. While a backup is in progress, nothing starts and the reply says what to
+        wait for.
         """
         wanted, project = decoded(request.options, ProjectRestoreRequest), request.name
         await self._store.require_readers(features.PROJECT_BACKUPS)
@@ -116,8 +119,11 @@ class ProjectDataControl:
 
 
 def _choose(view: View, caller: User | None, project: str, wanted: ProjectRestoreRequest) -> choice.RestoreChoice:
-    """Returns what a restore puts back. Raises PermissionDenied if the caller may not do that, so that a plan is
-    refused like the restore, and before a rollback has changed anything."""
+    """Returns which of the project's volumes a restore puts back, each with the source of its data.
+
+    Raises PermissionDenied if the caller may not write to one of them, or may not reserve the disk space. Checking
+    that here refuses a mere plan like the restore itself, and before a rollback has changed anything.
+    """
     withheld = {volume.id for volume in _shared_with_others(view, caller, project)}
     chosen = choice.choose(view, project, wanted, withheld)
     size_bytes = 0
@@ -131,8 +137,10 @@ def _choose(view: View, caller: User | None, project: str, wanted: ProjectRestor
 
 
 def _shared_with_others(view: View, caller: User | None, project: str) -> list[Volume]:
-    """Returns the project's volumes that a caller who is limited to stacks must leave alone. A backup would pause
-    the containers of another stack, and a restore would replace its data."""
+    """Returns the project's volumes that are shared with another stack or that the caller does not see, if the
+    caller is limited to stacks; else an empty list. A backup of them would pause the containers of another stack,
+    and a restore would replace its data.
+    """
     if caller is None or not caller.stacks:
         return []
     volumes = data.volumes_of(view, project)
@@ -142,8 +150,9 @@ def _shared_with_others(view: View, caller: User | None, project: str) -> list[V
 
 
 def _caller(view: View, project: str) -> User | None:
-    """Returns the calling user, or None for a caller without limits. Raises PermissionDenied if the user is
-    limited to other stacks than the project.
+    """Returns the calling user, or None for a caller without a user's certificate, such as one on the host's
+    socket. Raises PermissionDenied if the user is limited to other stacks than the project, and InvalidArgument if
+    ``project`` is empty.
     """
     if not project:
         raise InvalidArgument("the project's name is missing")

@@ -1,5 +1,5 @@
-"""Restores unsent data: the writes that a node had not sent to the standby before a failover, and that are still
-on that node. All volumes of a task are restored together.
+"""Restores unsent data: the writes that a node had not sent to a volume's standby copy before that copy took over,
+and that are still on that node. All volumes of a task are restored together.
 """
 
 from collections.abc import Sequence
@@ -39,10 +39,11 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class UnsentData:
-    """Handles the calls that restore the data which a failover has left on the former node. Runs on the leader
-    only.
+    """Handles the calls that restore the data which stayed on a volume's former node when the volume failed over
+    to its standby copy. Runs on the leader only.
 
-    The client asks for the plan, backs up each left copy, and then asks for the restore of these backups.
+    The client asks for the plan, backs up the data on the former node, and then asks for the restore of these
+    backups.
     """
 
     def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
@@ -52,8 +53,9 @@ class UnsentData:
 
     @handles(calls.PLAN_UNSENT_RESTORE)
     async def plan(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Returns which volume would get the data of each copy that a failover has left. Raises the error that the
-        restore would raise.
+        """For each old copy in the request, which a failover has left on a volume's former node, returns which
+        volume would get its data. Raises the error that the restore would raise, as far as that is known without
+        the backups.
         """
         copies, reports = await self._ask(decoded(request.options, UnsentRestoreRequest))
         view = self._store.view
@@ -76,8 +78,9 @@ class UnsentData:
 
     @handles(calls.RESTORE_UNSENT)
     async def restore(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Starts replacing the volumes' data by the backups of the copies that a failover has left. While a backup
-        of the current data is in progress, nothing starts and the reply says what to wait for.
+        """Starts replacing the data of volumes by backups of their old copies, which a failover has left on the
+        former node. While a backup of the current data is in progress, nothing starts and the reply says what to
+        wait for.
         """
         wanted = decoded(request.options, UnsentRestoreRequest)
         copies, reports = await self._ask(wanted)
@@ -99,7 +102,9 @@ class UnsentData:
         return object_reply(await self._store.update(build, reason="unsent restore"))
 
     async def _ask(self, wanted: UnsentRestoreRequest) -> tuple[list[UnsentCopy], PathReports]:
-        """Returns the copies that a request names, and what the nodes say about the paths that are to get them."""
+        """Returns the old copies of volumes that the request names, which a failover has left on their former
+        node. Also returns the nodes' reports about the host paths whose data these copies are to replace.
+        """
         await self._raft.read_barrier()
         await self._store.require_readers(features.UNSENT_DATA)
         node = _node_of(self._store.view, wanted.copies)
@@ -115,10 +120,11 @@ class UnsentData:
 
 
 async def unsent_path(view: View, queries: QueryBroker, ref: str) -> Volume | None:
-    """Returns a stand-in record for ``NODE:/PATH`` if a failover has left that path behind on the node, and the
-    caller sees the path that has taken over. Returns None otherwise.
+    """Returns a made-up volume record for ``NODE:/PATH`` if a failover has left the old data of that host path
+    behind on the node, the node is up, and the caller sees the path that has taken over. Returns None otherwise.
 
-    Raises FailedPrecondition if the files that were left are gone.
+    Raises FailedPrecondition if the files that were left are gone, and PermissionDenied if the path overlaps
+    another stack's data.
     """
     node_ref, path = split_ref(ref)
     if not node_ref or not is_path(path):
@@ -150,8 +156,11 @@ def _node_of(view: View, refs: Sequence[str]) -> Node:
 
 
 def _choose(view: View, sets: Sequence[UnsentSet], wanted: UnsentRestoreRequest) -> list[UnsentCopy]:
-    """Returns the unsent copies that the request names, in its order. Raises an error unless they are all the data
-    of one task, and the caller may restore them.
+    """Returns the old copies of volumes that the request names, in its order. ``sets`` has the copies that
+    failovers have left on one node, grouped by the task whose data they are.
+
+    Raises an error unless the request names all the data of one task, the caller sees it, and nothing prevents its
+    restore.
     """
     visible = callers_view(view).volumes
     by_name = {
@@ -190,8 +199,11 @@ def _how_to_name_all(view: View, found: UnsentSet) -> str:
 def _plan_replacements(
     view: View, copies: Sequence[UnsentCopy], sources: Sequence[Backup | StreamEnd], reports: PathReports
 ) -> list[ReplacementPlan]:
-    """Returns, for each copy, the plan for replacing its volume's data from the matching source. Raises
-    PermissionDenied if the caller may not replace a volume's data.
+    """Returns, for each old copy that a failover has left behind, the plan for replacing the data of the volume
+    that took over. The data comes from the matching item of ``sources``: a backup of the copy, or a stand-in for
+    one.
+
+    Raises PermissionDenied if the caller may not replace a volume's data.
     """
     caller = require_caller(view, ORIGIN.get())
     volumes = [view.volumes.find(copy.volume.id) for copy in copies]

@@ -56,8 +56,9 @@ class VolumeUpdates:
 
     @handles(calls.UPDATE_VOLUME)
     async def update(self, request: pb.UpdateVolumeRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Changes the settings of a volume that the request names. If applying them needs an operation, this
-        begins that operation and returns it.
+        """Changes the settings of the volume that the request names, such as its size. If applying them takes long
+        work, such as giving a size to a volume that has none, this begins an operation for that work and returns
+        it.
         """
         options = request.settings
         if not options:

@@ -39,7 +39,8 @@ class VolumeWarnings:
 
     async def of(self, service: Service, former: Service | None) -> list[str]:
         """Returns the warnings about the volumes of a service that was just created, or updated from ``former``.
-        An update that only scales the service does not repeat earlier warnings.
+        For a job service, or an update that only scales the service, the only warning is about several tasks that
+        write to one database's data.
         """
         writers = list(shared_database_warnings(service.spec, former.spec if former is not None else None))
         if service.spec.mode.is_job or (former is not None and _is_scaled(former, service)):
@@ -103,9 +104,9 @@ def volume_warnings(service: Service, image_volumes: Collection[str]) -> list[st
 
 def _image_volume_warnings(view: View, service: Service, image_volumes: Collection[str]) -> Iterator[str]:
     """Yields warnings about the ``VOLUME`` paths of a Compose service's image: the service will stay on its node
-    once it writes there, and the order start-first would give such a volume two writers.
+    once it writes there, and the update order start-first would give such a volume two writers.
 
-    ``compose up`` itself names the volumes that have data already.
+    Paths that have data already get no warning of the first kind, as ``compose up`` itself names them.
     """
     container = service.spec.task_template.container_spec
     if not keeps_image_volumes(service.spec.labels, container):
