@@ -91,8 +91,8 @@ class Agent:
     When the leader says that this node was removed from the cluster, the agent awaits ``on_removed`` with the
     leader's reason, stops its tasks, and contacts no manager any more. ``on_conflict`` is called when the leader
     refuses the session because another host has this node's identity. ``etcd_version`` returns the version of this
-    node's etcd, if the node is a manager that runs etcd. ``proofs`` show which nodes of this swarm the host was
-    before.
+    node's etcd, if the node is a manager that runs etcd. ``proofs`` are signed statements by which the host can
+    prove under which node IDs it was in this swarm before it left and joined again.
     """
 
     def __init__(
@@ -301,7 +301,9 @@ class Agent:
         await until_first_ends(self._logs.serve(identity, addr), self._queries.serve(identity, addr))
 
     async def stop(self) -> None:
-        """Ends the session and closes the database. Containers and networks stay as they are."""
+        """Stops the agent's background work, including its session with the leader, and closes the task database.
+        Containers and networks stay as they are.
+        """
         await self._tasks.stop()
         await self._queries.stop()
         await self._jobs.stop()
@@ -342,8 +344,8 @@ class Agent:
         return warning
 
     async def _withdraw(self, managers: Sequence[str]) -> bool:
-        """Tells the managers that this node is leaving, and waits briefly until other hosts send no more traffic
-        to its tasks. Returns whether a manager was notified.
+        """Tells the managers that this node is leaving, and waits briefly until its tasks are out of load
+        balancing, so that other hosts send them no more traffic. Returns whether a manager was notified.
         """
         if not managers:
             return False
@@ -367,7 +369,8 @@ class Agent:
         """Reserves an address on an overlay network for a standalone container, and returns the container's
         network settings once the network is set up on this host.
 
-        Raises the leader's refusal, or Unavailable.
+        Raises the error with which the leader refuses the address or the setup of the network fails, and
+        Unavailable if there is no session with the leader or the setup takes too long.
         """
         task_id = await self._session.attach(options)
         try:
@@ -396,7 +399,9 @@ class Agent:
         return self._images.removal
 
     def detach(self, place_id: str) -> None:
-        """Releases a network attachment that ``attach`` reserved, if no container has used it."""
+        """Releases the overlay address that ``attach`` reserved for a standalone container, if no container has
+        used it. ``place_id`` is the ID of the reservation, from the result of ``attach``.
+        """
         self._worker.detach(place_id)
 
     def set_identity(self, identity: TLSIdentity) -> None:
@@ -419,8 +424,9 @@ class Agent:
         return self._session.nat_warning
 
     def move(self, underlay_addr: str, data_path_addr: str = "") -> None:
-        """Switches to new addresses of this host, and reopens the session so that the leader learns of them at
-        once.
+        """Switches to new IP addresses of this host, and reopens the session so that the leader learns of them at
+        once. Other nodes reach this host at ``underlay_addr``. Containers' traffic uses ``data_path_addr``
+        instead, unless that is empty.
         """
         self._host.move(data_path_addr or underlay_addr)
         self._session.move(underlay_addr, data_path_addr)
@@ -443,8 +449,9 @@ class Agent:
             self._description_changed()
 
     def applied(self, fence: tuple[int, int], *, asked: bool) -> None:
-        """Records that this host has applied the overlay map up to ``fence``, which is the leader's Raft term and
-        index. ``asked`` means that the leader waits for the confirmation, which is then sent at once.
+        """Records that this host has applied the overlay map (the data in etcd that says which host has each
+        overlay address) up to the version ``fence``, which is the Raft term and log index at which the leader
+        wrote it. ``asked`` means that the leader waits for the confirmation, which is then sent at once.
         """
         self._applied.put(fence, asked=asked)
 
@@ -508,7 +515,7 @@ class Agent:
 
     async def _engine_up(self) -> None:
         """Has logs, volumes and tasks checked again after the engine has become available, and creates the egress
-        network.
+        network, the bridge through which containers reach the outside.
         """
         self._logs.engine_up()
         self._volumes.foreign_use.request_scan()

@@ -27,7 +27,9 @@ _RETRY_DELAYS_S = (0.2, 0.8, 2.0)
 
 
 class LeftoverEngine(Protocol):
-    """The operations of the engine that are needed to remove leftovers. ``DockerEngine`` implements them."""
+    """The operations of the Docker Engine that are needed to remove the containers and networks which a host still
+    has from a swarm that it has left. ``DockerEngine`` implements them.
+    """
 
     async def all_of_ours(self) -> Sequence[ContainerInfo]:
         """Returns all containers that pyswarm created for tasks."""
@@ -46,7 +48,7 @@ class LeftoverEngine(Protocol):
         ...
 
     async def remove_network(self, network_id: str) -> None:
-        """Removes the local network of a cluster network."""
+        """Removes the engine's bridge network that represents the overlay network ``network_id`` on this host."""
         ...
 
     async def remove_egress(self) -> None:
@@ -55,11 +57,11 @@ class LeftoverEngine(Protocol):
 
 
 async def remove_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
-    """Removes the containers, networks, devices, proxy and secrets in memory that pyswarm left on a host that is
-    in no swarm, and nothing else.
+    """Removes the containers, networks, network devices, proxy and relay processes, and in-memory secrets that
+    pyswarm left on a host that is in no swarm.
 
-    Raises EngineUnavailable when the engine does not answer. Anything else that cannot be removed is logged, and
-    does not hinder a new membership.
+    Raises EngineUnavailable when the engine does not answer. A container or network that the engine refuses to
+    remove is only logged, and does not keep the host from joining a swarm.
     """
     await _remove_data_plane(run_dir)
     containers = await engine.all_of_ours()
@@ -78,16 +80,16 @@ async def remove_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
 
 
 async def stop_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
-    """Removes this host's overlay devices and proxy, and stops the containers of its tasks. The containers and
-    their data stay.
+    """Removes this host's overlay network devices, WireGuard tunnel, HTTPS proxy and IPv6 relays, and stops the
+    containers that pyswarm created for tasks. The containers and their data stay.
     """
     await _remove_data_plane(run_dir)
     await asyncio.gather(*(engine.stop(container.id, _GRACE_S) for container in await engine.all_of_ours()))
 
 
 async def _remove_data_plane(run_dir: Path) -> None:
-    """Removes the HTTPS proxy, the relays, the overlay's devices and the tunnel that an earlier membership
-    left.
+    """Removes the networking that this host still has from a swarm that it was in: the HTTPS proxy, the relay
+    processes that serve published ports over IPv6, the overlay's network devices and the WireGuard tunnel.
     """
     await remove_leftover_proxy(run_dir)
     await remove_leftover_relays(run_dir)

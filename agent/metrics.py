@@ -35,7 +35,9 @@ class AgentMetrics:
         self._collectors = collectors
 
     def close(self) -> None:
-        """Unregisters the metrics, so that the agent of a later membership in a swarm can register its own."""
+        """Unregisters the metrics, so that a new agent in this process can register its own when the host joins a
+        swarm again.
+        """
         for collector in (
             self.tasks,
             self.session_connected,

@@ -1,4 +1,6 @@
-"""The agent's adapter for the Docker Engine: the only importer of its client."""
+"""The agent's adapter for the Docker Engine. No other package of the agent imports the client library,
+aiodocker.
+"""
 
 from pyswarm.agent.engine.api import (
     NODE_LABEL,

@@ -70,9 +70,10 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The state of a container at the moment when the engine was asked.
 
     ``started`` means that the engine has started the container, or tried to, at least once. ``egress_addr`` is the
-    container's address on the egress bridge, from which it sends DNS queries, and ``bridge_addr`` is its address
-    on the engine's default bridge; either may be empty. ``ports`` are the ports that it publishes on its host, and
-    ``macs`` are its MAC addresses by network name; both are set only while it runs.
+    container's address on ``docker_gwbridge``, the bridge through which it reaches the outside and sends DNS
+    queries, and ``bridge_addr`` is its address on the engine's default bridge; either may be empty. ``ports`` are
+    the ports that it publishes on its host, and ``macs`` are its MAC addresses by network name; both are set only
+    while it runs.
     """
 
     id: str
@@ -163,28 +164,35 @@ class Engine(Protocol):
     ) -> None:
         """Makes sure that the image is on this host, and pulls it with the credentials ``auth`` if it is not.
 
-        If the pull fails, the fallback ``otherwise`` is called to get the image. Raises NoSuchImage, and the
-        errors of the fallback.
+        If the pull fails, the fallback ``otherwise`` is called to get the image, and its errors are passed on.
+        Without a fallback, a failed pull raises NoSuchImage.
         """
         ...
 
     async def pull_image(self, image: str, auth: RegistryAuth) -> None:
-        """Pulls the image even if this host has one of that name. Raises NoSuchImage."""
+        """Pulls the image even if this host has one of that name. Raises NoSuchImage if the registry does not
+        deliver the image.
+        """
         ...
 
     async def ensure_network(self, network: LocalNetwork, stack: str = "") -> None:
-        """Makes sure that the engine has a bridge network for a cluster network, which belongs to ``stack``.
-        Raises NameConflict if a network that pyswarm did not create has the name.
+        """Makes sure that the engine has a bridge network for an overlay network of the cluster.
+
+        ``stack`` is the name of the network's stack: an unused network of the same name that Docker Compose
+        created for the project of that name is replaced. Raises NameConflict if any other network that pyswarm did
+        not create has the name.
         """
         ...
 
     async def remove_network(self, network_id: str) -> None:
-        """Removes the local network of a cluster network, if there is one. Fails while a container runs on it."""
+        """Removes the engine's bridge network that represents the overlay network ``network_id`` on this host, if
+        there is one. Fails while a container runs on it.
+        """
         ...
 
     async def remove_egress(self) -> None:
-        """Removes the egress network, through which containers reach the outside, unless standalone containers use
-        it. It is created again when it is needed.
+        """Removes the egress network, through which containers reach the outside, if pyswarm created it and no
+        standalone container uses it. It is created again when it is needed.
         """
         ...
 
@@ -204,9 +212,9 @@ class Engine(Protocol):
         """Creates the task's container and connects it to its networks, without starting it. A container from an
         earlier attempt for the same task is reused.
 
-        With ``egress``, a container that has overlay networks is also connected to the egress network. With
-        ``image``, the container is created from exactly that image, even if the task's image name refers to
-        another image by now. Raises NameConflict when another container has the name.
+        With ``egress``, a container that has overlay networks is also connected to ``docker_gwbridge``, through
+        which it reaches the outside. With ``image``, the container is created from exactly that image, even if the
+        task's image name refers to another image by now. Raises NameConflict when another container has the name.
         """
         ...
 
@@ -215,17 +223,20 @@ class Engine(Protocol):
         ...
 
     async def inspect(self, name: str) -> ContainerInfo:
-        """Returns the current state of a container. Raises NoSuchContainer."""
+        """Returns the current state of a container. Raises NoSuchContainer if it does not exist."""
         ...
 
     async def interruption(self, name: str) -> str:
         """Returns a message that says what stopped an exited container, such as a user's signal or the engine's
-        shutdown. The message is empty if the container ended by itself. Raises NoSuchContainer.
+        shutdown. The message is empty if the container ended by itself. Raises NoSuchContainer if the container
+        does not exist.
         """
         ...
 
     async def image_ports(self, name: str) -> Sequence[int]:
-        """Returns the TCP ports that a container's image exposes. Raises NoSuchContainer."""
+        """Returns the TCP ports that a container's image exposes. Raises NoSuchContainer if the container does not
+        exist.
+        """
         ...
 
     async def disk_usage(self, name: str) -> int:
@@ -272,18 +283,24 @@ class Engine(Protocol):
         ...
 
     def events(self, since_s: float) -> AsyncIterator[EngineEvent]:
-        """Yields the engine's events from ``since_s`` (epoch) on. Raises EngineUnavailable when they end."""
+        """Yields the engine's events from ``since_s`` (seconds since 1970) on. Raises EngineUnavailable when the
+        stream of events ends.
+        """
         ...
 
     def logs(self, name: str, query: LogQuery) -> AsyncGenerator[bytes, None]:
-        """Yields a container's log as frames, up to its current end or, when following, until the container ends.
+        """Yields a container's log up to its current end or, when following, until the container ends. The lines
+        come in Docker's log frames, each with a header that gives its stream and length.
 
-        Raises NoSuchContainer, LogsUnreadable, and EngineUnavailable when the connection breaks.
+        Raises NoSuchContainer if the container does not exist, LogsUnreadable if its log driver cannot be read
+        back, and EngineUnavailable when the connection breaks.
         """
         ...
 
     async def connect(self) -> socket.socket:
-        """Opens a raw connection to the engine's API, for a user on another host. Raises EngineUnavailable."""
+        """Opens a raw connection to the engine's API, which the caller relays to a user on another host. Raises
+        EngineUnavailable if the engine accepts no connection.
+        """
         ...
 
     async def exec_process(self, exec_id: str) -> ExecProcess | None:
@@ -305,7 +322,9 @@ class Engine(Protocol):
         ...
 
     async def remove_volume(self, name: str, *, force: bool) -> None:
-        """Removes a volume with its data. Raises VolumeInUse, and NotFound unless ``force`` is set."""
+        """Removes a volume with its data. Raises VolumeInUse if a container uses the volume, and NotFound if it
+        does not exist, unless ``force`` is set.
+        """
         ...
 
     async def mount_users(self) -> Sequence[MountUser]:

@@ -47,8 +47,8 @@ class ImageLayer(NamedTuple):
 def parts_of(
     archive: IO[bytes], layers: tuple[str, ...], wanted: Container[str], folder: Path
 ) -> Iterator[SavedLayer | bytes]:
-    """Reads a saved image, and yields its configuration file and the layers whose digests are in ``wanted``, in
-    any order.
+    """Reads an archive from ``docker save``, and yields the image's configuration file (as bytes) and the layers
+    whose digests are in ``wanted``, in any order.
 
     ``layers`` are the digests of all of the image's layers, by which its configuration is recognised. Each layer
     stays in a temporary file in ``folder`` until the caller asks for the next part.

@@ -48,8 +48,8 @@ class EngineClient:
         return "{}/v{}.{}".format(host, *self.api)
 
     def session(self) -> aiohttp.ClientSession:
-        """Returns a new HTTP session for the engine, separate from the pool of ``docker``. It opens a connection
-        for each request, without a limit.
+        """Returns a new aiohttp session for the engine, which shares no connections with the aiodocker client. It
+        opens a connection for each request, and does not limit their number.
         """
         return self._session(limit=0, force_close=True)
 
@@ -62,8 +62,8 @@ class EngineClient:
         return aiohttp.ClientSession(connector=connector, timeout=_TIMEOUT, response_class=LimitedClientResponse)
 
     async def connect(self) -> socket.socket:
-        """Opens a raw socket to the engine's API, on which the caller speaks HTTP itself. Raises
-        EngineUnavailable.
+        """Opens a raw socket to the engine's API, on which the caller speaks HTTP itself. Raises EngineUnavailable
+        if the engine accepts no connection.
         """
         unix = self.url.startswith("unix://")
         sock = socket.socket(socket.AF_UNIX if unix else socket.AF_INET, socket.SOCK_STREAM)
@@ -131,7 +131,7 @@ class EngineClient:
             self.observe(name, loop.time() - started_s)
 
     async def close(self) -> None:
-        """Closes every connection."""
+        """Closes the aiodocker client and its connections. Sessions and sockets that were handed out stay open."""
         if self._docker is not None:
             docker, self._docker = self._docker, None
             with suppress(asyncio.CancelledError):

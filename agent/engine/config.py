@@ -57,7 +57,7 @@ def container_config(
     egress: bool = True,
 ) -> dict[str, Any]:
     """Returns the body of the request that creates a task's container. With ``egress``, a container that has
-    overlay networks is also on the egress network.
+    overlay networks is also to be on ``docker_gwbridge``, through which it reaches the outside.
     """
     spec = task.spec.container_spec
     host = _host_config(task, attachments, mounts, egress=egress)
@@ -97,8 +97,8 @@ def container_config(
 
 
 def _ports_for_traefik(task: Task) -> list[str]:
-    """Returns the published and declared ports (``80/tcp``) that the container of a Compose task must expose if
-    Traefik routes to it; empty for other tasks.
+    """Returns the ports, such as ``80/tcp``, that the container of a Compose service must expose if it has labels
+    for Traefik: the container ports under ``ports:`` and ``expose:``. The list is empty for other tasks.
 
     Unless a label names the port, Traefik uses the lowest port that the container exposes.
     """

@@ -16,8 +16,9 @@ PLUGIN_TYPES = ("Volume", "Network", "Log")
 
 
 def description(info: Mapping[str, Any], *, hostname: str, api_version: str) -> NodeDescription:
-    """Returns a node's description, given the engine's ``GET /info``. ``hostname`` is the host's own name, as in
-    Docker, and ``api_version`` is the API version that the agent uses.
+    """Returns the description that a node reports to the managers (platform, resources, and the engine's version,
+    labels and plugins), given the engine's ``GET /info``. ``hostname`` is the host's own name, as in Docker, and
+    ``api_version`` is the API version that the agent uses.
     """
     return NodeDescription(
         hostname=hostname,

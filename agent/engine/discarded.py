@@ -25,13 +25,16 @@ _OPTIONS = {
 
 
 def can_be_discarded(wanted: Mapping[str, Any]) -> bool:
-    """Returns whether the ``HostConfig`` in ``wanted`` has an option that an engine may silently drop."""
+    """Returns whether the ``HostConfig`` in ``wanted`` has an option that an engine drops without an error if the
+    kernel lacks support, and that a task must not run without, such as a memory limit or a cpuset.
+    """
     return not _OPTIONS.keys().isdisjoint(wanted)
 
 
 def discarded(wanted: Mapping[str, Any], shown: Mapping[str, Any]) -> list[str]:
-    """Returns the names of the options that the engine has dropped: those of the requested ``HostConfig``
-    (``wanted``) that the container's actual ``HostConfig`` (``shown``) lacks.
+    """Returns the names of the resource options that the engine has dropped, such as ``limit-memory``: those of
+    the requested ``HostConfig`` (``wanted``) that the container's actual ``HostConfig`` (``shown``) lacks or has
+    with another value. Only the options in ``_OPTIONS`` are compared.
     """
     return [option for key, option in _OPTIONS.items() if key in wanted and _differs(wanted[key], shown.get(key))]
 

@@ -104,14 +104,14 @@ class DockerEngine:
         self.root_dir = ""
 
     def set_observer(self, observe: Observe) -> None:
-        """Registers ``observe``, which is then called with the name and the duration in seconds of each call to
-        the engine.
+        """Registers ``observe``, which is then called with the name and the duration in seconds of calls to the
+        engine. Streams of logs and events are not measured.
         """
         self._client.observe = observe
 
     async def describe(self) -> NodeDescription:
-        """Returns the description of the host and its engine, including the options that the host does not
-        support. The hostname is the host's own, as in Docker.
+        """Returns the description of the host and its engine, including the service options that the host does not
+        support, such as ``memory-swap``. The hostname is the host's own, as in Docker.
         """
         await self._client.negotiate(timeout_s=PING_TIMEOUT_S)
         info = await self.info()
@@ -146,7 +146,9 @@ class DockerEngine:
     async def ensure_image(
         self, image: str, auth: RegistryAuth = NO_AUTH, otherwise: Otherwise | None = None
     ) -> None:
-        """Pulls the image, unless it is on this host."""
+        """Pulls the image, unless it is on this host. If the pull fails, the fallback ``otherwise``, if given, is
+        called to get the image from elsewhere.
+        """
         await self._images.ensure(image, auth, otherwise)
 
     async def pull_image(self, image: str, auth: RegistryAuth) -> None:
@@ -156,15 +158,21 @@ class DockerEngine:
     # --- networks ---
 
     async def ensure_network(self, network: LocalNetwork, stack: str = "") -> None:
-        """Makes sure that a cluster network has its local bridge network."""
+        """Makes sure that the engine has the bridge network that represents an overlay network on this host. An
+        unused network of the same name that Docker Compose created for the project ``stack`` is replaced.
+        """
         await self._networks.ensure(network, stack)
 
     async def remove_network(self, network_id: str) -> None:
-        """Removes the local network of a cluster network, if there is one."""
+        """Removes the engine's bridge network that represents the overlay network ``network_id`` on this host, if
+        there is one.
+        """
         await self._networks.remove(network_id)
 
     async def remove_egress(self) -> None:
-        """Removes the egress network, if pyswarm created it and no standalone container uses it."""
+        """Removes the egress network (``docker_gwbridge``), through which containers reach the outside, if pyswarm
+        created it and no standalone container uses it.
+        """
         await self._networks.remove_egress()
 
     async def network_ids(self) -> Sequence[str]:
@@ -182,11 +190,13 @@ class DockerEngine:
         mounts: Sequence[FileMount] = (),
         image: LocalImage | None = None,
     ) -> ContainerInfo:
-        """Creates the task's container, or reuses the container of an earlier attempt, and connects it to the
-        networks that the create call could not name. The egress network is connected last.
+        """Creates the task's container, or reuses the container of an earlier attempt, and connects it to its
+        networks without starting it. With ``egress``, a container that has overlay networks is also connected to
+        ``docker_gwbridge``, through which it reaches the outside.
 
-        If the engine has dropped an option or refuses a network, the container is removed again and EngineError is
-        raised. Raises NameConflict when another container has the name.
+        If the engine has dropped a resource option that the kernel does not support, or refuses to connect a
+        network, the container is removed again and EngineError is raised. Raises NameConflict when another
+        container has the name.
         """
         name = task.container_name
         check_engine(task, self._client.api, self._client.engine_version)
@@ -267,8 +277,9 @@ class DockerEngine:
     async def _connect_networks(
         self, container_id: str, present: set[str], attachments: Sequence[Attachment], egress: bool
     ) -> None:
-        """Connects a container to each of its networks that is not in ``present``, and to the egress network
-        last.
+        """Connects a container to each network of ``attachments`` whose name is not in ``present``. With
+        ``egress``, a container that has attachments is then connected to ``docker_gwbridge`` too, through which it
+        reaches the outside.
         """
         for attachment in attachments:
             if attachment.network.name not in present:
@@ -291,7 +302,9 @@ class DockerEngine:
                 raise _container_error(exc, name) from exc
 
     async def _show(self, name: str) -> Mapping[str, Any]:
-        """Returns the engine's raw inspection of a container. Raises NoSuchContainer."""
+        """Returns the engine's raw inspection of a container. Raises NoSuchContainer if the container does not
+        exist.
+        """
         try:
             async with self._client.call("container_inspect"):
                 return await self._container(name).show()
@@ -449,7 +462,9 @@ class DockerEngine:
         raise EngineUnavailable("the engine's events ended")
 
     def logs(self, name: str, query: LogQuery) -> AsyncGenerator[bytes, None]:
-        """Reads a container's log, on a connection of its own."""
+        """Yields a container's log in Docker's log frames (a header with stream and length, and then the line),
+        which are read on a separate connection to the engine.
+        """
         return self._logs.read(name, query)
 
     async def connect(self) -> socket.socket:
@@ -505,7 +520,7 @@ class DockerEngine:
         return await self._volumes.sizes()
 
     async def close(self) -> None:
-        """Closes every connection."""
+        """Closes the connections of the engine's client and of the log readers."""
         await self._logs.close()
         await self._client.close()
 

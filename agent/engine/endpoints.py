@@ -25,8 +25,8 @@ _TCP_PORT = re.compile("([0-9]{1,5})(?:/tcp)?", re.IGNORECASE)
 
 
 def endpoint(attachment: Attachment, api: tuple[int, int]) -> dict[str, Any]:
-    """Returns the engine's endpoint settings for one network of a container: IP address, MAC address and driver
-    options.
+    """Returns the engine's endpoint settings for one network of a container: IP address, driver options, and the
+    MAC address if the API version ``api`` accepts one.
     """
     settings: dict[str, Any] = {"IPAMConfig": {"IPv4Address": attachment.addr}}
     if attachment.mac and api >= MAC_API:
@@ -94,8 +94,9 @@ def host_ports(shown: Mapping[str, Any]) -> tuple[PortConfig, ...]:
 def network_mode(task: Task, attachments: Sequence[Attachment]) -> str:
     """Returns the ``NetworkMode`` of a task's container.
 
-    A sidecar shares the network namespace of its owner's container. Any other task gets its first overlay network,
-    or else the engine's own network that its spec names, or else an empty string for the engine's default.
+    A sidecar, which is a task that shares the network namespace of another service's task, gets
+    ``container:NAME``. Any other task gets its first overlay network, or else the engine's built-in network that
+    its spec names, such as ``host``, or else an empty string for the engine's default.
     """
     if task.spec.pyswarm.network_service:
         return f"container:{task.network_container}"

@@ -80,4 +80,4 @@ class NameConflict(EngineError):
 
 
 class NativeSwarmActive(FailedPrecondition):
-    """The engine takes part in Docker's own swarm, whose names and networks would collide with ours."""
+    """The engine takes part in Docker's own swarm, whose names and networks would collide with pyswarm's."""

@@ -88,8 +88,9 @@ def _label_options(given: SELinuxContext) -> list[str]:
 
 
 def plain_options(spec: TaskSpec) -> dict[str, Any]:
-    """Returns the ``HostConfig`` fields for the options that ``spec`` sets and that are passed to the engine
-    unchanged. ``common.values.plain_options`` lists these options.
+    """Returns the ``HostConfig`` fields for those container options in the task's ``spec`` whose values are passed
+    to the engine unchanged. Options that are not set are left out. ``common.values.plain_options`` lists these
+    options.
     """
     values = {option.engine_field: option.value_in(spec) for option in PLAIN_OPTIONS if option.engine_field}
     return {field: value for field, value in values.items() if value}
@@ -135,8 +136,9 @@ def _rates(given: Sequence[DeviceRate]) -> list[dict[str, Any]]:
 
 
 def resource_env(given: Sequence[GenericResource]) -> list[str]:
-    """Returns the environment variables that tell a container its generic resources, as Docker sets them:
-    ``DOCKER_RESOURCE_GPU=g1,g2`` for named resources, or a number for counted resources.
+    """Returns the environment variables that tell a container which generic resources (Docker's user-defined
+    resources of a node, such as GPUs) it was given, as Docker sets them: ``DOCKER_RESOURCE_GPU=g1,g2`` for named
+    resources, or a number for counted resources.
     """
     values: dict[str, list[str]] = {}
     for resource in given:

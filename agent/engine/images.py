@@ -94,8 +94,9 @@ class EngineImages:
         return True
 
     async def pull(self, image: str, auth: RegistryAuth) -> None:
-        """Pulls the image, even if this host has it. Raises NoSuchImage if the pull fails, or if the registry's
-        rate limit has recently refused it.
+        """Pulls the image, even if this host has it. Raises NoSuchImage if the registry does not deliver the image
+        or its rate limit has recently refused it, and PullQueued if the pull has waited too long for the engine's
+        other pulls.
         """
         loop = asyncio.get_running_loop()
         if reason := self._limits.refusal(image, auth, loop.time()):

@@ -18,7 +18,10 @@ Otherwise = Callable[[NoSuchImage], Awaitable[str]]
 
 
 class LocalImage(msgspec.Struct, frozen=True):
-    """An image of this host. ``id`` is the engine's, ``names`` are its tags. Unknown times are 0."""
+    """An image of this host. ``id`` is the engine's image ID, and ``names`` are its tags. ``content`` (platform,
+    configuration and layer digests) identifies the image on any engine. ``created_s`` and ``tagged_s`` say when it
+    was built and last tagged, in seconds since 1970, or are 0 if that is unknown.
+    """
 
     id: str
     content: ImageContent
@@ -45,7 +48,8 @@ class ImageStore(Protocol):
 
     async def find(self, name: str, key: str = "") -> LocalImage | None:
         """Returns this host's image of that name, or None. With a ``key``, which is the digest of an image's
-        content, it returns the image with that content, even if another image has taken the name.
+        platform, configuration and layers, it returns the image with that digest, even if another image has taken
+        the name.
         """
         ...
 
@@ -60,7 +64,10 @@ class ImageStore(Protocol):
         ...
 
     def assume(self, image_id: str, content: ImageContent) -> None:
-        """Records the content of an image, which from now on overrides what the engine reports about the image."""
+        """Records ``content`` (platform, configuration and layer digests) for an image, to be used from now on in
+        place of what the engine reports. An engine drops the settings that it does not know, so it may show an
+        image from another host differently.
+        """
         ...
 
     def parts(
@@ -78,7 +85,7 @@ class ImageStore(Protocol):
         ...
 
     async def all(self, wanted: ImageFilter) -> Sequence[ImageInfo]:
-        """Returns the images that match the filters."""
+        """Returns the images that match the filters, without the intermediate images of builds."""
         ...
 
     async def every(self) -> Sequence[ImageInfo]:

@@ -75,9 +75,9 @@ class LocalImages:
         self._assumed: dict[str, ImageContent] = {}
 
     async def find(self, name: str, key: str = "") -> LocalImage | None:
-        """Returns this host's image of that name, or None if there is no such image or its content cannot be
-        determined. With a ``key``, which is the digest of an image's content, it returns the image with that
-        content, whatever its name is by now.
+        """Returns this host's image of that name, or None if there is no such image or the engine shows it without
+        layers. With a ``key``, which is the digest of an image's platform, configuration and layers, it returns
+        the image with that digest, whatever its name is by now.
         """
         image = await self._named(name)
         if not key or (image is not None and image.content.key == key):
@@ -96,7 +96,9 @@ class LocalImages:
         return [_info_of(entry, await self._content(entry["Id"])) for entry in listed]
 
     async def _named(self, name: str) -> LocalImage | None:
-        """Returns the image with this name or ID; None if it is missing or its content cannot be determined."""
+        """Returns the image with this name or ID; None if it is missing, or the engine's inspection does not
+        describe an image with layers.
+        """
         shown = await self._inspect(name)
         try:
             content = self._assumed.get(shown.get("Id", "")) or content_from_inspect(shown)
@@ -140,13 +142,16 @@ class LocalImages:
                 await self._load(reference_to(descriptor))
 
     def assume(self, image_id: str, content: ImageContent) -> None:
-        """Records the content of an image, which from now on overrides what the engine reports about the image."""
+        """Records ``content`` (platform, configuration and layer digests) for an image, to be used from now on in
+        place of what the engine reports. An engine drops the settings that it does not know, so it may show an
+        image from another host differently.
+        """
         remember(self._assumed, image_id, content, MAX_REMEMBERED_IMAGES)
         self._contents.pop(image_id, None)
 
     async def all(self, wanted: ImageFilter) -> Sequence[ImageInfo]:
-        """Returns the images that match the filters. The result is empty if a filter names an image that this host
-        lacks.
+        """Returns the images that match the filters, without the intermediate images of builds. The result is
+        empty if a filter names an image that this host lacks.
         """
         try:
             async with self._client.call("image_list"):
@@ -158,8 +163,9 @@ class LocalImages:
         return [_info_of(entry, await self._content(entry["Id"])) for entry in listed]
 
     async def _content(self, image_id: str) -> ImageContent | None:
-        """Returns the content of the image with this ID, or None if it cannot be determined. The result is cached,
-        because the content of an ID never changes.
+        """Returns the content (platform, configuration and layer digests) of the image with this ID, or None if
+        the image is missing or the engine shows it without layers. The result is cached, because the content of an
+        ID never changes.
         """
         if image_id not in self._contents and (image := await self._named(image_id)) is not None:
             self._contents[image_id] = image.content
@@ -228,8 +234,8 @@ class LocalImages:
 
     @asynccontextmanager
     async def pulling(self, name: str) -> AsyncIterator[None]:
-        """Wraps a pull of ``name``, and afterwards calls ``on_added``, unless the host already had the image under
-        any name.
+        """Wraps a pull of ``name``, and afterwards calls the callback ``on_added`` with the pulled image's ID and
+        name, unless the host already had the image under any name.
         """
         async with self._client.call("image_list"):
             before = {entry["Id"] for entry in await self._client.docker.images.list(all="1")}

@@ -25,7 +25,9 @@ class LogRotation:
         self._is_unlimited: bool | None = None
 
     def engine_lost(self) -> None:
-        """Forgets the engine's settings, which may change when it is restarted."""
+        """Forgets the engine's default log settings, which may change when the engine is restarted. Call it when
+        the connection to the engine is lost.
+        """
         self._is_unlimited = None
 
     async def applied_to(self, config: Mapping[str, Any]) -> Mapping[str, Any]:

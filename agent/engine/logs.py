@@ -1,4 +1,5 @@
-"""Reads container logs from the engine, as frames of whole lines with their timestamps.
+"""Reads container logs from the engine, as Docker's log frames: each is a header with the stream and the length,
+and then a line with its timestamp.
 
 Logs have their own connections, because a followed log holds its connection for as long as it is read, and other
 calls must not wait for that connection. Nothing is read ahead of the caller, so a slow reader slows the engine
@@ -41,8 +42,11 @@ class EngineLogs:
         self._session: aiohttp.ClientSession | None = None
 
     async def read(self, name: str, query: LogQuery) -> AsyncGenerator[bytes, None]:
-        """Yields a container's log as whole frames, as they arrive. Raises NoSuchContainer, LogsUnreadable,
-        EngineUnavailable or EngineError.
+        """Yields a container's log as it arrives, in whole log frames of Docker's format: a header with the stream
+        and the length, and then a line with its timestamp.
+
+        Raises NoSuchContainer if the container is gone, LogsUnreadable if its log driver cannot be read back,
+        EngineUnavailable if the engine does not answer, and EngineError for other failures.
         """
         params = {
             "stdout": str(int(query.stdout)),
@@ -86,7 +90,7 @@ class EngineLogs:
         return self._session
 
     async def close(self) -> None:
-        """Closes every connection."""
+        """Closes the connections on which logs are read from the engine."""
         if self._session is not None:
             session, self._session = self._session, None
             await session.close()
@@ -106,14 +110,17 @@ def _refusal(name: str, status: int, body: str) -> EngineError:
 
 
 class FramedLogParser:
-    """Parses the log of a container without a terminal, which comes as frames."""
+    """Parses the log of a container without a terminal, which the engine sends as frames: each is an 8-byte header
+    with the stream and the length, and then a line.
+    """
 
     def __init__(self) -> None:
         self._rest = b""
 
     def feed(self, data: bytes) -> bytes:
-        """Adds received bytes, and returns the frames that are now complete, with their timestamps in UTC. Raises
-        EngineError if the engine sent an error message or a line that is too long.
+        """Adds bytes that were received from the engine, and returns the log frames (each a header and a line)
+        that are now complete, with their timestamps in UTC. Raises EngineError if the engine sent an error message
+        or a line that is too long.
         """
         data = self._rest + data if self._rest else data
         position, size, is_plain = 0, len(data), True
@@ -135,13 +142,15 @@ class FramedLogParser:
         return frames if is_plain else _in_utc(frames)
 
     def end(self) -> bytes:
-        """Returns no bytes at the end of the log, so an incomplete last frame is dropped."""
+        """Returns ``b""``, the bytes that remain to be passed on at the end of the log: an incomplete last line is
+        dropped.
+        """
         return b""
 
 
 class TtyLogParser:
     """Parses the log of a container with a terminal, which comes as plain lines with timestamps, and turns it into
-    frames.
+    Docker's log frames by putting a header with the stream and the length before each line.
 
     The engine splits long lines into parts, and puts a timestamp before each part.
     """
@@ -150,7 +159,9 @@ class TtyLogParser:
         self._rest = b""
 
     def feed(self, data: bytes) -> bytes:
-        """Adds received bytes, and returns the lines that are now complete, as frames."""
+        """Adds bytes that were received from the engine, and returns the lines that are now complete as Docker's
+        log frames, each with a header that gives its stream and length.
+        """
         self._rest += data
         frames = []
         while (size := self._first_line_length()) and self._rest:
@@ -159,8 +170,8 @@ class TtyLogParser:
         return _in_utc(b"".join(frames))
 
     def _first_line_length(self) -> int:
-        """Returns the length of the first buffered line, or of the first part of a split line; 0 if it is not
-        complete yet.
+        """Returns the length of the first buffered log line or, if the engine has split that line because it is
+        long, of its first part; 0 if it is not complete yet.
         """
         newline = self._rest.find(b"\n") + 1
         if part := _second_part_offset(self._rest, newline or len(self._rest)):
@@ -170,20 +181,21 @@ class TtyLogParser:
         return newline
 
     def end(self) -> bytes:
-        """Returns the log's last line as a frame if it had no line feed, and otherwise no bytes. Call it at the
-        end of the log.
+        """Returns the log's last line as a log frame of Docker's format (header and text) if it had no line feed,
+        and otherwise no bytes. Call it at the end of the log.
         """
         text, self._rest = self._rest, b""
         return _in_utc(frame(STDOUT, text)) if text else b""
 
 
 def _second_part_offset(text: bytes, end: int) -> int:
-    """Returns the offset of the second part of a long line that the engine has split, or 0 if no second part
+    """Returns the offset of the second part of a long log line that the engine has split, or 0 if no second part
     begins before ``end``. The line is at the start of ``text``.
 
     Each part begins with a timestamp. To avoid mistaking the program's output for one, a timestamp counts only if
-    it is exactly one part's length further, or equals the first. A part is longer than usual if it has details, or
-    if the log driver has replaced invalid characters.
+    it comes exactly ``PART_BYTES`` after the first, or comes later and equals the first. A part is longer than
+    usual if it has the attributes of ``docker logs --details``, or if the log driver has replaced invalid
+    characters.
     """
     if (time := _TIME.match(text)) is None:
         return 0
@@ -194,7 +206,9 @@ def _second_part_offset(text: bytes, end: int) -> int:
 
 
 def _in_utc(frames: bytes) -> bytes:
-    """Returns the frames with their timestamps converted to UTC, because one log driver uses its host's time zone.
+    """Returns Docker's log frames (each a header and a line) with their timestamps converted to UTC, because one
+    log driver uses its host's time zone.
+
     A frame without a timestamp gets that of the frame before it, and is dropped if there is none.
     """
     result: list[bytes] = []

@@ -41,8 +41,8 @@ def tmpfs_text(given: Mount) -> str:
 
 
 def user_mount(given: Mount) -> dict[str, Any]:
-    """Returns the entry of ``HostConfig.Mounts`` for a mount of the service's spec. The agent has already created
-    the sources that the spec wants created.
+    """Returns the entry of ``HostConfig.Mounts`` for a bind, volume or tmpfs mount that the service's spec asks
+    for. The engine is not asked to create a bind mount's missing source, because the agent has done that already.
     """
     found: dict[str, Any] = {"Type": given.type, "Target": given.target, "ReadOnly": given.read_only}
     if given.source:

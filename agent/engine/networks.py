@@ -1,4 +1,6 @@
-"""Manages the engine's bridge networks that represent cluster networks, and the host's egress network."""
+"""Manages the engine's bridge networks that represent the cluster's overlay networks on this host, and the egress
+network (``docker_gwbridge``), through which containers reach the outside.
+"""
 
 import asyncio
 import ipaddress
@@ -26,8 +28,9 @@ _BRIDGE_OPTION = "com.docker.network.bridge.name"
 
 
 class LocalNetworks:
-    """Creates and removes the engine's bridge networks for cluster networks, and the egress network. It finds them
-    again by their labels, so the agent stores nothing about them.
+    """Creates and removes the engine's bridge networks that represent the cluster's overlay networks on this host,
+    and the egress network, through which containers reach the outside. It finds them again in the engine by their
+    labels or names, so the agent stores nothing about them.
     """
 
     def __init__(self, client: EngineClient) -> None:
@@ -118,8 +121,8 @@ class LocalNetworks:
             raise
 
     def refused(self, exc: EngineRefusal) -> None:
-        """Forgets that the egress network exists if the engine's error says that it is missing, so that
-        ``ensure_egress`` creates it again.
+        """Forgets that the egress network (``docker_gwbridge``) exists if the engine's error ``exc`` says that it
+        is missing, so that ``ensure_egress`` creates it again.
         """
         if exc.status == 404 and EGRESS in str(exc):
             self._egress_seen = False
@@ -135,14 +138,18 @@ class LocalNetworks:
                 raise
 
     async def remove(self, network_id: str) -> None:
-        """Removes the local network of a cluster network."""
+        """Removes the engine's bridge network that represents the overlay network ``network_id`` on this host, if
+        there is one.
+        """
         async with self._lock:
             for shown in await self._list():
                 if cluster_network_of(_labels(shown)) == network_id:
                     await self._delete(shown["Id"])
 
     async def remove_egress(self) -> None:
-        """Removes the egress network if pyswarm created it, unless standalone containers are still on it."""
+        """Removes the egress network (``docker_gwbridge``), through which containers reach the outside, if pyswarm
+        created it and no standalone container is on it.
+        """
         async with self._lock:
             self._egress_seen = False
             for shown in await self._list():

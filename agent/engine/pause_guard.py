@@ -93,8 +93,11 @@ def _is_released(timeout_s: float) -> bool:
 
 
 def _hold(url: str, containers: list[str], max_s: float) -> int | str:
-    """Pauses all containers, prints a line, and waits until standard input ends or ``max_s`` has passed. Returns
-    the exit code, or an error message. The caller unpauses the containers.
+    """Pauses all ``containers``, prints a line, and waits until standard input ends or ``max_s`` has passed. The
+    caller unpauses the containers.
+
+    Returns the process's exit code, which is 0 if standard input ended and ``EXIT_TIMEOUT`` if the time ran out,
+    or an error message if a container cannot be paused.
     """
     last_attempt_s, wait_s = time.monotonic() + _MAX_DELAY_S, 0.0
     unpaused_s = dict.fromkeys(containers, 0.0)
@@ -127,8 +130,10 @@ def _unpause(url: str, container: str) -> bool:
 
 
 def main(url: str, record: str, max_s: float) -> int | str:
-    """Pauses the containers listed in the file ``record`` for at most ``max_s``, then unpauses them and removes
-    the file. Returns the exit code, or an error message.
+    """Pauses the containers listed in the file ``record`` until standard input ends, but for at most ``max_s``,
+    and then unpauses them and removes the file. With a ``max_s`` of 0 it only unpauses.
+
+    Returns the argument for ``sys.exit``: 0, ``EXIT_TIMEOUT`` if the time ran out, or an error message.
     """
     with open(record) as file:
         containers = file.read().split()

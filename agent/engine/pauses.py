@@ -1,7 +1,9 @@
-"""Pauses the containers that write to volumes, so that a copy shows the volumes as they were at one moment.
+"""Pauses the containers that write to volumes while the volumes are copied, as for a backup, so that the copy
+shows them as they were at one moment.
 
-The agent normally ends a pause. If the daemon dies, the guard process (``pause_guard.py``) ends it. If the guard
-was killed too, the next daemon finds the pause's record and ends it.
+The agent normally ends a pause. If the daemon dies, the helper process that made the pause (``pause_guard.py``)
+ends it. If that process was killed too, the next daemon finds the file that lists the paused containers, and
+unpauses them.
 """
 
 import asyncio
@@ -27,7 +29,7 @@ _MAX_ERROR_CHARS = 200
 
 
 class PauseTooShort(FailedPrecondition):
-    """The copy needs a longer pause than is allowed."""
+    """Copying a volume's data would keep the containers that write to it paused for longer than is allowed."""
 
 
 class EnginePauses:
@@ -66,11 +68,11 @@ class EnginePauses:
 
     @asynccontextmanager
     async def paused(self, volumes: Set[str], max_s: float) -> AsyncIterator[None]:
-        """Keeps the containers that write to the volumes paused during the block. If any were paused for it, the
-        block is cancelled after ``max_s``.
+        """Keeps the containers that write to the volumes paused during the ``async with`` block. If it had to
+        pause any container, the block is cancelled after ``max_s``.
 
-        Raises PauseTooShort if the time does not suffice, and FailedPrecondition if a volume may have been written
-        to during the block.
+        Raises PauseTooShort if the time does not suffice, and FailedPrecondition if a container cannot be paused
+        or a volume may have been written to during the block.
         """
         size_hint = (
             "" if any(map(is_path, volumes)) else ", or give the volume a size, which makes pauses unnecessary"
@@ -96,8 +98,9 @@ class EnginePauses:
 
     @asynccontextmanager
     async def _guarded(self, containers: list[str], max_s: float, too_long: Exception) -> AsyncIterator[None]:
-        """Runs the block while a guard process keeps the containers paused. Raises ``too_long`` if the guard ended
-        the pause after ``max_s``, and FailedPrecondition if the guard failed.
+        """Runs the block while a helper process, which unpauses them even if the daemon dies, keeps the containers
+        paused. Raises ``too_long`` if the helper ended the pause after ``max_s``, and FailedPrecondition if the
+        helper failed.
         """
         if not containers:
             yield
@@ -126,7 +129,9 @@ class EnginePauses:
             raise FailedPrecondition(one_line(error.decode(), _MAX_ERROR_CHARS) or "the pause was interrupted")
 
     async def end_abandoned(self) -> None:
-        """Unpauses the containers of pauses whose guard process was killed."""
+        """Unpauses the containers that are still paused for a volume's backup because the helper process that had
+        to unpause them (``pause_guard.py``) was killed.
+        """
         for record in set(self._records.glob("*")) - self._active:
             await (await self._start_guard(record, 0)).communicate()
 
@@ -141,7 +146,8 @@ def _reaches(mounted: str, path: str) -> bool:
     """Returns whether a container that mounts the host path ``mounted`` counts as writing to ``path``, because one
     path is within the other.
 
-    A mount above ``path`` does not count if it is a path that gets no volume, such as the host's root: monitoring
-    tools mount the root, and keep no data there.
+    A mount above ``path`` does not count if pyswarm would never treat it as an application's data
+    (``why_left_out``), as with the host's root or a system directory: monitoring tools mount the root, and keep no
+    data there.
     """
     return is_within(mounted, path) or (is_within(path, mounted) and not why_left_out(mounted))

@@ -53,8 +53,8 @@ class Pull:
 
 
 class PullDeadline(msgspec.Struct, frozen=True):
-    """The time ``end_s`` at which a pull is given up if it makes no further progress, and the ``reason`` to report
-    then. ``waits`` means that the pull is only queued in the engine, so the registry is not at fault.
+    """The time ``end_s`` at which an image pull is given up if it makes no further progress, and the ``reason`` to
+    report then. ``is_queued`` means that the pull is only queued in the engine, so the registry is not at fault.
     """
 
     end_s: float

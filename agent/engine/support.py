@@ -1,4 +1,6 @@
-"""Finds out which options an engine would refuse or leave out on this host, before a task asks for them."""
+"""Finds out which container options, such as a swap limit, an engine would refuse or leave out on this host,
+before a task asks for them.
+"""
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -13,11 +13,11 @@ NEWEST_API: Api = (1, 46)
 
 
 class EngineTooOld(EngineError):
-    """The task asks for something that this engine would ignore without an error."""
+    """The task uses a container option that this engine is too old for, and would ignore without an error."""
 
 
 def parse(text: str) -> Api:
-    """Parses a version such as ``1.41``."""
+    """Parses a version of the engine's API, such as ``1.41``, into (major, minor)."""
     major, _, minor = text.partition(".")
     return int(major), int(minor or 0)
 
@@ -35,12 +35,16 @@ def choose_api(newest: str, oldest: str) -> Api:
 
 
 def manifests_wait(engine_version: str) -> bool:
-    """Returns whether an engine of this version queues the downloads of manifests as it does those of layers."""
+    """Returns whether an engine of this version (29 or later) makes the download of an image's manifest wait in
+    the same queue as the downloads of layers.
+    """
     major = engine_version.partition(".")[0]
     return major.isdecimal() and int(major) >= 29
 
 
 def check_engine(task: Task, api: Api, engine_version: str) -> None:
-    """Raises EngineTooOld for the first option that needs a newer API than ``api``."""
+    """Raises EngineTooOld if the task uses a container option that needs a newer version of the engine's API than
+    ``api``.
+    """
     if reason := too_old(needs_of(task.spec), api, engine_version):
         raise EngineTooOld(reason)

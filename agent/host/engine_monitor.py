@@ -1,5 +1,5 @@
-"""Monitors whether the engine answers, passes on its events, and has everything checked again when it is back
-after an outage.
+"""Monitors whether the Docker Engine answers, passes on its events, and has the agent check its containers,
+networks and volumes again when the engine is back after an outage.
 """
 
 import asyncio
@@ -36,11 +36,13 @@ _OVERLAP_S = 1.0
 
 
 class EngineMonitor:
-    """Monitors the engine: passes on its events, keeps the node's description current, and detects outages.
+    """Monitors the Docker Engine: passes on its events, detects outages, and keeps ``description``, the facts
+    about host and engine that the node reports to the leader, current.
 
     When the events break off, the engine counts as down until it answers again. ``on_up`` is awaited each time the
-    engine becomes available, because everything may have changed meanwhile. ``audit`` is awaited at intervals
-    while the engine is up, and must raise if the engine does not answer.
+    engine becomes available, because everything may have changed meanwhile. ``audit`` checks the containers
+    against the tasks. It is awaited at intervals while the engine is up, and must raise if the engine does not
+    answer.
     """
 
     def __init__(
@@ -115,8 +117,9 @@ class EngineMonitor:
             await self._clock.sleep(retry.next_s())
 
     async def _follow(self, since_s: float) -> None:
-        """Passes on the engine's events, and periodically audits the containers and refreshes the description.
-        Raises when the engine stops answering.
+        """Passes on the engine's events from the time ``since_s`` on. Meanwhile it periodically has the containers
+        checked against the tasks, and refreshes the description of host and engine. Raises when the engine stops
+        answering.
         """
         await until_first_ends(
             self._forward_events(since_s), self._audit_periodically(), self._describe_periodically()
@@ -149,8 +152,9 @@ class EngineMonitor:
                 log.debug("the engine does not describe itself", reason=str(exc))
 
     def _mark_down(self, reason: str) -> None:
-        """Marks the engine as down, with ``reason`` in the node's description. After the timeout the description
-        also says that the engine is lost.
+        """Marks the engine as down, and puts ``reason`` as the engine's error into the description that the node
+        reports to the leader. Once the engine has been down for ``timeout_s``, the description also has
+        ``engine_lost`` set, so that the managers run the node's tasks elsewhere.
         """
         if self._up:
             log.warning("engine is not usable", reason=reason)
@@ -164,7 +168,9 @@ class EngineMonitor:
         self._set_description(msgspec.structs.replace(self.description, engine_error=reason, engine_lost=lost))
 
     def _set_description(self, description: NodeDescription) -> None:
-        """Stores the node's description, and calls ``on_description`` if it has changed."""
+        """Stores the description of host and engine that the node reports to the leader, and calls the callback
+        ``on_description`` if it has changed.
+        """
         if description != self.description:
             self.description = description
             self._on_description()

@@ -61,14 +61,18 @@ class WatchedFact(Generic[T]):
         self.is_due = asyncio.Event()
 
     async def run(self, every_s: float) -> None:
-        """Reads the fact every ``every_s`` seconds, and whenever ``is_due`` is set, until cancelled."""
+        """Reads the watched fact about the host, such as its routes, every ``every_s`` seconds and whenever the
+        event ``is_due`` is set, until cancelled.
+        """
         while True:
             self.is_due.clear()
             await self.refresh()
             await wait_at_most(self.is_due, self._clock, every_s)
 
     async def refresh(self) -> None:
-        """Reads the fact once, and calls ``on_change`` if it has changed. After a failure the last value stays."""
+        """Reads the watched fact about the host, such as its routes, once, and calls the callback ``on_change`` if
+        the value has changed. After a failure the last value stays.
+        """
         try:
             seen = await self._read()
         except (OSError, ValueError, PyswarmError) as exc:
@@ -127,7 +131,9 @@ class HostFacts:
 
     @property
     def public_addrs(self) -> tuple[str, ...]:
-        """The addresses at which clients reach this host."""
+        """The addresses at which clients reach this host: the configured ones, or else the public IP addresses of
+        its interfaces.
+        """
         return self._configured_addrs or self._public_addrs.seen
 
     def move(self, underlay_addr: str) -> None:
@@ -137,13 +143,15 @@ class HostFacts:
         self._underlay_addr = underlay_addr
 
     def container_ended(self) -> None:
-        """Has the listening ports read again at once, because a standalone container has ended. A service may be
-        waiting for that container's ports, as when a Compose project moves into the swarm.
+        """Has the host's listening ports read again at once, because a standalone container has ended. A service
+        may be waiting for that container's ports, as when the swarm takes a project over from Docker Compose.
         """
         self._ports.is_due.set()
 
     async def run(self) -> None:
-        """Polls all facts until cancelled."""
+        """Polls the facts about the host that the node reports, such as its listening ports, routes and MTU, until
+        cancelled.
+        """
         await until_first_ends(
             self._ports.run(POLL_INTERVAL_S),
             self._routes.run(POLL_INTERVAL_S),
@@ -156,7 +164,9 @@ class HostFacts:
         )
 
     async def refresh(self) -> None:
-        """Reads all facts once."""
+        """Reads each of the facts about the host that the node reports, such as its listening ports, routes and
+        MTU, once.
+        """
         for watch in (
             self._ports,
             self._routes,
@@ -170,7 +180,10 @@ class HostFacts:
             await watch.refresh()
 
     def added_to(self, description: NodeDescription) -> NodeDescription:
-        """Returns ``description`` with the last polled facts filled in, except the public addresses."""
+        """Returns the node's ``description`` with the host's last polled listening ports, routes, MTU, CPUs,
+        network file systems, support for DRBD and need for a reboot filled in. The public addresses are not filled
+        in.
+        """
         description = with_cpuset(with_drbd_support(description, self._drbd.seen), self._cpus.seen)
         return msgspec.structs.replace(
             with_reboot_required(description, self._reboot.seen),
@@ -194,8 +207,8 @@ def first_description() -> NodeDescription:
 
 
 async def routes_now() -> tuple[HostRoute, ...]:
-    """Returns the host's current routes, at most ``MAX_ROUTES``, for the node's description. Raises
-    OverlayError.
+    """Returns at most ``MAX_ROUTES`` of the host's current routes, without default routes and the cluster's own,
+    for the description that the node reports to the leader. Raises OverlayError if they cannot be read.
     """
     return (await asyncio.to_thread(host_routes))[:MAX_ROUTES]
 
@@ -209,8 +222,8 @@ async def _needs_reboot_now() -> bool:
 
 
 def _shares_now() -> dict[str, str]:
-    """Returns the host's mounted network file systems, as a mapping from mount point to source. Those that the
-    engine mounts for its volumes are left out, because they come and go with tasks.
+    """Returns at most ``_MAX_SHARES`` of the host's mounted network file systems, as a mapping from mount point to
+    source. Those that the engine mounts for its volumes are left out, because they come and go with tasks.
     """
     shares = [mount for mount in read_mounts() if mount.is_network and not mount.point.endswith("/_data")]
     return {escaped(mount.point): escaped(mount.source) for mount in shares[:_MAX_SHARES]}

@@ -41,6 +41,8 @@ def has_new_kernel(boot_directory: Path, running_release: str, booted_at_s: floa
 
 
 def _parse_release(release: str) -> tuple[list[int], list[str]]:
-    """Returns the numbers of a release's version, and the words of its flavour."""
+    """Splits a kernel release into the numbers of its version and the words of its flavour:
+    ``6.1.0-18-cloud-amd64`` gives ``([6, 1, 0, 18], ["cloud", "amd64"])``.
+    """
     version, *flavour = _FLAVOUR_START.split(release)
     return [int(number) for number in re.findall(r"\d+", version)], flavour

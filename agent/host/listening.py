@@ -49,8 +49,8 @@ class BoundSocket(msgspec.Struct, frozen=True):
 
 
 def bound_sockets(protocol: str, lines: Iterable[str]) -> Iterator[BoundSocket]:
-    """Yields the listening sockets in the lines of ``/proc/net/tcp`` or ``udp`` (or tcp6, udp6), except the
-    swarm's own: those of the resolver, the proxy, the relays and DRBD. Pure.
+    """Yields the listening sockets in the lines of ``/proc/net/tcp`` or ``udp`` (or tcp6, udp6), except those of
+    pyswarm's DNS resolver, its HTTPS proxy, its relays that serve published ports over IPv6, and DRBD. Pure.
     """
     for addr, port, uid, inode in _rows(protocol, lines):
         # The resolver and DRBD listen on addresses of the host that no published port uses.
@@ -63,8 +63,8 @@ def _is_for_replication(addr: str) -> bool:
 
 
 def _rows(protocol: str, lines: Iterable[str]) -> Iterator[tuple[str, int, int, str]]:
-    """Yields the address, port, user ID and inode of each listening socket in the lines of a table in
-    ``/proc/net``.
+    """Yields the address (in the kernel's hexadecimal form), port, user ID and inode of each listening socket in
+    the lines of a table in ``/proc/net``. For UDP, unconnected sockets count as listening.
 
     In TCP's table the listening sockets come first, so a host's many connections need not be read.
     """
@@ -104,16 +104,17 @@ class SocketAges:
 
 
 def format_ports(sockets: Iterable[BoundSocket], ours: Iterable[tuple[str, int]]) -> tuple[str, ...]:
-    """Returns the sockets' ports for the node's description, such as ``tcp/22``, in numerical order and without
-    the ports in ``ours``. Pure.
+    """Returns the sockets' ports as the node reports them to the leader, such as ``tcp/22``: in numerical order,
+    at most ``MAX_LISTENING``, and without the (protocol, number) pairs in ``ours``, which this node's tasks
+    publish. Pure.
     """
     ports = {(found.port, found.protocol) for found in sockets} - {(port, protocol) for protocol, port in ours}
     return tuple(f"{protocol}/{port}" for port, protocol in sorted(ports)[:MAX_LISTENING] if port)
 
 
 def read_sockets() -> tuple[list[BoundSocket], range]:
-    """Returns the listening TCP and UDP sockets of the host's own programs, and the kernel's range of ephemeral
-    ports. Blocks.
+    """Returns the host's listening TCP and UDP sockets, and the kernel's range of ephemeral ports. The sockets of
+    pyswarm's DNS resolver, HTTPS proxy and IPv6 relays are left out. Blocks.
     """
     found = [*_read_list("udp", "udp"), *_read_list("udp", "udp6")]
     for family, name in ((socket.AF_INET, "tcp"), (socket.AF_INET6, "tcp6")):

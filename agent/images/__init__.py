@@ -1,1 +1,3 @@
-"""Gets the images of tasks, shares those that no registry has, and removes them."""
+"""Gets the images of tasks, passes the images that no registry has between hosts, and removes images that are no
+longer needed.
+"""

@@ -1,13 +1,13 @@
-"""Frees the engine's disk of superseded images and old build cache.
+"""Frees the engine's disk of old build cache, and of images that a newer image of the same name has replaced.
 
 The rules:
 
 - An image is removed only if pyswarm added it to this host, a newer image has its name, and it has no tag that a
   user chose (``owned.py``).
-- The leader must also name the image, because only the leader knows that no service needs it. A host that is cut
-  off removes no images.
-- An image stays while a container uses it or another image is built on it. Nothing is removed while an image
-  arrives from the swarm.
+- The leader must also name the image, because only the leader knows that no service needs it. A host that cannot
+  reach the leader removes no images.
+- An image stays while a container uses it or another image is built on it. No image is removed while an image is
+  being downloaded from the managers.
 - Build cache is removed only when the disk is nearly full, the oldest first, and only on a host where ``compose``
   builds images.
 
@@ -40,9 +40,10 @@ async def is_low_on_space(store: ImageStore) -> bool:
 
 
 class ImageCleanup:
-    """Removes superseded images when the leader asks for it, and old build cache when the disk is nearly full.
+    """Removes the images that a newer image of the same name has replaced, when the leader asks for it, and old
+    build cache when the disk is nearly full.
 
-    The leader decides which images no service needs, so a host that is cut off removes no images.
+    The leader decides which images no service needs, so a host that cannot reach the leader removes no images.
     """
 
     def __init__(self, store: ImageStore, owned: OwnedImages, clock: Clock, download_lock: asyncio.Lock) -> None:
@@ -54,8 +55,9 @@ class ImageCleanup:
         self._download_lock = download_lock
 
     async def remove(self, image_ids: Collection[str]) -> None:
-        """Removes each of the given images that a newer image still supersedes and that no container uses. Does
-        nothing while an image is arriving from the swarm.
+        """Removes each of the given images that pyswarm added to this host and that a newer image of the same name
+        has replaced. An image stays if it has a tag that a user chose, a container uses it, or another image is
+        built on it. Does nothing while an image is being downloaded from the managers.
         """
         if self._download_lock.locked():
             return
@@ -78,8 +80,10 @@ class ImageCleanup:
                 log.info("cannot remove old build cache", reason=str(exc))
 
     async def trim_build_cache(self) -> None:
-        """Removes the oldest build cache until there is enough space, on a host where ``compose`` builds images.
-        On any other host, all of the cache is the user's."""
+        """Removes build cache while the disk is nearly full: first what was unused for a week, then for a day, and
+        then for an hour. It does so only on a host that has images built by ``pyswarm compose``; on any other
+        host, all of the cache is the user's.
+        """
         for age_h in CACHE_AGES_H:
             if not await is_low_on_space(self._store) or not await self._has_compose_builds():
                 return

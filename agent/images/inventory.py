@@ -45,11 +45,12 @@ class NodeImages:
         self._pulling = asyncio.Lock()
 
     async def inventory(self, _request: None) -> ImageInventory:
-        """Returns all images of this node, the IDs of the superseded images, and the progress of fetches. It also
-        updates the record of the images that pyswarm has added here.
+        """Returns all images of this node, the IDs of those that pyswarm added and that a newer image of the same
+        name has replaced, and the progress of the prefetches that the leader has ordered. It also updates the
+        stored list of the images that pyswarm has added here.
 
-        The leader's request names no images, because knowing an image's content key lets a node download the
-        image.
+        The leader's request names no images, because any node that knows the digest of an image's content can
+        download the image.
         """
         # The fetches are read before the images, so that an image that arrives meanwhile is in one of the two
         # lists.
@@ -79,8 +80,8 @@ class NodeImages:
                 self._images.tasks.spawn(self._fetch(image, progress), "fetch")
 
     async def _fetch(self, image: WantedImage, progress: TransferProgress) -> None:
-        """Fetches one image. After a failure it keeps the error in the inventory for a while, which also delays a
-        retry.
+        """Prefetches one image for the leader. After a failure it keeps the error in ``progress``, where the
+        leader's queries see it, for a while, which also delays a retry.
         """
         try:
             async with nullcontext() if image.key else self._pulling:
@@ -98,8 +99,8 @@ class NodeImages:
             del self._fetching[image.name, image.key]
 
     async def _get(self, image: WantedImage, progress: TransferProgress) -> None:
-        """Gets an image from the swarm if it has a content key, and otherwise from its registry. Raises
-        FailedPrecondition if the disk has too little free space.
+        """Downloads an image that this host lacks: from the managers if ``image.key``, the digest of its content,
+        is set, and otherwise from its registry. Raises FailedPrecondition if the disk has too little free space.
         """
         store = self._engine.image_store
         space = await store.space()

@@ -29,7 +29,10 @@ class OwnedImages:
             self._save({**self.names, image_id: repository_of(name) if "@" in name else with_tag(name)})
 
     def add_known(self, images: Sequence[ImageInfo], received: ReceivedImages) -> None:
-        """Records the images whose tags show that ``compose`` built them, or that they came from the swarm."""
+        """Adds images to the list of those that pyswarm has put on this host: the ``images`` that have the tag
+        which ``pyswarm compose`` gives its builds, and those that ``received`` lists as downloaded from the
+        managers.
+        """
         for image in sorted(images, key=lambda image: image.created_s):
             for tag in image.names:
                 if name := built_name(tag):
@@ -38,8 +41,8 @@ class OwnedImages:
                     self.add(image.id, tag)
 
     def forget(self, image_ids: Collection[str]) -> None:
-        """Removes images that are gone from the record, so that they do not count as pyswarm's if a user loads
-        them again.
+        """Drops images that no longer exist from the list of those that pyswarm has added to this host, so that
+        they do not count as pyswarm's if a user loads them again.
         """
         if image_ids:
             self._save({image_id: name for image_id, name in self.names.items() if image_id not in image_ids})

@@ -27,7 +27,9 @@ def register_image_queries(handlers: QueryHandlers, engine: Engine, images: Swar
 
 
 async def _find(engine: Engine, images: SwarmImages, query: ImageQuery) -> ImageCopy:
-    """Returns a description of this node's copy of an image. Its key is empty if the node has no usable copy."""
+    """Describes the image that this node has for ``query``: the digest of its content (``key``), its size,
+    architecture and age, and where it came from. The ``key`` is empty if the node lacks the image or parts of it.
+    """
     store = engine.image_store
     image = await store.find(query.name, query.key) or await images.pinned(query.name)
     if image is None:

@@ -1,7 +1,7 @@
-"""Remembers which images of this host came from the swarm.
+"""Remembers which images of this host came from the swarm, that is, from another host by way of the managers.
 
-Only such an image loses its name when another build of it arrives. An image that somebody built or loaded here
-keeps its name.
+When a task needs another build of such an image, that build takes over the name. An image that somebody built or
+loaded here keeps its name.
 """
 
 from contextlib import suppress
@@ -27,11 +27,12 @@ MAX_CONTENTS = 1000
 
 
 class ReceivedImages:
-    """The persistent record of the images that came from the swarm: each name, with the key of the content that
-    arrived.
+    """The persistent list of the images that this host has downloaded from the managers: each name, with the
+    digest of the image's content (platform, configuration and layers).
 
-    A second file has the contents of the images that this host's engine shows differently from the sender's
-    engine. Engines drop settings that they do not know, so the key of such an image cannot be computed here.
+    A second file has that content itself for the images that this host's engine shows differently from the
+    sender's engine. Engines drop settings that they do not know, so the digest of such an image cannot be computed
+    here.
     """
 
     def __init__(self, path: Path) -> None:
@@ -40,20 +41,20 @@ class ReceivedImages:
         self._keys: dict[str, str] | None = None
 
     def key(self, name: str) -> str:
-        """Returns the content key of the image that came from the swarm under this name, or an empty string if
-        none did.
+        """Returns the content digest of the image that this host has downloaded from the managers under this name,
+        or an empty string if none is recorded.
         """
         return self._known().get(name, "")
 
     def is_received(self, name: str, image: LocalImage) -> bool:
-        """Returns whether ``image``, which has this name, came from the swarm. An image that ``compose`` has
-        tagged here since counts as built here.
+        """Returns whether ``image``, which has this name, was downloaded from the managers. An image that has
+        since got the tag which ``pyswarm compose`` gives its builds counts as built here instead.
         """
         return self.key(with_tag(name)) == image.content.key and not source_tags_in(image.names)
 
     def put(self, name: str, key: str) -> None:
-        """Records that the image with the content ``key`` came from the swarm under ``name``. An empty key deletes
-        the entry, so the image of that name counts as the host's own.
+        """Records that the image with the content digest ``key`` was downloaded from the managers under ``name``.
+        An empty key deletes the entry, so the image of that name counts as built or loaded on this host.
         """
         known = self._known()
         if known.get(name, "") == key:
@@ -65,7 +66,9 @@ class ReceivedImages:
         write_names(self._path, known)
 
     def contents(self) -> dict[str, ImageContent]:
-        """Returns the contents that ``put_content`` has stored, by the engine's image ID."""
+        """Returns the original content (platform, configuration and layer digests) of each downloaded image that
+        this host's engine shows differently from the sender's engine, by image ID. ``put_content`` stores them.
+        """
         found = {}
         for image_id, text in read_names(self._contents_path).items():
             with suppress(ValueError):
@@ -73,8 +76,8 @@ class ReceivedImages:
         return found
 
     def put_content(self, image_id: str, content: ImageContent) -> None:
-        """Stores the true content of a received image that this host's engine shows differently from the sender's
-        engine.
+        """Stores the original content (platform, configuration and layer digests) of a downloaded image that this
+        host's engine shows differently from the sender's engine.
         """
         texts = read_names(self._contents_path)
         remember(texts, image_id, content.text.decode(), MAX_CONTENTS)

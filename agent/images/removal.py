@@ -9,9 +9,10 @@ The rules:
   image's several names is judged by that name alone.
 - If a service needs an untagged parent of the removed image, the parents are kept.
 - While no manager answers, the images of this node's tasks are protected, and a user's prune on this host also
-  spares the newest images that pyswarm added. Everything else may go, so that a host that is cut off can free its
-  disk. A prune that the leader asks for fails instead.
-- No image counts as needed if the managers are of release 0.2, or this node was removed from the swarm.
+  spares the newest images that pyswarm added. Everything else may go, so that an isolated host can free its disk.
+  A prune that the leader asks for fails instead.
+- No image counts as needed if the managers run pyswarm 0.2, which cannot be asked, or this node was removed from
+  the swarm.
 
 ``cleanup.py`` has the rules for automatic removal.
 """
@@ -64,10 +65,11 @@ class ImageRemoval:
         self._tasks: Callable[[], Iterable[Task]] = tuple
 
     def protect_tasks(self, tasks: Callable[[], Iterable[Task]]) -> None:
-        """Sets the function that returns this node's tasks, whose images stay protected while no manager answers.
+        """Sets the function that returns this node's tasks, whose images users cannot remove while no manager
+        answers.
 
-        Without a manager, other services' images are not protected, so that a host that is cut off can still free
-        its disk.
+        Without a manager, other services' images are not protected, so that an isolated host can still free its
+        disk.
         """
         self._tasks = tasks
 
@@ -96,8 +98,11 @@ class ImageRemoval:
         return await self._store.prune(wanted, needed) if needed else None
 
     async def check(self, ref: str) -> RemovalCheck:
-        """Checks whether a user may remove the image with this name or ID. The result names the service that needs
-        this copy, or says whether the image's untagged parents must be kept.
+        """Checks whether a user may remove the image with this name or ID from this host.
+
+        In the result, ``needed_by`` names a service that needs this host's copy of the image, or is empty if the
+        image may be removed. ``keeps_parents`` says that a service needs one of the image's untagged parents,
+        which must then stay.
         """
         found = await self._store.find(ref)
         if found is None:
@@ -150,8 +155,8 @@ class ImageRemoval:
 
 
 def _needs_of(tasks: Iterable[Task]) -> list[NeededImage]:
-    """Returns the images that the tasks run or are about to run, except images that are pinned to a registry's
-    digest.
+    """Returns the images that the tasks run or are about to run, except images that are named by a registry's
+    digest (``name@sha256:...``).
     """
     needs = []
     for task in tasks:

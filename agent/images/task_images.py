@@ -1,8 +1,10 @@
-"""Gets the image that a task has to run: from this host, from its registry, or from the swarm, in this order.
+"""Gets the image that a task has to run: from this host, from its registry, or from another host by way of the
+managers, in this order.
 
 An image without a registry is identified by the key (digest) of its content, because its name may mean another
-build on this host. A registry that has the name takes precedence over another node, except for a Compose build: a
-manager has built that image, and the registry's image would be an earlier push.
+build on this host. A registry that has the name takes precedence over another host, with two exceptions: an image
+that ``pyswarm compose`` has built, of which the registry would have an earlier push, and a new build of an image
+that came from the managers before.
 """
 
 import asyncio
@@ -25,7 +27,9 @@ Note = Callable[[str], None]
 
 
 class TaskImages:
-    """Provides the image of each task on this node, from the host itself, a registry or the swarm."""
+    """Provides the image of each task on this node: from the host itself, from a registry, or from another host by
+    way of the managers.
+    """
 
     def __init__(self, engine: Engine, swarm: SwarmImages) -> None:
         self._engine = engine
@@ -41,9 +45,10 @@ class TaskImages:
     async def provide(self, task: Task, note: Note) -> LocalImage | None:
         """Makes sure that the task's image is on this host.
 
-        Returns the exact image to create the container from, or None if the task's image name identifies it well
-        enough. ``note`` adds remarks about the image's origin to the task's status. Raises NoSuchImage, and
-        retryable errors.
+        Returns the exact image to create the container from, or None if the container is to be created from
+        whichever image has the task's image name. ``note`` adds remarks about the image's origin to the task's
+        status. Raises NoSuchImage if neither a registry nor another host provides the image; errors of the engine
+        and retryable errors are passed on.
         """
         name = task.spec.container_spec.image
 
@@ -62,12 +67,13 @@ class TaskImages:
         return image
 
     async def _with_key(self, task: Task, key: str, note: Note) -> LocalImage | None:
-        """Returns the image with the content ``key`` for a task, and gets it from its registry or from the swarm
-        if this host lacks it.
+        """Returns the image with the content digest ``key`` for a task, and gets it from its registry or from the
+        managers if this host lacks it.
 
-        Another image of the same name is returned instead, with a note, if the registry gives that image, if the
-        wanted image is for another architecture, or if no host has the wanted image and the task is not part of an
-        update. A Compose build is never substituted.
+        Another image of the same name is returned instead, with a remark passed to ``note``, if the registry gives
+        that image, if the wanted image is for another architecture, or if no host has the wanted image and the
+        task is not part of a rolling update. No other image is ever used in place of one that ``pyswarm compose``
+        has built.
         """
         name, received = task.spec.container_spec.image, self._swarm.received
         async with self._locks.setdefault(name, asyncio.Lock()):
@@ -97,10 +103,11 @@ class TaskImages:
     async def _from_swarm_or_substitute(
         self, task: Task, key: str, named: LocalImage | None, refused: NoSuchImage, note: Note, *, is_own: bool
     ) -> LocalImage:
-        """Gets the task's image from the swarm and returns it.
+        """Downloads the task's image from the managers and returns it.
 
-        It returns ``named``, this host's image of that name, instead if the swarm's image is for another
-        architecture, or if no host has the image and the task is not part of an update. Raises NoSuchImage.
+        It returns ``named``, this host's image of that name, instead if the wanted image is for another
+        architecture, or if no host has it and the task is not part of a rolling update. Raises NoSuchImage if the
+        download fails for good and ``named`` is None or cannot stand in.
         """
         name = task.spec.container_spec.image
         try:
@@ -121,11 +128,11 @@ class TaskImages:
     async def _get_compose_build(
         self, task: Task, named: LocalImage | None, note: Note, *, is_own: bool
     ) -> LocalImage:
-        """Returns exactly the Compose build that the task asks for, from the swarm or else from its registry.
-        Raises NoSuchImage.
+        """Returns the task's image, which ``pyswarm compose`` has built, and gets exactly that build from the
+        managers or else from its registry. Raises NoSuchImage if neither has it.
 
         ``named`` is the image that has the build's name on this host, if any. With ``is_own``, that image did not
-        come from the swarm, and an image from the swarm does not take its name.
+        come from the managers, and keeps its name when the build is downloaded from them.
         """
         name = task.spec.container_spec.image
         try:
@@ -142,8 +149,9 @@ class TaskImages:
             raise
 
     async def _pull(self, task: Task, key: str, note: Note) -> LocalImage | None:
-        """Pulls the task's image and returns it. If its content differs from ``key``, it is used as a substitute,
-        with a note.
+        """Pulls the task's image and returns it. If the digest of its content differs from ``key``, which the task
+        asks for, the pulled image is used all the same, also for further tasks, and ``note`` is called with a
+        remark for the task's status.
         """
         name = task.spec.container_spec.image
         await self._engine.pull_image(name, task.pull_auth)
@@ -154,8 +162,9 @@ class TaskImages:
         return self._substitute(name, key, pulled, why, note)
 
     def _substitute(self, name: str, key: str, image: LocalImage, why: str, note: Note) -> LocalImage:
-        """Records ``image`` as this host's substitute for the image with ``name`` and ``key``, notes the reason,
-        and returns it. Further tasks then get the substitute without asking the registry and the managers again.
+        """Records that tasks which ask for the image with ``name`` and the content digest ``key`` get ``image`` on
+        this host instead, and returns ``image``. The reason ``why`` is passed to ``note``, which adds it to the
+        task's status. Further tasks then get that image without asking the registry and the managers again.
         """
         recent = dict(list(self._substitutes.items())[-MAX_REMEMBERED:])
         self._substitutes = {**recent, (name, key): (image.id, why)}
@@ -163,8 +172,9 @@ class TaskImages:
         return image
 
     async def _from_swarm(self, task: Task, refused: NoSuchImage, note: Note, *, named: bool = True) -> LocalImage:
-        """Gets the task's image from the swarm and returns it, with notes on its origin in the task's status.
-        ``refused`` says why no registry's image is used.
+        """Downloads the task's image from the managers and returns it, with remarks on its origin in the task's
+        status. ``refused`` says why no registry's image is used. If ``named`` is false, the image is loaded
+        without a tag.
         """
         why = f"as {refused.reason}" if task.build_architecture else f"as no registry gave it: {refused.reason}"
         note(f"the image comes from the swarm, {why}")
@@ -178,8 +188,9 @@ class TaskImages:
         return transferred.image
 
     async def _retain(self, image: LocalImage, task: Task) -> None:
-        """Protects an image that was built on this host from being deleted by the next build, so that further
-        tasks and a rollback can use it. A failure is only logged, because the task can run anyway.
+        """Protects an image that did not come from the managers, such as a build on this host, from being deleted
+        when a new build takes its name, so that further tasks and a rollback can use it. A failure is only logged,
+        because the task can run anyway.
         """
         if (image.id, task.spec_version) in self._retained:
             return

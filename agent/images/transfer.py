@@ -61,21 +61,24 @@ Managers = Callable[[str], Sequence[str]]
 
 
 class ReceivedImage(NamedTuple):
-    """An image that came from the swarm, with the name of the host that provided it (``giver``)."""
+    """An image that this host has downloaded from the managers, with the name of the host that provided it
+    (``giver``).
+    """
 
     giver: str
     image: LocalImage
 
 
 class OtherArchitecture(FailedPrecondition):
-    """The image is made for other processors than this host's."""
+    """The image is made for another CPU architecture than this host's."""
 
 
 class SwarmImages:
     """Exchanges images between this node and the swarm's managers, and holds the objects that track and remove the
     node's images.
 
-    ``folder`` is the directory for the records of images, and for layers while they are read from the engine.
+    ``folder`` is the directory for the files that list which images pyswarm has added to this host, and for layers
+    while they are read from the engine.
     """
 
     def __init__(
@@ -115,12 +118,12 @@ class SwarmImages:
         await self.tasks.stop()
 
     async def bring(self, task: Task, refused: NoSuchImage, *, named: bool = True) -> ReceivedImage:
-        """Gets the image of a task from the swarm. ``refused`` is the error that says why no registry's image is
-        used.
+        """Downloads the image of a task from the managers, and loads it into the engine. ``refused`` is the error
+        that says why no registry's image is used.
 
         If ``named`` is false, the image is loaded without a tag, so the host's image of that name keeps the name.
-        Raises NoSuchImage with the reasons of both the registry and the swarm. Retryable errors are raised
-        unchanged.
+        A failure raises NoSuchImage with the reasons of both the registry and the managers, except that retryable
+        errors are raised unchanged.
         """
         name = task.spec.container_spec.image
         try:
@@ -177,8 +180,9 @@ class SwarmImages:
     async def _download(
         self, wanted: pb.DescribeImageRequest, progress: "TransferProgress", *, named: bool = True
     ) -> ReceivedImage:
-        """Downloads the missing layers of an image from the managers, loads the image into the engine, and records
-        it. The image gets its name only if ``named`` is set. The caller must hold the lock ``_download_lock``.
+        """Downloads the missing layers of an image from the managers, loads the image into the engine, and adds it
+        to the stored lists of the images that pyswarm has put on this host. The image gets its name only if
+        ``named`` is set. The caller must hold the lock ``_download_lock``.
         """
         managers = self._managers(wanted.image)
         async with _ImageDownload(self._identity(), managers, wanted, self.clock, progress) as download:
@@ -204,16 +208,17 @@ class SwarmImages:
 
     async def pinned(self, name: str) -> LocalImage | None:
         """Returns this host's copy of an image whose name has a registry's digest (``name@sha256:...``), if that
-        copy came from the swarm; otherwise None.
+        copy was downloaded from the managers and not from the registry; otherwise None.
         """
         key = self.received.key(with_tag(name)) if "@" in name else ""
         return await self._store.find(name_in_store(name), key) if key else None
 
     async def take_copy(self, image: WantedImage, progress: "TransferProgress") -> None:
-        """Downloads a spare copy of an image that no task needs here yet, unless this host has it.
+        """Downloads a spare copy of an image that no task needs here yet from the managers, unless this host has
+        it.
 
-        The copy gets the image's name, unless it is for a rollback, or an image that was built or loaded here has
-        that name.
+        The copy gets the image's name, unless only a service's rollback needs it, or an image that did not come
+        from the managers has that name here.
         """
         async with self._download_lock:
             if await self._store.find(image.name, image.key) is None:
@@ -225,8 +230,8 @@ class SwarmImages:
     # --- what users push ---
 
     def arrival(self, query: ImageQuery) -> ImageArrival:
-        """Returns the progress of an image that a user pushes to this node. The first call for a push starts the
-        download.
+        """Returns the progress of this node's download of an image that a user distributes with ``pyswarm image
+        push``. The first call for a push starts the download from the managers.
         """
         progress = self._pushed.get(query.push_id)
         if progress is None:
@@ -237,8 +242,8 @@ class SwarmImages:
         return progress.arrival()
 
     async def _download_pushed(self, query: ImageQuery, progress: "TransferProgress") -> None:
-        """Downloads a pushed image unless this host has it under its name, and records the outcome in
-        ``progress``.
+        """Downloads an image that a user distributes with ``pyswarm image push`` from the managers, unless this
+        host already has that image under that name. Records the outcome in ``progress``.
         """
         progress.error = "internal error of the agent"
         try:
@@ -365,10 +370,10 @@ class _ImageDownload:
 
     async def describe(self) -> pb.ImageDescription:
         """Returns the image's configuration and list of layers, from the first manager that can provide the image.
-        It waits while all managers are busy.
+        It waits while all managers are busy with other images.
 
         If no manager provides the image, it raises one of their errors, and prefers a retryable error. Later calls
-        refer to the same content, even if the name has changed its meaning.
+        ask for the same build, even if the name refers to another image by then.
         """
         while True:
             failures: list[PyswarmError] = []
@@ -420,7 +425,9 @@ class _ImageDownload:
 
 
 def require_architecture(configuration: bytes, machine: str) -> None:
-    """Raises OtherArchitecture for an image that is made for other processors than this host's."""
+    """Raises OtherArchitecture if an image's JSON ``configuration`` names another CPU architecture than
+    ``machine``, which is this host's as ``uname -m`` prints it.
+    """
     made_for, host_architecture = json.loads(configuration).get("architecture"), architecture(machine)
     if made_for and made_for != host_architecture:
         raise OtherArchitecture(f"the image is made for {made_for}, and this host has {host_architecture}")

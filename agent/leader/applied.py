@@ -1,5 +1,6 @@
-"""Decides when to tell the leader which version of the overlay map this host has applied, and which of its tasks
-are draining.
+"""Decides when to tell the leader which version of the overlay map (the data in etcd that says which host has each
+overlay address) this host has applied, and which tasks are out of load balancing but still have open requests from
+this host's proxy.
 """
 
 import asyncio
@@ -8,11 +9,13 @@ from pyswarm.common.network.fence import Fence
 
 
 class AppliedFence:
-    """Holds the newest fence that this host has applied, until it is sent to the leader. A fence is the leader's
-    Raft term and index when it wrote the overlay map.
+    """Holds the newest fence that this host has applied, until it is sent to the leader. A fence is a version of
+    the overlay map, the data in etcd that says which host has each overlay address: the Raft term and log index at
+    which the leader wrote it.
 
-    The fence is sent the first time, whenever the leader has asked for it, when the draining tasks change, and in
-    each new session.
+    The fence is sent the first time, whenever the leader has asked for it, in each new session, and when
+    ``draining`` is set: the tasks that are out of load balancing but still have open requests from this host's
+    proxy.
     """
 
     def __init__(self) -> None:
@@ -23,8 +26,9 @@ class AppliedFence:
         self.draining: frozenset[str] = frozenset()
 
     def put(self, fence: Fence, *, asked: bool) -> None:
-        """Records that this host has applied the overlay map up to ``fence``. The fence is sent to the leader if
-        it is the first, or if the leader has ``asked`` for it.
+        """Records that this host has applied the overlay map (the data in etcd that says which host has each
+        overlay address) up to the version ``fence``, a Raft term and log index. The version is sent to the leader
+        if it is the first, or if the leader has ``asked`` for it.
         """
         first = self._fence is None
         self._fence = fence
@@ -32,19 +36,23 @@ class AppliedFence:
             self._changed.set()
 
     def set_draining(self, task_ids: frozenset[str]) -> None:
-        """Sets the tasks that still have requests from this host's proxy, and has them sent to the leader with the
-        current fence.
+        """Sets the tasks that are out of load balancing but still have open requests from this host's proxy. Their
+        IDs are then sent to the leader, with the version of the overlay's state that this host has applied.
         """
         self.draining = task_ids
         self.again()
 
     def again(self) -> None:
-        """Has the current fence, if there is one, sent to the leader again. A new leader does not know it."""
+        """Has the fence, the version of the overlay's state that this host last applied, sent to the leader again,
+        because a new leader does not know it. Does nothing if no version was applied yet.
+        """
         if self._fence is not None:
             self._changed.set()
 
     async def next(self) -> Fence:
-        """Waits until there is a fence to send to the leader, and returns the newest."""
+        """Waits until the leader has to be told which version of the overlay's state this host has applied, and
+        returns the newest such version: a Raft term and log index.
+        """
         while True:
             await self._changed.wait()
             self._changed.clear()

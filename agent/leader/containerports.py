@@ -1,7 +1,8 @@
-"""Connects a manager's engine link to a TCP port inside a container, for ``service port-forward``.
+"""Connects a gRPC stream from a manager to a TCP port inside a container, for ``service port-forward``.
 
-Engines have no call for this, so the node answers this request itself instead of passing it to the engine. It
-connects from within the container's network namespace, as a process of ``docker exec`` would.
+Such streams normally lead to the engine's API. Engines have no call for port forwarding, so the node answers this
+request itself instead of passing it to the engine. It connects from within the container's network namespace, as a
+process of ``docker exec`` would.
 """
 
 import asyncio
@@ -30,8 +31,9 @@ _LISTENING = "0A"
 
 
 async def serve_port(engine: Engine, container: str, port: int, call: Any) -> None:
-    """Connects to a TCP port in a container, answers the manager's ``PORT_REQUEST`` with an HTTP response, and
-    relays data between the port and the stream ``call``. Port 0 only checks whether the container runs.
+    """Connects to a TCP port in a container, answers the manager's request for port forwarding with an HTTP
+    response, and relays data between the port and the gRPC stream ``call``. Port 0 only checks whether the
+    container runs.
     """
     try:
         pid = await _pid_of(engine, container)
@@ -71,7 +73,9 @@ async def _pid_of(engine: Engine, container: str) -> int:
 
 
 async def connect(pid: int, port: int) -> socket.socket:
-    """Connects to a port in the network namespace of a process. Raises OSError or PyswarmError."""
+    """Connects to a TCP port in the network namespace of a process, and returns the socket. Raises OSError if the
+    connection fails, for example because nothing listens, and PyswarmError if the namespace cannot be entered.
+    """
     for addr in _addresses(pid, port):
         with entered(f"/proc/{pid}/ns/net"):
             sock = socket.socket(socket.AF_INET6 if ":" in addr else socket.AF_INET)

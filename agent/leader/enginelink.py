@@ -1,7 +1,8 @@
 """Lets managers connect to this node's engine, for users who run commands in containers here or attach to them.
 
-The leader names the manager, and this node opens all streams to it, because nobody can connect to a node. Such a
-link is not part of the session with the leader, so its connections continue when the leader changes.
+Nobody can connect to a node. So the leader names a manager, and this node opens a gRPC stream to that manager,
+called a link, on which the manager orders connections to the engine. A link is not part of the session with the
+leader, so its connections continue when the leader changes.
 """
 
 import asyncio
@@ -35,8 +36,8 @@ MAX_CONNECTIONS = 256
 
 
 class ManagerLinks:
-    """Keeps this node's links to managers, over which the managers open connections to the node's engine.
-    ``identity`` returns the node's current certificate.
+    """Keeps this node's links to managers: gRPC streams that the node opens, and on which a manager orders
+    connections to the node's Docker Engine. ``identity`` returns the node's current certificate.
     """
 
     def __init__(self, engine: Engine, identity: Callable[[], TLSIdentity]) -> None:
@@ -47,12 +48,15 @@ class ManagerLinks:
         self._open_for_users = 0
 
     def register_queries(self, handlers: QueryHandlers) -> None:
-        """Registers the handler of the leader's query that has this node open a link to a manager."""
+        """Registers the handler of the leader's query that has this node open a gRPC stream to a manager, on which
+        that manager can order connections to the node's engine.
+        """
         handlers.register(queries.LINK_ENGINE, self.open)
 
     async def open(self, addr: str) -> None:
-        """Opens a link to the manager at ``addr``, and returns once the manager has confirmed it. The link goes on
-        in the background. Raises Unavailable.
+        """Opens a gRPC stream to the manager at ``addr``, on which that manager can order connections to this
+        node's engine, and returns once the manager has confirmed it. The stream is served in the background.
+        Raises Unavailable if the manager is not reached.
         """
         ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         serving = self._tasks.spawn(self._serve(addr, ready), "link")
@@ -64,13 +68,13 @@ class ManagerLinks:
             raise Unavailable(f"it does not reach the manager at {addr}") from exc
 
     async def stop(self) -> None:
-        """Ends all links with their connections."""
+        """Closes all streams on which managers order connections to this node's engine, and those connections."""
         await self._tasks.stop()
 
     async def _serve(self, addr: str, ready: "asyncio.Future[None]") -> None:
-        """Serves one link: opens a connection to the engine for each order of the manager at ``addr``. ``ready``
-        is resolved when the manager confirms the link. When the manager closes the link normally, the open
-        connections go on.
+        """Opens a gRPC stream to the manager at ``addr``, and opens a connection to this node's engine for each
+        order that arrives on it. ``ready`` is resolved when the manager confirms the stream. When the manager
+        closes the stream normally, the open connections go on.
         """
         connections = TaskGroupOwner("engine-connections")
         async with self._identity().channel(addr) as channel:

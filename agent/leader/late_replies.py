@@ -73,8 +73,8 @@ async def _leader_known_to(stub: Any, addr: str) -> str:
     """Asks the manager at ``addr`` who leads, and returns the leader's address; empty if the manager knows no
     leader or does not answer.
 
-    The question is a heartbeat without a session, which managers of every release refuse: a follower names the
-    leader, and the leader asks for a session.
+    The question is a heartbeat without a session ID, which managers of every pyswarm release refuse: a follower's
+    error names the leader, and the leader's error says that the session is invalid.
     """
     try:
         await stub.Heartbeat(pb.HeartbeatRequest(), timeout=ASK_TIMEOUT_S)

@@ -76,8 +76,8 @@ class QueryFeed:
         self._answers.pop(query.id, None)
 
     def _answer_once(self, query: pb.NodeQuery) -> asyncio.Task[pb.QueryAnswer]:
-        """Returns the asyncio task that computes the answer to a query, and starts it unless the query is a
-        repetition.
+        """Returns the asyncio task that computes the answer to a query of the leader. The task is started unless
+        there is one for that query's ID already, as when the leader repeats the query.
         """
         if query.id not in self._answers:
             ready = [query_id for query_id, answer in self._answers.items() if answer.done()]

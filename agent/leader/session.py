@@ -1,12 +1,12 @@
-"""The agent's side of its session with the leader. A session carries heartbeats and status reports to the leader,
-and assignments to this node.
+"""The agent's side of its session with the leader. A session carries heartbeats and the statuses of tasks to the
+leader, and assignments to this node: its tasks, with their networks, secrets and configs.
 
 The rules:
 
 - Without a session, the agent tries the known managers in turn, with a randomised backoff. It follows a manager's
   redirect to the leader at once, but at most three times in a row.
-- A session ends when any of its streams or calls fails. It is also reopened when the node's certificate or address
-  changes.
+- A session ends when its heartbeats, its assignments or its reports to the leader fail. It is also reopened when
+  the node's certificate or address changes.
 - The agent waits up to 10 s for a late reply to a heartbeat, unless the leader is found to be down or deposed
   (``late_replies.py``).
 - A full set of assignments is applied only once all its messages have arrived. After a gap in the sequence of
@@ -88,18 +88,24 @@ _ASSIGNED_TYPES: dict[str, type[Assignment]] = {
 
 
 class Assignee(Protocol):
-    """Carries out the leader's assignments; ``worker.Worker`` is the real one."""
+    """The receiver of the leader's assignments: the tasks, networks, secrets, configs and proxy settings that this
+    node is to have. ``worker.Worker`` implements this protocol.
+    """
 
     async def complete(self, assignments: Sequence[Assignment]) -> None:
-        """Applies the full set of assignments, which replaces all earlier assignments."""
+        """Applies the full list of the tasks, networks and other objects that the leader assigns to this node, in
+        place of everything that it assigned before.
+        """
         ...
 
     async def incremental(self, assignments: Sequence[Assignment]) -> None:
-        """Applies changes to the last set of assignments."""
+        """Applies additions, updates and removals to the tasks, networks and other objects that the leader has
+        assigned to this node.
+        """
         ...
 
     def acknowledged(self, batch: Sequence[tuple[str, TaskReport]]) -> None:
-        """Records that the leader has accepted these status reports."""
+        """Records that the leader has accepted these reports of task statuses, given as (task ID, report)."""
         ...
 
 
@@ -213,9 +219,10 @@ class LeaderSession:
 
     async def attach(self, options: AttachOptions) -> str:
         """Asks the leader for an address on an overlay network for a standalone container. Returns the ID of the
-        task that represents this network attachment.
+        task, which runs nothing, by which the managers keep the address reserved.
 
-        Raises the leader's refusal, or Unavailable if there is no session within a few seconds.
+        Raises the error with which the leader refuses the request, or Unavailable if there is no session within a
+        few seconds or it ends before the answer.
         """
         await wait_at_most(self._connected, self._clock, NEXT_SESSION_S)
         if self._open is None:
@@ -369,8 +376,9 @@ class LeaderSession:
         self._apply_message(first)
 
     def _apply_message(self, message: pb.SessionMessage) -> None:
-        """Applies a session message of the leader: updates the list of managers and the NAT warning, and calls
-        ``on_session``.
+        """Applies a message that the leader sends on the session's stream: updates the managers' addresses and
+        ``nat_warning``, the leader's warning that NAT hides this node's containers from other nodes. It then
+        passes the message to the callback ``on_session``.
         """
         addrs = tuple(peer.addr for peer in message.managers)
         if addrs:
@@ -394,8 +402,9 @@ class LeaderSession:
     async def _send_heartbeats(
         self, stub: Any, addr: str, first: pb.SessionMessage, sent_description: NodeDescription
     ) -> None:
-        """Sends heartbeats at the period that the leader sets. A heartbeat carries the node's description if it
-        differs from the last one that was sent.
+        """Sends heartbeats at the period that the leader sets, and at once when the node's description (the facts
+        about its host and engine) has changed. A heartbeat carries the description if it differs from the last one
+        that was sent.
         """
         period_s = first.heartbeat_period_ms / 1000 or 1.0
         while True:
@@ -412,7 +421,9 @@ class LeaderSession:
             period_s = reply.period_ms / 1000 or period_s
 
     async def _receive_assignments(self, stub: Any, session_id: str) -> None:
-        """Receives and applies the leader's assignments, and asks for the full set again after a gap."""
+        """Receives and applies the leader's assignments: this node's tasks, networks and other objects, and then
+        the changes to them. After a gap in the messages' sequence numbers it asks for the full list again.
+        """
         while True:
             call = stub.Assignments(pb.AssignmentsRequest(session_id=session_id))
             if not await self._follow(call):
@@ -422,8 +433,9 @@ class LeaderSession:
             await self._clock.sleep(BACKOFF_FIRST_S)
 
     async def _follow(self, call: Any) -> bool:
-        """Passes a stream of assignments to the worker. Returns True at a gap in their sequence, and False when
-        the stream ends.
+        """Reads the leader's stream of assignments (this node's tasks, networks and other objects, and changes to
+        them), and passes them to the worker, which carries them out. Returns True at a gap in the messages'
+        sequence numbers, and False when the stream ends.
         """
         sequence: int | None = None
         gathered: list[Assignment] = []
@@ -449,8 +461,10 @@ class LeaderSession:
             await self._report(stub, session_id, self._reports.batch())
 
     async def _send_applied(self, stub: Any, session_id: str) -> None:
-        """Tells the leader which version of the overlay map this host has applied, at once and then whenever a
-        confirmation is due.
+        """Tells the leader which version of the overlay map (the data in etcd that says which host has each
+        overlay address) this host has applied, and which tasks outside load balancing still have open requests
+        from this host's proxy. It does so at the start of the session, and again whenever the leader asks for it
+        or those tasks change.
         """
         self._applied.again()
         while True:
@@ -461,7 +475,9 @@ class LeaderSession:
             await stub.Applied(request, timeout=REPLY_TIMEOUT_S)
 
     async def _retry_refused_reports(self) -> None:
-        """Queues the refused status reports again, at once and then at intervals."""
+        """Queues the reports of task statuses that the leader has refused for sending again, at once and then at
+        intervals.
+        """
         while True:
             self._reports.again()
             await self._clock.sleep(REFUSED_AGAIN_S)
@@ -490,7 +506,9 @@ class LeaderSession:
 
 
 class _SessionOutdated(PyswarmError):
-    """Ends a session so that it is reopened with another certificate or from another address."""
+    """Ends the session with the leader because the node has a new certificate or address, with which the session
+    is reopened, or because the node was removed from the swarm.
+    """
 
 
 async def connected(channel: grpc.aio.Channel) -> None:
@@ -505,8 +523,9 @@ async def connected(channel: grpc.aio.Channel) -> None:
 
 
 def decoded(change: pb.AssignmentChange) -> Assignment | None:
-    """Returns the assigned object or the removal that a change of assignments describes. If the change cannot be
-    decoded, it logs that and returns None.
+    """Decodes one entry of the leader's assignments into the object that this node is to have, such as a task or a
+    network, or into a RemovedObject. If the entry's kind is unknown or it cannot be decoded, it logs that and
+    returns None.
     """
     if change.action == pb.AssignmentChange.REMOVE:
         return RemovedObject(change.kind, change.id)

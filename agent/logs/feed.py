@@ -60,7 +60,9 @@ class LogFeed:
         )
 
     async def _listen(self, channel: grpc.aio.Channel) -> None:
-        """Starts, extends and cancels log subscriptions as the leader's orders arrive."""
+        """Receives the leader's orders for ``service logs`` requests. Each order starts sending the logs of a
+        request, adds tasks to a running request, or cancels one.
+        """
         stub: Any = logs_pb2_grpc.LogBrokerStub(channel)
         owner = TaskGroupOwner("logs")
         running: dict[str, tuple[Subscription, asyncio.Task[Any]]] = {}
@@ -80,7 +82,9 @@ class LogFeed:
             await owner.stop()
 
     async def _publish(self, stub: Any, subscription_id: str, subscription: Subscription) -> None:
-        """Sends one subscription's logs to the leader, on a stream of its own. Errors are only logged."""
+        """Sends the logs for one ``service logs`` request to the leader, on a gRPC stream of its own. Errors are
+        only logged.
+        """
         call = stub.Publish()
         try:
             await call.write(pb.PublishLogsMessage(subscription_id=subscription_id))

@@ -56,8 +56,8 @@ class TaskLog:
         self._notifier.wake(self.task_id)
 
     async def history(self) -> AsyncGenerator[bytes, None]:
-        """Yields the existing lines of the log as frames, after the cursor if it is set. Yields nothing for a
-        container that is gone or not created yet.
+        """Yields the existing lines of the log in Docker's log frames (each a header and a line), after the
+        position in ``cursor`` if one is set. Yields nothing for a container that is gone or not created yet.
         """
         opened = time_text(self._clock.now())
         try:
@@ -73,8 +73,9 @@ class TaskLog:
         self.cursor.settle(opened)
 
     async def _existing_lines(self) -> AsyncGenerator[bytes, None]:
-        """Yields the existing lines that the options ask for: all lines after the cursor, or only the last
-        ``tail`` lines.
+        """Yields the log's existing lines that the request asks for. A read that resumes at a position
+        (``cursor``), or for which the leader wants the whole log, yields all remaining lines. Any other read is
+        limited by the request's ``tail``.
         """
         tail, hidden = self._options.tail, False
         if self.cursor or self._whole:
@@ -90,8 +91,9 @@ class TaskLog:
                     yield frames
 
     async def live(self) -> AsyncGenerator[bytes, None]:
-        """Follows the log, and yields new lines as frames until the container has ended and its last line was
-        yielded. It waits for a container that has not started, and resumes after an outage of the engine.
+        """Follows the log, and yields new lines in Docker's log frames (each a header and a line) until the
+        container has ended and its last line was yielded. It waits for a container that has not started, and
+        resumes after an outage of the engine.
         """
         broke_off = False
         with self._notifier.listening(self.task_id) as changed:
@@ -129,8 +131,8 @@ class TaskLog:
                 await changed.wait()
 
     async def _following(self) -> AsyncGenerator[bytes, None]:
-        """Yields the lines after the cursor until the engine ends the stream, which means that the container or
-        the engine has ended.
+        """Follows the container's log from the last line that was read, and yields new lines until the engine ends
+        the stream, which means that the container or the engine has ended.
         """
         if max(self.cursor.stdout.lines, self.cursor.stderr.lines):
             try:

@@ -50,8 +50,8 @@ class Subscription:
         self.order(order.tasks)
 
     def order(self, tasks: Any) -> None:
-        """Adds the logs of these tasks to the subscription. For a task that is included already, it only records
-        whether the task has ended.
+        """Adds the logs of these tasks to those that are sent for this ``service logs`` request. For a task that
+        is included already, it only records whether the task has ended.
         """
         for task in tasks:
             log = self._logs.get(task.task_id)
@@ -110,8 +110,8 @@ class Subscription:
                 await self._send(stream, merge.take())
 
     async def _next(self, task_id: str, log: AsyncGenerator[bytes, None]) -> bytes:
-        """Returns the log's next frames, or no bytes at its end. An error ends the log too, and is queued for the
-        leader.
+        """Returns the next lines of a task's log in Docker's log frames (each a header and a line), or no bytes at
+        its end. An error ends the log too, and its message is queued for the leader.
         """
         try:
             return await anext(log, b"")
@@ -123,7 +123,9 @@ class Subscription:
     # --- what comes ---
 
     async def _pump(self, log: TaskLog) -> None:
-        """Follows one task's log, and queues its new lines and finally its end for sending."""
+        """Follows one task's log, and queues its new lines for sending to the leader. Finally it queues a notice
+        that the log has ended, with the error if there was one.
+        """
         end = pb.LogEnd(task_id=log.task_id)
         try:
             async with aclosing(log.live()) as live:
@@ -134,7 +136,9 @@ class Subscription:
         await self._waiting.put(end)
 
     async def _send_waiting(self, stream: Any) -> None:
-        """Waits for queued lines or ends of logs, and sends what is queued, up to about ``MESSAGE_BYTES``."""
+        """Waits until log lines, or notices that a task's log has ended, are queued, and sends what is queued to
+        the leader, up to about ``MESSAGE_BYTES``.
+        """
         chunks: list[Chunk] = []
         size = 0
         item: Chunk | pb.LogEnd | None = await self._waiting.get()
@@ -155,8 +159,8 @@ class Subscription:
     # --- sending ---
 
     async def _send(self, stream: Any, chunks: list[Chunk], *, caught_up: bool = False) -> None:
-        """Sends the chunks in messages of limited size. With ``caught_up``, the last message says that all
-        existing lines were sent.
+        """Sends the chunks, which are pieces of tasks' logs, to the leader in messages of limited size. With
+        ``caught_up``, the last message says that all existing lines were sent.
         """
         while True:
             part: list[Chunk] = []
@@ -171,8 +175,8 @@ class Subscription:
                 return
 
     def _message(self, chunks: list[Chunk], *, caught_up: bool) -> pb.PublishLogsMessage | None:
-        """Builds the message with these chunks, the logs' new positions and the pending ends of logs; None if
-        there is nothing to send.
+        """Builds a message for the leader with these pieces of logs, the positions up to which the logs have now
+        been sent, and the queued notices of logs that have ended. Returns None if there is nothing to send.
         """
         if not (chunks or self._ends or caught_up):
             return None

@@ -1,1 +1,3 @@
-"""Joins this host to cluster networks and configures its HTTPS proxy, both through the overlay."""
+"""Connects this host to the cluster's overlay networks and configures its HTTPS proxy, both by calling the package
+``overlay``.
+"""

@@ -1,4 +1,6 @@
-"""The interface that the agent needs of the overlay on this host."""
+"""The interface that the agent needs of the package ``overlay``, which sets up this host's overlay networks,
+service discovery, published ports and HTTPS proxy.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Protocol
@@ -28,11 +30,15 @@ class DataPlane(Protocol):
         ...
 
     async def prune(self, keep_network_ids: Iterable[str] = ()) -> None:
-        """Removes the leftover devices of networks that are neither attached nor in ``keep_network_ids``."""
+        """Removes the leftover network devices of overlay networks that this host is not connected to, except
+        those of the networks in ``keep_network_ids``.
+        """
         ...
 
     async def leave_mesh(self) -> None:
-        """Stops serving published ports, domains and DNS names, for good."""
+        """Stops this host's routing mesh, HTTPS proxy, DNS resolver and WireGuard tunnel for good, because the
+        host leaves the swarm.
+        """
         ...
 
     def configure_proxy(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
@@ -48,7 +54,9 @@ class DataPlane(Protocol):
         ...
 
     async def until_withdrawn(self) -> None:
-        """Waits until no host sends traffic to this host's containers any more."""
+        """Waits until the overlay's shared state, from which all hosts take their load balancing, lists no
+        container of this host any more.
+        """
         ...
 
     def set_client(
@@ -62,33 +70,42 @@ class DataPlane(Protocol):
         upstreams: Iterable[str] = (),
     ) -> None:
         """Registers a container for service discovery and virtual IPs, with the addresses from which it sends DNS
-        queries and the networks that it is on.
+        queries and the networks that it is on. ``client_id`` is the ID of its task.
 
-        ``egress_addr`` is its address on the egress bridge, once that is known, and ``pid`` is set once it runs.
-        ``upstreams`` are the name servers for names outside the cluster, in place of the host's.
+        ``egress_addr`` is its address on ``docker_gwbridge``, the bridge to the outside, once that is known, and
+        ``pid`` is set once it runs. ``upstreams`` are the name servers for names outside the cluster, in place of
+        the host's.
         """
         ...
 
     def set_sender(self, client_id: str, sender: Sender) -> None:
-        """Gives anti-spoofing the facts that decide which source addresses a container may use."""
+        """Tells the filter against forged source addresses about the container of the task ``client_id``: its
+        addresses, and whether it has NET_ADMIN. They decide which source addresses the container may use.
+        """
         ...
 
     async def check(self, network_ids: Iterable[str] = ()) -> NodeReport:
-        """Checks and repairs this host's data plane, and probes the other hosts. Returns a report on these
-        networks and on the parts that all networks share.
+        """Checks and repairs this host's setup of the overlay networks, and tests whether the other hosts answer.
+        Returns a report on the networks in ``network_ids`` and on the parts that all networks share.
         """
         ...
 
     def last_paths(self) -> ProbedPaths:
-        """Returns the results of the last regular probes of the paths to the other hosts."""
+        """Returns how each other host answered this host's last regular pings, together with this host's own
+        network faults. It sends no ping.
+        """
         ...
 
     async def let_in(self, client_id: str, egress_addr: str) -> None:
-        """Forwards published ports to a container at its egress address, and returns once that is in effect."""
+        """Forwards published ports to the container of the task ``client_id`` at ``egress_addr``, its address on
+        ``docker_gwbridge``. Returns after the attempt to apply that in the kernel.
+        """
         ...
 
     async def restrict_ports(self, task_id: str) -> None:
-        """Waits until only the allowed clients can reach a task's ports in mode ``host``. Raises OverlayError."""
+        """Waits until the firewall lets only the clients in a task's label ``pyswarm.ports.allow`` reach the ports
+        that it publishes in mode ``host``. Raises OverlayError if that fails.
+        """
         ...
 
     async def forget_ended(self, addrs: Iterable[str]) -> None:
@@ -102,8 +119,8 @@ class DataPlane(Protocol):
         ...
 
     def forget_client(self, client_id: str) -> None:
-        """Removes a container from service discovery and the rest of the data plane; does nothing if it is
-        unknown.
+        """Removes the container of the task ``client_id`` from service discovery, and drops the overlay's other
+        settings for it; does nothing if it is unknown.
         """
         ...
 
@@ -124,8 +141,8 @@ def local(network: Network) -> LocalNetwork:
 
 
 def register_network_queries(handlers: QueryHandlers, overlay: DataPlane) -> None:
-    """Registers the handlers of the leader's queries that check the data plane and read the results of its
-    probes.
+    """Registers the handlers of two queries of the leader: one checks and repairs this host's overlay networks,
+    and the other returns how the other hosts answered this host's last pings.
     """
     handlers.register(queries.CHECK_NETWORKS, lambda query: overlay.check(query.networks))
     handlers.register(queries.NETWORK_PATHS, lambda _: overlay.last_paths())

@@ -84,7 +84,10 @@ class JoinedNetworks:
             self._tasks.spawn(self._leave(network_id), "leave-network")
 
     def attachments(self, task: Task) -> Sequence[Attachment]:
-        """Returns a task's address on each of its networks, in the order of its spec. Raises UnknownNetwork."""
+        """Returns the task's connection to each of its overlay networks: the network, and the task's IP address,
+        MAC address and driver options on it. Raises UnknownNetwork if the leader has not sent this node one of the
+        networks.
+        """
         found = []
         options = {attached.target: attached.driver_opts for attached in task.spec.networks}
         for wanted in task.networks:
@@ -107,8 +110,8 @@ class JoinedNetworks:
         return macs
 
     def needs_egress(self, task: Task) -> bool:
-        """Returns whether the task's container needs the egress network, because it publishes ports or is on a
-        network that is not internal.
+        """Returns whether the task's container needs the egress network (``docker_gwbridge``, the bridge to the
+        outside), because it publishes ports or is on a network that is not internal.
         """
         if task.ports:
             return True
@@ -128,7 +131,12 @@ class JoinedNetworks:
             self._users.setdefault(wanted.network_id, set()).add(task.id)
 
     async def bring_up(self, task: Task) -> None:
-        """Sets the task's networks up in the engine and in the overlay. Raises RouteConflict."""
+        """Sets up each of the task's overlay networks that this host lacks: creates its bridge in the engine, and
+        connects the bridge to the other hosts.
+
+        Raises RouteConflict if a network's subnet overlaps with a route of this host, and UnknownNetwork if the
+        leader has not sent a network. Errors of the engine and the overlay are passed on.
+        """
         for attachment in self.attachments(task):
             async with self._lock:
                 network = attachment.network
@@ -138,8 +146,9 @@ class JoinedNetworks:
                     await self._set_up(network)
 
     async def restrict_ports(self, task: Task) -> None:
-        """Waits until only the allowed clients can reach the task's restricted host ports, if it has any. Call it
-        before the container starts. Raises OverlayError.
+        """Waits until the firewall lets only the clients in the task's label ``pyswarm.ports.allow`` reach the
+        ports that it publishes in mode ``host``. Does nothing without such a label or ports. Call it before the
+        container starts. Raises OverlayError if the restriction cannot be applied.
         """
         if restricted_host_ports(task):
             await self._overlay.restrict_ports(task.id)
@@ -225,8 +234,10 @@ class JoinedNetworks:
                 self._tasks.spawn(self._leave_later(wanted.network_id), "leave-network-later")
 
     async def restore(self) -> bool:
-        """Sets every network in use up again, as after a restart of this process or of the engine. Returns whether
-        that succeeded."""
+        """Sets up every overlay network that a task uses again, as after a restart of this process or of the
+        engine. Returns whether that succeeded for all of them, but raises EngineUnavailable if the engine does not
+        answer.
+        """
         succeeded = True
         for network_id in [network_id for network_id, users in self._users.items() if users]:
             network = self._known.get(network_id)
@@ -244,7 +255,9 @@ class JoinedNetworks:
         return succeeded
 
     async def sweep(self) -> None:
-        """Removes the local networks and devices that an earlier process left and nobody here uses."""
+        """Removes the bridge networks and network devices that an earlier run of the agent left for overlay
+        networks, and that no task here uses.
+        """
         in_use = {network_id for network_id, users in self._users.items() if users}
         for network_id in await self._engine.network_ids():
             if network_id not in in_use and network_id not in self._begun:
@@ -254,8 +267,9 @@ class JoinedNetworks:
         await self._overlay.prune(in_use | self._begun)
 
     async def leave_all(self) -> list[str]:
-        """Takes down every cluster network, used or not, and the egress network and the routing mesh. Returns the
-        names of the cluster networks that could not be removed.
+        """Takes down every cluster network on this host, used or not, the routing mesh, and the bridge
+        ``docker_gwbridge`` if pyswarm created it and no standalone container uses it. Returns the names of the
+        cluster networks that could not be removed.
         """
         self._users.clear()
         self._begun.update(await self._engine.network_ids())
@@ -292,8 +306,8 @@ class JoinedNetworks:
         self._in_place[network.network_id] = network
 
     async def _take_down_conflicting(self, network: LocalNetwork) -> None:
-        """Takes down the unused networks, still in their grace period, that share a name, a VNI or addresses with
-        ``network``.
+        """Takes down the networks that are still set up on this host although no task uses them, and that share a
+        name, a VXLAN ID (VNI) or addresses with ``network``.
         """
         for other in list(self._in_place.values()):
             if not self._users.get(other.network_id) and _clash(other, network):
@@ -342,8 +356,11 @@ class JoinedNetworks:
 
 
 def sender_of(task: Task, container: ContainerInfo) -> Sender:
-    """Returns the facts by which anti-spoofing decides which source addresses the task's container may use: its
-    addresses, and whether it has NET_ADMIN.
+    """Returns the facts by which the filter against forged source addresses decides which addresses the task's
+    container may use: its addresses, and whether it has NET_ADMIN.
+
+    For a container without overlay networks, the result has its address on the default bridge, or is empty if the
+    container has NET_ADMIN.
     """
     if task.networks:
         addrs = frozenset(wanted.addr.partition("/")[0] for wanted in task.networks)
@@ -356,7 +373,7 @@ def sender_of(task: Task, container: ContainerInfo) -> Sender:
 
 
 def _clash(first: LocalNetwork, second: LocalNetwork) -> bool:
-    """Returns whether two networks cannot exist together on a host, because they share a name, a VNI or
+    """Returns whether two networks cannot exist together on a host, because they share a name, a VXLAN ID (VNI) or
     addresses.
     """
     if first.name == second.name or first.vni == second.vni:

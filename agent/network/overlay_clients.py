@@ -1,8 +1,9 @@
 """Registers this host's containers with the overlay, for service discovery and virtual IPs.
 
-To the overlay a container is one client on all its networks, though several tasks may refer to it: a standalone
-container has a network attachment, which is a task, for each network, and a service's container may have such
-attachments as well.
+The overlay keeps one entry, called a client, for a container on all its networks, though several tasks may refer
+to the container. That is because each connection that a user makes to an overlay network, as with ``docker network
+connect``, is represented by a task that runs nothing. A standalone container has one such task for each network,
+and a service's container may have some too.
 """
 
 from collections.abc import Iterable, Sequence
@@ -14,11 +15,11 @@ from pyswarm.overlay.api import others_servers
 
 
 class ClientInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """One task's view of its container's addresses, networks and name servers, as ``DataPlane.set_client`` takes
-    them.
+    """What one task knows of its container's addresses, networks and name servers, in the form in which the
+    container is registered for service discovery.
 
-    ``container_id`` is empty until there is a container. ``own`` means that the task is a network attachment that
-    a user made, and not a service's task.
+    ``container_id`` is empty until there is a container. ``own`` means that the task is not a service's task, but
+    only represents a connection that a user made, as with ``docker network connect``.
     """
 
     container_id: str
@@ -31,8 +32,9 @@ class ClientInfo(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class OverlayClients:
-    """Merges what several tasks know about the same container, and registers each container with the overlay as
-    one client.
+    """Merges what several tasks know about the same container, and registers each container once for service
+    discovery and virtual IPs. A container has a further task for each overlay network to which a user has
+    connected it.
     """
 
     def __init__(self, overlay: DataPlane) -> None:
@@ -41,13 +43,15 @@ class OverlayClients:
         self._client_ids: set[str] = set()
 
     def put(self, task_id: str, view: ClientInfo) -> None:
-        """Records what a task now knows about its container, and updates the container's client in the overlay."""
+        """Records what a task now knows about its container's addresses and networks, and updates the container's
+        registration for service discovery and virtual IPs.
+        """
         self._views[task_id] = view
         self._register(view.container_id or task_id)
 
     def remove(self, task_id: str) -> None:
-        """Forgets a task and its client in the overlay. If other tasks refer to the same container, it stays
-        registered with their networks.
+        """Forgets a task, and unregisters its container from service discovery and virtual IPs. If other tasks
+        refer to the same container, it stays registered with their networks.
         """
         view = self._views.pop(task_id, None)
         if view is not None:
@@ -56,8 +60,9 @@ class OverlayClients:
         self._overlay.forget_client(task_id)
 
     def _register(self, container: str) -> None:
-        """Registers one container with the overlay, with the merged information of all its tasks. ``container`` is
-        the container's ID or, until the container exists, its task's ID.
+        """Registers one container for service discovery and virtual IPs, with the merged addresses and networks of
+        all tasks that refer to it. ``container`` is the container's ID or, until the container exists, its task's
+        ID.
         """
         found = {id_: view for id_, view in self._views.items() if (view.container_id or id_) == container}
         if not found:
@@ -83,7 +88,9 @@ class OverlayClients:
 
 
 def merge_views(views: Sequence[ClientInfo]) -> ClientInfo:
-    """Merges what several tasks know about one container into one ClientInfo."""
+    """Merges the addresses, networks and name servers that several tasks know for one container into one
+    ClientInfo. A container has a further task for each overlay network to which a user has connected it.
+    """
     return ClientInfo(
         container_id=views[0].container_id,
         own=views[0].own,

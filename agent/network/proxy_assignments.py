@@ -22,7 +22,9 @@ class AssignedProxy:
         self._has_changed = False
 
     def clear(self) -> None:
-        """Forgets the settings and all certificates, because a full set of assignments follows."""
+        """Forgets the HTTPS proxy's settings and all certificates, because the leader has sent everything that
+        this node is to have again.
+        """
         self._settings, self._certificates, self._has_changed = None, {}, True
 
     def know(self, item: ProxySettings | ProxyCertificate) -> None:
@@ -34,8 +36,8 @@ class AssignedProxy:
         self._has_changed = True
 
     def forget(self, kind: str, name: str) -> None:
-        """Drops the certificate of ``name`` if ``kind`` is that of certificates, and otherwise the proxy's
-        settings.
+        """Drops the certificate for the domain ``name`` if ``kind`` is ``CERTIFICATE_KIND``, and otherwise the
+        HTTPS proxy's settings.
         """
         if kind == CERTIFICATE_KIND:
             self._certificates.pop(name, None)
@@ -44,8 +46,8 @@ class AssignedProxy:
         self._has_changed = True
 
     def commit(self) -> None:
-        """Passes the current settings and certificates to the proxy if they have changed. They go together, so
-        that the proxy never lacks a certificate in between.
+        """Passes the current settings and certificates to the HTTPS proxy, if any were set or dropped since the
+        last call. They go together, so that the proxy never lacks a certificate in between.
         """
         if self._has_changed:
             self._has_changed = False

@@ -38,27 +38,35 @@ class MemoryDirectories(Protocol):
     """
 
     def path(self, name: str) -> Path:
-        """Returns the path of the directory ``name``, whether it exists or not."""
+        """Returns the path of the in-memory directory for the secrets and configs of the task with the ID
+        ``name``, whether it exists or not.
+        """
         ...
 
     def is_complete(self, name: str) -> bool:
-        """Returns whether the directory exists and all its files were written."""
+        """Returns whether the in-memory directory of the task with the ID ``name`` exists, and all its secrets and
+        configs were written.
+        """
         ...
 
     def build(self, name: str, files: Sequence[FileInMemory], *, can_execute: bool = False) -> None:
-        """Creates the directory with these files, and replaces an existing directory of that name."""
+        """Creates the in-memory directory of the task with the ID ``name``, with these files, and replaces an
+        existing directory of that name. ``can_execute`` allows the files to be executed.
+        """
         ...
 
     def leave_placeholders(self, name: str, paths: Sequence[str]) -> None:
-        """Replaces the directory's files with an empty placeholder at each of ``paths``."""
+        """Replaces the secrets and configs in the directory of the task with the ID ``name`` with an empty
+        placeholder at each of ``paths``, so that the mounts of its stopped container still have their sources.
+        """
         ...
 
     def remove(self, name: str) -> None:
-        """Removes the directory, if it exists."""
+        """Removes the directory with the secrets and configs of the task with the ID ``name``, if it exists."""
         ...
 
     def names(self) -> list[str]:
-        """Returns the names of all directories."""
+        """Returns the names, which are task IDs, of all directories for secrets and configs."""
         ...
 
 
@@ -76,7 +84,9 @@ class TaskFiles:
 
     @property
     def known(self) -> set[FileKey]:
-        """The keys of all secrets and configs that the leader sent."""
+        """The (kind, ID) pairs of all secrets and configs that this node holds in memory, where the kind is
+        ``secret`` or ``config``.
+        """
         return set(self._specs)
 
     def know(self, obj: Secret | Config) -> None:
@@ -95,9 +105,11 @@ class TaskFiles:
             self._users.add(task.id)
 
     async def place(self, task: Task, node: NodeDescription) -> Sequence[FileMount]:
-        """Writes the task's secrets and configs to its directory, unless that is complete, and returns the mounts
-        for its container. Raises EngineError, or InvalidArgument for a template that cannot be filled in or an
-        archive that cannot be unpacked.
+        """Writes the task's secrets and configs to its in-memory directory, unless they are all there already, and
+        returns the mounts for its container.
+
+        Raises EngineError if the leader has not sent one of them or the files cannot be written, and
+        InvalidArgument for a template that cannot be filled in or an archive of secrets that cannot be unpacked.
         """
         planned = _placed_files(task)
         if not planned:
@@ -115,21 +127,24 @@ class TaskFiles:
         return [FileMount(str(folder / file.path), file.target) for file in planned]
 
     def release(self, task: Task) -> None:
-        """Replaces the files of a task that has ended with placeholders, which stay as long as its container."""
+        """Has the secret and config files of a task that has ended replaced with empty placeholders, in the
+        background. The placeholders stay as long as the container, whose mounts need their sources.
+        """
         if task.id in self._users:
             self._users.discard(task.id)
             self._tasks.spawn(self._leave_placeholders(task), "remove-files")
 
     async def remove(self, task: Task) -> None:
-        """Removes the directory of a task whose container was removed."""
+        """Removes the directory with the secrets and configs of a task whose container was removed."""
         if file_keys(task.spec.container_spec):
             await self._remove(task.id)
 
     async def sweep(self, running: Collection[str] = (), ended: Collection[Task] = ()) -> None:
-        """Removes the directories of tasks that are not in use here and have no container.
+        """Removes each directory of secrets and configs whose task no longer needs it and is in neither argument.
 
         ``running`` are the IDs of the tasks whose containers run. ``ended`` are the tasks whose containers have
-        stopped for good. The ended tasks get placeholders for their files, which are missing after a reboot.
+        stopped for good. The ended tasks get empty placeholders for their files, because their containers' mounts
+        need sources, which are missing after a reboot.
         """
         keep = {*running, *(task.id for task in ended)}
         for task_id in await asyncio.to_thread(self._folders.names):
@@ -166,15 +181,20 @@ class TaskFiles:
 
 
 def _placed_files(task: Task) -> list[PlacedFile | PlacedArchive]:
-    """Returns the files and archives that are mounted into a task's container, without their contents."""
+    """Returns the locations of the secrets and configs that are mounted into a task's container, without their
+    contents. Secrets that are the parts of one archive, which is unpacked and mounted as a whole, give one
+    PlacedArchive.
+    """
     return with_archives(placement(task.spec.container_spec), task.spec.pyswarm.secret_archives)
 
 
 def _files_with_contents(
     task: Task, specs: Mapping[FileKey, SecretSpec | ConfigSpec], node: NodeDescription
 ) -> list[FileInMemory]:
-    """Returns all files of a task's directory with their contents, with templates filled in and archives unpacked.
-    Raises FileMissing or InvalidArgument.
+    """Returns the files for a task's secrets and configs with their contents: templates are filled in, and secrets
+    that are the parts of an archive are unpacked.
+
+    Raises FileMissing if ``specs`` lacks a secret or config, and InvalidArgument for a bad template or archive.
     """
 
     def content(file: PlacedFile) -> bytes:
@@ -198,7 +218,9 @@ def _files_with_contents(
 
 
 def remove_leftover_files(run_dir: Path) -> None:
-    """Removes the files that an earlier membership left in memory, on a host that is in no swarm. Blocks."""
+    """Removes the in-memory directories of secrets and configs that a host which is in no swarm still has from a
+    swarm that it has left. Blocks.
+    """
     folders = TmpfsDirectories(run_dir / FOLDER)
     for name in folders.names():
         try:

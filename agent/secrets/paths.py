@@ -20,7 +20,7 @@ class PlacedFile(msgspec.Struct, frozen=True):
     """The location, owner and mode of one secret or config of a task.
 
     ``path`` is relative to the task's directory on the host, and ``target`` is the path in the container. ``key``
-    and ``name`` identify the secret or config.
+    is the kind (``secret`` or ``config``) and the ID of the object, and ``name`` is its name.
     """
 
     path: str
@@ -33,8 +33,8 @@ class PlacedFile(msgspec.Struct, frozen=True):
 
 
 class PlacedArchive(msgspec.Struct, frozen=True):
-    """An archive whose ``parts`` are secrets. It is unpacked into ``directory``, below the task's directory, and
-    mounted at ``target`` in the container.
+    """An archive of files that is stored in pieces, each of which is a secret (``parts``). It is unpacked into
+    ``directory``, below the task's directory on the host, and mounted at ``target`` in the container.
     """
 
     directory: str
@@ -48,8 +48,8 @@ class PlacedArchive(msgspec.Struct, frozen=True):
 
 
 def with_archives(files: Collection[PlacedFile], targets: Collection[str]) -> list[PlacedFile | PlacedArchive]:
-    """Returns ``files`` with the parts of each archive grouped into one PlacedArchive. ``targets`` are the
-    archives' paths in the container.
+    """Returns a task's secret and config ``files``, with the secrets that are pieces of the same archive grouped
+    into one PlacedArchive. ``targets`` are the paths in the container at which the unpacked archives are mounted.
     """
     parts: dict[str, list[PlacedFile]] = {target: [] for target in targets}
     single: list[PlacedFile] = []

@@ -1,8 +1,7 @@
 """Mounts tmpfs directories for secrets and configs: one for each task, which only root can enter.
 
-Containers get parts of their directory by bind mounts, which hold the memory until the container ends. So a
-directory can be removed as soon as its task has ended, and until then it outlives this process. A directory whose
-creation was interrupted lacks the marker file ``complete``, and is recreated.
+Containers get parts of their directory by bind mounts. A directory stays until its task has ended, and so outlives
+this process. A directory whose creation was interrupted lacks the marker file ``complete``, and is recreated.
 """
 
 import os
@@ -31,16 +30,21 @@ class TmpfsDirectories:
         self._root = root
 
     def path(self, name: str) -> Path:
-        """Returns the path of the directory ``name``, whether it exists or not."""
+        """Returns the path of the directory for the secrets and configs of the task with the ID ``name``, whether
+        it exists or not.
+        """
         return self._root / name
 
     def is_complete(self, name: str) -> bool:
-        """Returns whether the directory is mounted and all its files were written."""
+        """Returns whether the tmpfs of the task with the ID ``name`` is mounted, and all its secrets and configs
+        were written.
+        """
         return os.path.ismount(self.path(name)) and (self.path(name) / _COMPLETE).exists()
 
     def build(self, name: str, files: Sequence[FileInMemory], *, can_execute: bool = False) -> None:
-        """Mounts a new tmpfs with exactly these files, and replaces an existing directory of that name. After a
-        failure it raises OSError and leaves nothing behind.
+        """Mounts a new tmpfs for the task with the ID ``name``, in place of an existing directory, and writes the
+        files to it, followed by a marker file that says that it is complete. After a failure it removes the
+        directory and raises the error.
         """
         self.remove(name)
         self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -78,8 +82,8 @@ class TmpfsDirectories:
                 os.mknod(placeholder, stat.S_IFSOCK)
 
     def remove(self, name: str) -> None:
-        """Unmounts and removes the directory, if it exists. It is emptied first, so that copies of the mount are
-        empty too.
+        """Unmounts and removes the directory of the task with the ID ``name``, if it exists. It is emptied first,
+        so that the files also vanish from other mount namespaces that have a copy of the mount.
         """
         folder = self.path(name)
         for _ in range(_MAX_STACKED):
@@ -91,7 +95,9 @@ class TmpfsDirectories:
         folder.rmdir()
 
     def names(self) -> list[str]:
-        """Returns the names of all directories, complete or not."""
+        """Returns the names, which are task IDs, of all directories for secrets and configs, even those whose
+        files were not all written.
+        """
         try:
             return sorted(os.listdir(self._root))
         except FileNotFoundError:

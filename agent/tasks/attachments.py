@@ -31,8 +31,9 @@ RECHECK_DELAYS_S = (0.05, 0.5)
 
 
 class AttachmentManager(TaskDriver):
-    """Drives one network attachment of a standalone container: sets up the network, watches for the container, and
-    ends the attachment when the container is gone.
+    """Manages the connection of one standalone container to an overlay network, which the swarm represents by a
+    task that runs nothing. It sets up the network, watches for the container, and ends the task, which releases
+    the address, when the container is gone.
     """
 
     def __init__(self, record: TaskRecord, context: NodeContext, *, allowed: bool) -> None:
@@ -61,28 +62,29 @@ class AttachmentManager(TaskDriver):
     # --- commands ---
 
     def request_inspection(self) -> None:
-        """Makes the loop inspect the container, which may have changed."""
+        """Makes the loop in ``run`` inspect the standalone container, which may have changed."""
         self._changed.set()
 
     def engine_event(self, event: EngineEvent) -> None:
-        """Has the container inspected now and again shortly afterwards, if the engine's event may be about this
-        attachment's container.
+        """Has the standalone container inspected now and again shortly afterwards, if the engine's event is about
+        that container or the container is not known yet.
         """
         if self._container_id in ("", event.container_id):
             self._recheck_delays_s = list(RECHECK_DELAYS_S)
             self._changed.set()
 
     def give_up(self) -> None:
-        """Has the attachment released because no container is going to be created for it. Does nothing if it has a
-        container.
+        """Has the overlay address that was reserved for a standalone container released, because the container is
+        not going to be created. Does nothing if a container has used the address.
         """
         if not self._container_id:
             self._unused = True
             self._changed.set()
 
     async def ready(self, container_id: str) -> None:
-        """Waits until the network is set up for a container. An empty ``container_id`` stands for a container that
-        is yet to be created. Raises the reason if the attachment fails or is released.
+        """Waits until the overlay network is set up on this host for a standalone container. An empty
+        ``container_id`` stands for a container that is yet to be created. Raises the error that makes the setup
+        fail, or Unavailable if the reserved address is released first.
         """
         self._awaited = container_id
         self._changed.set()
@@ -91,7 +93,9 @@ class AttachmentManager(TaskDriver):
     # --- the loop ---
 
     async def run(self) -> None:
-        """Keeps the attachment's status up to date, until it has ended and the managers have deleted its task."""
+        """Keeps the status of the task that represents a standalone container's connection to an overlay network
+        up to date, until the task has ended and the managers have deleted it.
+        """
         while True:
             self._changed.clear()
             if self.state.ended and self._dropped:
@@ -108,8 +112,10 @@ class AttachmentManager(TaskDriver):
             await wait_at_most(self._changed, self._context.clock, wait_s)
 
     def _handle_error(self, exc: PyswarmError) -> None:
-        """Handles an error of an inspection. An attachment that is not in use yet fails unless the error is
-        retryable. Any other attachment stays.
+        """Handles an error in setting up or checking a standalone container's connection to an overlay network.
+
+        If the connection was not ready yet and has no container, an error that is not retryable fails its task. In
+        all other cases the task stays, and the loop tries again.
         """
         if self._ready.done() or self._container_id:  # A container that has the attachment keeps it.
             if not isinstance(exc, EngineUnavailable):
@@ -121,14 +127,17 @@ class AttachmentManager(TaskDriver):
             self._set(transitions.failed(self.record.status, str(exc), self._now()))
 
     def _refuse(self, exc: PyswarmError) -> None:
-        """Makes ``ready`` raise ``exc``, unless the attachment has already become ready or failed."""
+        """Makes the callers of ``ready``, who wait for the container's network to be set up, raise ``exc``. Does
+        nothing if that wait has already succeeded or failed.
+        """
         if not self._ready.done():
             self._ready.set_exception(exc)
             self._ready.exception()  # This marks the exception as retrieved, because there may be no waiter.
 
     async def _inspect(self) -> float | None:
-        """Sets up the network, looks for the attachment's container, and updates the status. It ends the
-        attachment if the managers want that, or if the container is gone or never came.
+        """Sets up the overlay network, looks for the standalone container that has the reserved address, and
+        updates the status of the task that represents this connection. It ends the task if the managers want that,
+        or if the container is gone or was not created in time.
 
         Returns the seconds until the next check, or None to wait for an event.
         """
@@ -163,7 +172,9 @@ class AttachmentManager(TaskDriver):
         return ContainerInfo(id=container_id, name=self.task.name, task_id=self.task.id)
 
     async def disconnect(self) -> None:
-        """Disconnects the attachment's container, if there is one, from the network."""
+        """Disconnects the standalone container that has this task's reserved address, if there is one, from the
+        overlay network.
+        """
         attachment = self._attachment
         if attachment is None:
             return

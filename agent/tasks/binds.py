@@ -1,5 +1,5 @@
-"""Prepares the bind mounts of tasks: checks and creates their sources, and replaces Docker's socket with the
-swarm's.
+"""Prepares the bind mounts of tasks: checks and creates their sources, and replaces a mount of Docker's socket
+with the socket on which pyswarm serves Docker's API.
 """
 
 import asyncio
@@ -29,8 +29,8 @@ class BindSourceMissing(EngineError):
 
 
 def with_swarm_socket(task: Task, socket: str) -> Task:
-    """Returns ``task`` with the swarm's ``socket`` as the source of each mount of Docker's socket, unless a label
-    asks for the engine's own socket.
+    """Returns ``task`` with ``socket``, on which pyswarm serves Docker's API, as the source of each bind mount of
+    Docker's socket, unless a label of the service or container asks for the engine's own socket.
     """
     spec = task.spec.container_spec
     mounts = tuple(
@@ -68,8 +68,8 @@ class BindSources:
                     raise EngineError(f"the bind mount source {mount.source} does not answer") from exc
 
     def _inspect(self, mount: Mount) -> "asyncio.Future[None]":
-        """Returns the future of the check of a mount's source, and starts the check unless it is running
-        already.
+        """Returns the future of a thread that checks that a bind mount's source exists, and creates it if the
+        mount asks for that. The thread is started unless the same check is running already.
         """
         key = mount.source, (mount.bind_options or BindOptions()).create_mountpoint
         if key not in self._checks:
@@ -79,8 +79,8 @@ class BindSources:
 
 
 async def path_states(paths: Iterable[str]) -> list[PathState]:
-    """Returns for each path whether it is missing on this host, is an empty directory, or has data. Raises
-    EngineError if a file system does not answer.
+    """Returns for each path whether it is missing on this host, is an empty directory, or has data. A file or an
+    unreadable directory counts as data. Raises EngineError if a file system does not answer.
     """
     try:
         async with asyncio.timeout(STAT_TIMEOUT_S):
@@ -114,8 +114,9 @@ def _in_its_own_thread(work: Callable[[], T]) -> "asyncio.Future[T]":
 
 
 def _ensure_source(source: str, create: bool) -> None:
-    """Creates a missing source as a directory if ``create`` is set, and otherwise raises BindSourceMissing.
-    Blocks.
+    """Makes sure that the source path of a bind mount exists. A missing source is created as a directory if
+    ``create`` is set, and otherwise raises BindSourceMissing. Raises EngineError if the directory cannot be
+    created. Blocks.
     """
     if _exists(source):
         return

@@ -1,4 +1,6 @@
-"""The dependencies that the task managers and attachment managers of a node share."""
+"""The dependencies, such as the engine and the task database, that the objects which run this node's tasks
+share.
+"""
 
 from collections.abc import Awaitable, Callable
 
@@ -19,8 +21,8 @@ from pyswarm.common.types import NodeDescription
 
 
 class NodeContext(msgspec.Struct, frozen=True, kw_only=True):
-    """The parts of the agent, and the worker's callbacks, that the manager of each task or network attachment
-    uses.
+    """The parts of the agent, such as the engine and the task database, and the callbacks that are shared by the
+    objects which each run one task of this node (``TaskManager`` and ``AttachmentManager``).
     """
 
     engine: Engine

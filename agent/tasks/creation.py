@@ -40,10 +40,10 @@ async def create_container(
 
 
 async def _set_up_networks(context: NodeContext, task: Task) -> None:
-    """Sets up the task's networks, with a few retries. Raises EngineError.
+    """Sets up the task's overlay networks on this host, with a few retries. Raises EngineError if that fails.
 
-    The overlay may need a moment, such as right after the engine has created a bridge. The engine may need one
-    too, until it can remove a conflicting earlier network.
+    Connecting a bridge to the other hosts may fail for a moment, such as right after the engine has created it.
+    The engine may need a moment too, until it can remove an old network that conflicts with the new one.
     """
     retry = Backoff(_RETRY_FIRST_S, _RETRY_MAX_S)
     for attempt in range(1, _NETWORK_ATTEMPTS + 1):

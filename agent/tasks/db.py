@@ -1,8 +1,8 @@
 """The agent's database of its tasks and networks, which outlasts a restart. A task is stored before the agent acts
 on it.
 
-The database is SQLite with a write-ahead log, and each transaction is flushed. A file that cannot be read is moved
-aside: its content comes back with the leader's first full set of assignments and from the labels of the
+The database is SQLite with a write-ahead log, and each transaction is flushed. A damaged file is moved aside: its
+content comes back when the leader sends all of this node's tasks and networks, and from the labels of the
 containers. On a full disk the file is only read, and changes are kept in memory until there is space.
 """
 
@@ -275,7 +275,9 @@ class TaskJournal:
         self._work = asyncio.Event()
 
     async def open(self) -> DatabaseContents:
-        """Opens the database, starts the background writer, and returns what an earlier agent has stored."""
+        """Opens the task database, starts the background writer, and returns the tasks and networks that were
+        stored before the agent's restart.
+        """
         contents = await asyncio.get_running_loop().run_in_executor(self._executor, self._db.open)
         if self._db.is_read_only:
             self._work.set()
@@ -283,8 +285,8 @@ class TaskJournal:
         return contents
 
     def save(self, *changes: Change) -> int:
-        """Queues changes for writing, and returns a mark that can be passed to ``durable`` to wait until they are
-        on disk.
+        """Queues changes to the task database for writing. Returns the number of all changes queued so far, which
+        can be passed to ``durable`` to wait until they are on disk.
         """
         self._queue.extend(changes)
         self._queued += len(changes)
@@ -292,12 +294,16 @@ class TaskJournal:
         return self._queued
 
     async def durable(self, mark: int) -> None:
-        """Waits until everything up to ``mark`` is on disk."""
+        """Waits until the first ``mark`` changes to the task database are on disk. ``mark`` is a number that
+        ``save`` has returned.
+        """
         async with self._progress:
             await self._progress.wait_for(lambda: self._written >= mark)
 
     async def durable_or_failing(self, mark: int) -> None:
-        """Waits until everything up to ``mark`` is on disk, or until writes are failing."""
+        """Waits until the first ``mark`` changes to the task database are on disk, or until writes are failing.
+        ``mark`` is a number that ``save`` has returned.
+        """
         async with self._progress:
             await self._progress.wait_for(lambda: self._written >= mark or bool(self.error))
 

@@ -1,5 +1,5 @@
-"""The base class of the objects that drive a service's task (``manager.py``) and a network attachment
-(``attachments.py``).
+"""The base class of the objects that each run one task on this node: a service's task (``manager.py``), or a task
+that represents a standalone container's connection to an overlay network (``attachments.py``).
 """
 
 import asyncio
@@ -16,10 +16,11 @@ from pyswarm.common.types.task import ContainerTraits
 
 
 class TaskDriver:
-    """The base class for driving one task: it holds the task's record and desired state, and stores and reports
-    changes of its status.
+    """The base class of the objects that each run one task on this node. It holds the task with its desired state
+    and its status, and has changes of the status stored and reported to the leader.
 
-    The command methods only record what is wanted and wake the subclass's loop. Only the loop acts.
+    Methods such as ``assign``, ``drop`` and ``allow`` only record what is wanted, and wake the subclass's ``run``
+    loop, which carries it out.
     """
 
     def __init__(self, record: TaskRecord, context: NodeContext, *, allowed: bool) -> None:
@@ -36,12 +37,12 @@ class TaskDriver:
 
     @property
     def task(self) -> Task:
-        """The task as last assigned."""
+        """The task as the leader last sent it to this node."""
         return self.record.task
 
     @property
     def state(self) -> TaskState:
-        """The state last observed."""
+        """The state of the task, such as RUNNING, as this node last observed it."""
         return self.record.status.state
 
     @property
@@ -80,7 +81,10 @@ class TaskDriver:
         self._changed.set()
 
     def allow(self) -> None:
-        """Lets the loop start and stop things. Call it once the leader has sent the full set of assignments."""
+        """Lets the task's ``run`` loop act on the desired state, as by starting or stopping the container. Call it
+        once the leader has sent the full list of this node's tasks, because a task from the local database may be
+        outdated.
+        """
         self._allowed = True
         self._changed.set()
 
@@ -90,8 +94,8 @@ class TaskDriver:
         return timestamp(self._context.clock.now())
 
     def _set(self, status: TaskStatus) -> int:
-        """Sets the task's status, and has it stored and reported. Returns the journal's mark for waiting until it
-        is on disk, or 0 if the status is unchanged.
+        """Sets the task's status, and has it stored in the task database and reported to the leader. Returns the
+        number to pass to ``TaskJournal.durable`` to wait until it is on disk, or 0 if the status is unchanged.
         """
         if status == self.record.status:
             return 0

@@ -50,15 +50,21 @@ class ImageVolumes:
     @property
     def declared_paths(self) -> tuple[str, ...] | None:
         """The ``VOLUME`` paths of the image at which the task's own spec has mounts. None until the container has
-        started, and for a task whose data may be lost."""
+        started, and always None if the swarm does not keep the data of the image's volumes: outside a Compose
+        project, or if a label declares them a cache.
+        """
         if not self._is_kept or self._container is None or not self._container.started:
             return None
         declared = set(map(clean_path, self._container.declared_paths))
         return tuple(sorted(declared & mounted_paths(self._task.spec.container_spec)))
 
     async def mounted(self, task: Task, image: LocalImage | None) -> Task:
-        """Returns the task with a volume mount for each ``VOLUME`` line of its image. The task is unchanged if its
-        data need not be kept, or the image is missing. Raises the errors of ``with_declared``.
+        """Returns the task with a volume mount for each ``VOLUME`` path of its image at which its spec mounts
+        nothing.
+
+        The task is unchanged if it is not part of a Compose project, a label declares these volumes a cache, or
+        the image is missing. Raises FailedPrecondition if a new image would leave a volume's data behind and the
+        user could not be asked.
         """
         container = task.spec.container_spec
         if not self._is_kept:
@@ -69,8 +75,9 @@ class ImageVolumes:
         return with_declared(task, declared_volumes(image.content))
 
     async def scan(self, container: ContainerInfo | None) -> None:
-        """Checks the container's image volumes for data, and adds those with data to ``written``. With None, it
-        uses the container as it was last seen, whose volumes may outlast it.
+        """Checks the volumes that the container has for the ``VOLUME`` lines of its image, and adds those with
+        data to ``written``, which maps paths in the container to volume names. With None, it uses the container as
+        it was last seen, whose volumes may outlast it.
         """
         container = self._container = container or self._container
         if container is None or not container.started:
@@ -82,14 +89,16 @@ class ImageVolumes:
         self._interval_s = max(SCAN_INTERVAL_S, (self._clock.monotonic() - began_s) / _MAX_LOAD)
 
     def needs_watch(self, task: Task) -> bool:
-        """Returns whether the task's image volumes must still be watched: a volume has no data yet, or the
-        managers have not recorded a volume that has data. ``task`` is the version that they last assigned.
+        """Returns whether the task's volumes for the ``VOLUME`` lines of its image must still be watched: a volume
+        has no data yet, or the managers have not yet added a volume that has data to the task's spec. ``task`` is
+        the task as they last sent it.
         """
         return bool(self._unwritten()) or not self.written.items() <= added_volumes(task.spec).items()
 
     async def until_written(self, report: Callable[[], None]) -> None:
-        """Polls the image volumes, and returns when one more of them has data. Meanwhile it calls ``report`` at
-        intervals if some volumes have data already.
+        """Polls the task's volumes for the ``VOLUME`` lines of its image, and returns when one more of them has
+        data. If some have data already, it calls ``report`` at intervals meanwhile, to have the managers told of
+        them again.
         """
         known, reported_s = self.written, self._clock.monotonic()
         while self.written == known:
@@ -100,8 +109,8 @@ class ImageVolumes:
                 report()
 
     async def remove_container(self) -> None:
-        """Removes the task's container, and those of its image volumes that were created for it and have no data
-        to keep.
+        """Removes the task's container, and the volumes that were created for it for the ``VOLUME`` lines of its
+        image and have no data to keep.
         """
         if self._is_kept:
             with suppress(NoSuchContainer):
@@ -113,7 +122,9 @@ class ImageVolumes:
                     await self._engine.remove_volume(mount.volume, force=False)
 
     def _unwritten(self) -> list[ContainerMount]:
-        """Returns the container's mounts of image volumes in which no data has been found yet."""
+        """Returns the container's mounts of volumes for the ``VOLUME`` lines of its image in which no data has
+        been found yet. The list is empty if the swarm does not keep such volumes for this task.
+        """
         if not self._is_kept or self._container is None:
             return []
         kept = added_volumes(self._task.spec)

@@ -1,4 +1,6 @@
-"""Drives one task, one step after the other, as ``transitions`` decides."""
+"""Runs one task of a service on this node: prepares, starts, watches, stops and removes its container. The module
+``transitions`` decides which of these steps comes next.
+"""
 
 import asyncio
 import signal
@@ -44,9 +46,10 @@ DEFAULT_HTTP_PORT = 80
 
 
 class TaskManager(TaskDriver):
-    """Drives one task of a service through its life: prepares, starts, watches, stops and removes its container.
+    """Runs one task of a service on this node: prepares, starts, watches, stops and removes its container.
 
-    The command methods only record what is wanted and wake the loop in ``run``. Only the loop acts.
+    Methods such as ``assign`` and ``engine_event`` only record what has happened, and wake the loop in ``run``,
+    which acts on it.
     """
 
     def __init__(self, record: TaskRecord, context: NodeContext, *, allowed: bool) -> None:
@@ -81,8 +84,8 @@ class TaskManager(TaskDriver):
 
     @property
     def _desired(self) -> TaskState:
-        """The task's desired state. For a sidecar it is at least SHUTDOWN once the task whose network namespace it
-        shares is ending.
+        """The task's desired state. It is at least SHUTDOWN if the managers have deleted the task or marked it as
+        orphaned, or if the task runs in the network namespace of another task that is ending.
         """
         desired = super()._desired
         is_cut_off = self._network is NetworkState.ENDING and desired.rank < TaskState.SHUTDOWN.rank
@@ -114,8 +117,9 @@ class TaskManager(TaskDriver):
         return lost_networks(self.task, container, self._context.networks)
 
     def assign(self, task: Task) -> None:
-        """Replaces the task with the managers' newest version of it. If its service has got a domain, or the
-        domain another port, the container is inspected again.
+        """Replaces the task with the managers' newest version of it. The container is inspected again if the ports
+        have changed to which the HTTPS proxy sends the requests for the service's domain names, or if such a port
+        has yet to be taken from the image.
         """
         has_other_port = (task.domain_port, task.domain_target) != (self.task.domain_port, self.task.domain_target)
         super().assign(task)
@@ -127,15 +131,16 @@ class TaskManager(TaskDriver):
             self._context.on_status(task.id)
 
     def request_inspection(self) -> None:
-        """Makes the loop inspect the container, which may have changed."""
+        """Makes the loop in ``run`` inspect the task's container, which may have changed."""
         self._must_inspect = True
         self._changed.set()
 
     def engine_event(self, action: str) -> None:
         """Handles an event of the engine about the task's container, usually by having the container inspected.
 
-        ``attach`` releases a task that waits for a client to attach. A ``start`` that the agent did not cause is
-        recorded, so that the loop kills the container. The agent's own start needs no inspection.
+        ``attach`` lets a task start that waits for a client to attach. A ``start`` after the container has died,
+        or while the task is neither STARTING nor RUNNING, is recorded, so that the loop kills the container. The
+        agent's own start needs no inspection.
         """
         if action == "attach":
             self._awaits_attach = False
@@ -181,7 +186,9 @@ class TaskManager(TaskDriver):
                 await self._guarded(step, self._act(step))
 
     def _situation(self) -> Situation:
-        """Returns the facts from which ``transitions.next_step`` chooses the task's next step."""
+        """Returns the facts from which ``transitions.next_step`` chooses the task's next step, such as its current
+        and desired state, and whether its container runs and is healthy.
+        """
         seen, until_s = self._seen, self._deferred_until_s
         return Situation(
             state=self.state,
@@ -199,8 +206,10 @@ class TaskManager(TaskDriver):
         )
 
     async def _wait(self) -> None:
-        """Waits until something changes, the container listens on its ports, exceeds its disk limit, or writes to
-        a volume of its image."""
+        """Waits until the task's loop is woken, as by a new version of the task or an event of the engine. It also
+        returns when the running container begins to listen on the awaited ports, exceeds its disk limit, or first
+        writes to a volume for a ``VOLUME`` line of its image.
+        """
         seen, watches = self._seen, []
         if seen is not None and seen.running and not self.state.ended:
             if self._disk.limit_bytes and not self._disk.exceeded_bytes:
@@ -252,8 +261,8 @@ class TaskManager(TaskDriver):
             over.cancel()
 
     async def _guarded(self, step: TaskStep | None, work: Coroutine[Any, Any, None]) -> None:
-        """Awaits ``work``, which carries out ``step``, and handles its errors. ``step`` is None for an inspection
-        or a kill.
+        """Awaits ``work``, which carries out ``step`` of the task's life, and handles its errors. ``step`` is None
+        if the work is to inspect or kill the container.
 
         An error that is not retryable fails the task if the step is PREPARE or START. After any other error, the
         method backs off and returns, so that the loop retries.
@@ -307,7 +316,9 @@ class TaskManager(TaskDriver):
             await asyncio.gather(working, return_exceptions=True)
 
     async def _done_or_changed(self, *works: asyncio.Future[Any]) -> None:
-        """Waits until one of the futures is done, or a command wakes the loop."""
+        """Waits until one of the futures is done, or the task's loop is woken, as by a new version of the task or
+        an event of the engine.
+        """
         changed = asyncio.ensure_future(self._changed.wait())
         try:
             await asyncio.wait([*works, changed], return_when=asyncio.FIRST_COMPLETED)
@@ -337,8 +348,11 @@ class TaskManager(TaskDriver):
                 self._removed = True
 
     async def _prepare(self) -> None:
-        """Gets the task's image, sets up its networks, files and volumes, creates its container, and enters READY.
-        It returns early if the task is told to end while it waits for its image or for its owner's network.
+        """Gets the task's image, sets up its networks, secrets, configs and volumes, creates its container, and
+        sets the task's state to READY.
+
+        A task that shares another task's network namespace waits for that task before its container is created.
+        The method returns early if the task has to end while it waits for its image or for that other task.
         """
         task, context = self.task, self._context
         context.networks.use(task)
@@ -360,19 +374,24 @@ class TaskManager(TaskDriver):
 
     @property
     def _needs_image_port(self) -> bool:
-        """Whether the task's domain names no port, and the port has not been taken from the image yet."""
+        """Whether the HTTPS proxy serves the task's service under a domain name for which the user gave no
+        container port, and the port has not been taken from the image yet.
+        """
         return self.task.domain_port == 0 and not self._image_port
 
     async def _report_image_port(self) -> None:
-        """Reports the port for a domain that names none: the image's only exposed TCP port, or else port 80."""
+        """Tells the managers to which container port the HTTPS proxy is to send requests, if the user gave the
+        service a domain name without a port: the image's only exposed TCP port, or else port 80.
+        """
         if self._needs_image_port:
             ports = await self._context.engine.image_ports(self.task.container_name)
             self._image_port = ports[0] if len(ports) == 1 else DEFAULT_HTTP_PORT
             self._context.on_status(self.task.id)
 
     def _report_traits(self, container: ContainerInfo) -> None:
-        """Determines the container's traits once, and reports them if the task is running and the managers have
-        other traits.
+        """Determines the container's traits once: whether it has both an exposed port and a health check, and
+        whether it has a volume from its image whose data matters. It reports them if the task is running and the
+        managers have other values.
         """
         if self._traits is None:
             self._traits = traits_of(self.task, container)
@@ -381,7 +400,7 @@ class TaskManager(TaskDriver):
                 self._context.on_status(self.task.id)
 
     def _note(self, remark: str) -> None:
-        """Adds a remark to the message of the task's status."""
+        """Appends a remark to the message of the task's status, in place of an earlier remark."""
         self._set(transitions.noted(self.record.status, remark))
 
     async def _start(self) -> None:
@@ -414,8 +433,9 @@ class TaskManager(TaskDriver):
         await self._update_status(await self._inspect_container())
 
     async def _update_status(self, container: ContainerInfo | None) -> None:
-        """Updates the task's status from its container's current state; None means that the container is gone. For
-        a running container it also applies the overlay's settings, and checks its ports and networks.
+        """Updates the task's status from its container's current state; None means that the container is gone. A
+        running container is also registered for service discovery, gets its bandwidth limits and published ports,
+        and is checked for whether it listens on its ports and is still on its networks.
         """
         self._shown = container
         if container is not None and container.running:
@@ -456,8 +476,9 @@ class TaskManager(TaskDriver):
         return transitions.interrupted(self.record.status, container, cause, self._now())
 
     async def _stop(self) -> None:
-        """Stops the task's container, after its sidecars, and sets the final status: SHUTDOWN if the task was told
-        to end, or FAILED if it was unhealthy. A container that has already exited gets the status of its own exit.
+        """Stops the task's container, after the tasks that share its network namespace (sidecars), and sets the
+        final status: FAILED if the task was unhealthy and its container still exists, and otherwise SHUTDOWN. A
+        container that has already exited gets the status of its own exit.
         """
         container = before = await self._inspect_container()
         if container is not None and container.started and not container.running:
@@ -491,7 +512,7 @@ class TaskManager(TaskDriver):
         """Kills a container that somebody else has started although its task must not run.
 
         The container gets no grace period, because another task may be writing to its volumes. If the kill fails,
-        the worker's next audit stops the container.
+        the next periodic check of all containers (``Worker.audit``) stops the container.
         """
         self._is_started_by_others = False
         log.info("killing a container that was started while its task does not run", task=self.task.id)
@@ -508,8 +529,8 @@ class TaskManager(TaskDriver):
         self._set(transitions.evicted(self.record.status, disk.exceeded_bytes, disk.limit_bytes, self._now()))
 
     async def _inspect_container(self) -> ContainerInfo | None:
-        """Inspects the task's container. If no container has the task's name, it removes a renamed container and
-        returns None.
+        """Inspects the task's container by its name. If no container has that name, it returns None, after
+        removing the task's container by its ID in case a user has renamed it.
         """
         try:
             return await self._context.engine.inspect(self.task.container_name)

@@ -18,8 +18,9 @@ _FIRST_POLL_S, _LONGEST_POLL_S = 0.02, 0.25
 class AwaitedPorts(NamedTuple):
     """The ports on which a starting task has to listen before it counts as running.
 
-    The task must listen on all ``required`` ports, which are those of its domains. If there are none, it must
-    listen on at least one ``optional`` port. The remaining optional ports are waited for only briefly.
+    The task must listen on all ``required`` ports, to which the HTTPS proxy sends the requests for its service's
+    domain names. If there are none, it must listen on at least one ``optional`` port, which are the ports that its
+    service publishes or declares. The remaining optional ports are waited for only briefly.
     """
 
     required: frozenset[Port] = frozenset()
@@ -37,11 +38,12 @@ class PortReadiness:
         self._deadline_s: float | None = None
 
     async def missing(self, pid: int, ports: AwaitedPorts) -> frozenset[Port]:
-        """Returns the awaited ports on which the container with the process ``pid`` does not listen yet: the
-        missing required ports, or else the missing optional ports.
+        """Returns those of ``ports`` on which the container with the process ``pid`` does not listen yet: the
+        missing ``ports.required``, or else the missing ``ports.optional``.
 
-        The result is empty once the wait has timed out. That is ``LISTEN_TIMEOUT_S`` after the first call, or
-        ``OPTIONAL_TIMEOUT_S`` after the necessary ports have opened if that is sooner.
+        The result is empty once the wait has timed out. That is ``LISTEN_TIMEOUT_S`` after the first call or, if
+        that is sooner, ``OPTIONAL_TIMEOUT_S`` after all required ports (or, if there are none, one optional port)
+        were found open.
         """
         now_s = self._clock.monotonic()
         if self._deadline_s is None:

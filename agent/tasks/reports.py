@@ -40,8 +40,8 @@ class TaskReport(msgspec.Struct, frozen=True):
 
 
 def first_batch(items: Iterable[tuple[str, TaskReport]], count: int = BATCH_SIZE) -> list[tuple[str, TaskReport]]:
-    """Returns as many of the first ``items`` as fit into one message, by size and by ``count``. The first item is
-    always included.
+    """Returns as many of the first ``items``, which are (task ID, status report) pairs, as fit into one message to
+    the leader: at most ``count``, and about ``BATCH_BYTES``. The first item is always included.
     """
     batch: list[tuple[str, TaskReport]] = []
     size = 0
@@ -83,7 +83,9 @@ class StatusReports:
         self._refused.pop(task_id, None)
 
     async def due(self, clock: Clock) -> None:
-        """Waits until a report is queued, and then for a short time in which more reports can join the batch."""
+        """Waits until a report of a task's status is queued for the leader, and then for a short time in which
+        more reports can join the batch.
+        """
         while not self._pending:
             self._any.clear()
             await self._any.wait()
@@ -94,8 +96,9 @@ class StatusReports:
 
     @property
     def _window_s(self) -> float:
-        """How long the queued reports may wait for more reports, which depends on the most urgent state among
-        them.
+        """How many seconds the queued reports of task statuses may wait for more reports to join their batch. The
+        wait is shortest if a task runs or has ended, and longest if all tasks are in short-lived states such as
+        PREPARING.
         """
         states = {report.status.state for report in self._pending.values()}
         if any(state.rank >= TaskState.RUNNING.rank for state in states):
@@ -103,8 +106,8 @@ class StatusReports:
         return PASSING_WINDOW_S if states <= PASSING else BATCH_WINDOW_S
 
     def batch(self, size: int = BATCH_SIZE) -> list[tuple[str, TaskReport]]:
-        """Returns the oldest queued reports that fit into one message. They stay queued until they are
-        acknowledged or refused.
+        """Returns the oldest queued (task ID, status report) pairs that fit into one message to the leader, at
+        most ``size``. They stay queued until the leader acknowledges or refuses them.
         """
         return first_batch(self._pending.items(), size)
 

@@ -13,8 +13,8 @@ from pyswarm.common.types import Task
 
 
 class NetworkState(Enum):
-    """The state of a task's network namespace for the sidecars that share it: not ready yet, usable, or about to
-    go away.
+    """The state of a task's network namespace for its sidecars, the tasks that run in that namespace: not ready
+    yet, usable, or about to go away.
     """
 
     PENDING = auto()
@@ -23,11 +23,11 @@ class NetworkState(Enum):
 
 
 def network_state(situation: Situation, container: ContainerInfo | None) -> NetworkState:
-    """Returns the state of a task's network namespace for its sidecars: ENDING if the task has ended or must end,
-    UP if its container runs and is neither unhealthy nor awaiting its first successful health check, and otherwise
-    PENDING.
+    """Returns the state of a task's network namespace for its sidecars, the tasks that run in that namespace.
 
-    The task's ports are not waited for, because it may be a sidecar that listens on them.
+    It is ENDING if the task has ended, is unhealthy, has exceeded its disk limit or was told to end. Otherwise it
+    is UP if the container runs and is neither unhealthy nor awaiting its first successful health check, and else
+    PENDING. The task's ports are not waited for, because it may be a sidecar that listens on them.
     """
     is_unwanted = situation.allowed and must_end(situation.desired, dropped=situation.dropped)
     if situation.state.ended or situation.unhealthy or situation.evicted or is_unwanted:
@@ -37,8 +37,8 @@ def network_state(situation: Situation, container: ContainerInfo | None) -> Netw
 
 
 class SharedNetworks:
-    """Coordinates sidecars with the tasks whose network namespaces they share. It tracks the state of each task's
-    namespace, and the sidecars in it that have not ended.
+    """Coordinates sidecars, which are tasks that run in another task's network namespace, with those other tasks.
+    It tracks the state of each task's namespace, and the sidecars in it that have not ended.
     """
 
     def __init__(self) -> None:
@@ -48,16 +48,16 @@ class SharedNetworks:
         self._changed = asyncio.Event()
 
     def state_for(self, task: Task) -> NetworkState:
-        """Returns the state of the network namespace that a sidecar shares. For a task that is no sidecar, it is
-        always UP.
+        """Returns the state (PENDING, UP or ENDING) of the other task's network namespace in which ``task`` runs
+        as a sidecar. For a task that has a namespace of its own, it is always UP.
         """
         if not task.spec.pyswarm.network_service:
             return NetworkState.UP
         return self._states.get(task.network_task_id, NetworkState.PENDING)
 
     def offer(self, task_id: str, state: NetworkState) -> None:
-        """Sets the state of a task's network namespace, and wakes the task's sidecars if it has changed. ENDING is
-        final.
+        """Sets the state of a task's network namespace and, if it has changed, wakes the tasks that run in that
+        namespace (its sidecars). ENDING is final.
         """
         if self._states.get(task_id) not in (state, NetworkState.ENDING):
             self._states[task_id] = state
@@ -66,15 +66,15 @@ class SharedNetworks:
             self._notify()
 
     def join(self, task: Task, wake: asyncio.Event) -> None:
-        """Registers a sidecar with its owner, so that ``wake`` is set when the state of the owner's network
-        changes. Does nothing for other tasks.
+        """Registers a task that runs in another task's network namespace (a sidecar), so that ``wake`` is set when
+        the state of that namespace changes. Does nothing for other tasks.
         """
         if task.network_container:
             self._sidecars.setdefault(task.network_task_id, {})[task.id] = wake
 
     def leave(self, task: Task) -> None:
-        """Unregisters a sidecar that has ended, so that its owner no longer waits for it. Does nothing for other
-        tasks.
+        """Unregisters an ended task that ran in another task's network namespace (a sidecar), so that the other
+        task no longer waits for it before it stops. Does nothing for other tasks.
         """
         sidecars = self._sidecars.get(task.network_task_id, {})
         if sidecars.pop(task.id, None) is not None and not sidecars:
@@ -82,20 +82,25 @@ class SharedNetworks:
             self._notify()
 
     async def until_decided(self, task: Task) -> None:
-        """Waits until the network namespace that a sidecar shares is either up or ending."""
+        """Waits until the other task's network namespace, in which ``task`` is to run as a sidecar, is either
+        usable or about to go away.
+        """
         await self._until(lambda: self.state_for(task) is not NetworkState.PENDING)
 
     async def end_sidecars(self, task_id: str) -> None:
-        """Tells a task's sidecars to end, and waits until they have ended.
+        """Tells a task's sidecars, the tasks that run in its network namespace, to end, and waits until they have
+        ended.
 
-        Sidecars must end before their owner: if the owner is a VPN and stopped first, their traffic would take the
+        Sidecars must end first: if the task is a VPN client and stopped before them, their traffic would take the
         host's route.
         """
         self.offer(task_id, NetworkState.ENDING)
         await self._until(lambda: task_id not in self._sidecars)
 
     async def forget(self, task_id: str) -> None:
-        """Ends a task's sidecars, and then forgets the state of its network namespace."""
+        """Ends the tasks that run in a task's network namespace (its sidecars), and then forgets the state of that
+        namespace.
+        """
         await self.end_sidecars(task_id)
         del self._states[task_id]
 

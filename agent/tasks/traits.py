@@ -1,4 +1,6 @@
-"""Derives the traits of a container that the managers need and that only its image reveals. Pure."""
+"""Derives the facts about a task's container that the managers need and that only its image reveals: whether it
+has an exposed port with a health check, and a volume with data to keep. Pure.
+"""
 
 from pyswarm.agent.engine import ContainerInfo
 from pyswarm.common.docker.image_volumes import is_cache, mounted_paths
@@ -7,8 +9,9 @@ from pyswarm.common.types.task import ContainerTraits
 
 
 def traits_of(task: Task, container: ContainerInfo) -> ContainerTraits:
-    """Returns whether a task's container has both an exposed port and a health check, and whether it has a volume
-    from its image whose data matters. ``container`` must come from an inspection.
+    """Returns two facts about a task's container: whether it has both an exposed port and a health check, and
+    whether it has a volume that comes from its image and that no label declares a disposable cache. ``container``
+    must come from an inspection.
     """
     spec = task.spec.container_spec
     volumes = {mount.target for mount in container.mounts if mount.volume} - mounted_paths(spec)

@@ -5,16 +5,16 @@ then one of the final states. The rules:
 
 - A task passes through its states in order, one step at a time, and never returns to an earlier state. Its desired
   state, which the managers set, only decides how far it may go and when it has to end.
-- No step is taken until the leader has sent the full set of assignments.
-- A READY task starts once its desired state is RUNNING, the client that it awaits has attached, and, for a
-  sidecar, its owner is up.
+- No step is taken until the leader has sent the full list of this node's tasks.
+- A READY task starts once its desired state is RUNNING, the client that it awaits has attached, and the task whose
+  network namespace it shares, if any, is up.
 - A container with a health check counts as RUNNING once it has been healthy.
 - A task that becomes unhealthy or loses a network stays unhealthy, and is stopped. If it was RUNNING, the managers
   first get time to take it out of load balancing.
 - A task above its disk limit is stopped at once, and its container is removed.
-- A task is COMPLETE only if its container exited by itself with code 0, and SHUTDOWN if it was told to end. An
-  error makes it REJECTED before STARTING, and FAILED from then on.
-- Unless the task was evicted for its disk usage, its container is kept until the managers remove the task.
+- A task is COMPLETE only if its container exited by itself with code 0. It is SHUTDOWN if it was told to end and
+  was not unhealthy. An error makes it REJECTED before STARTING, and FAILED from then on.
+- Unless the task was stopped for its disk usage, its container is kept until the managers remove the task.
 """
 
 from collections.abc import Sequence
@@ -54,7 +54,9 @@ _ADVANCES = {
 
 
 class StepKind(StrEnum):
-    """The kinds of steps that the task manager can take for a task."""
+    """The kinds of steps that the agent can take for a task, such as preparing, starting or stopping its
+    container.
+    """
 
     WAIT = "wait"  # Wait until something changes.
     MARK = "mark"  # Enter another state, and do nothing else.
@@ -70,16 +72,15 @@ class StepKind(StrEnum):
 class Situation(msgspec.Struct, frozen=True, kw_only=True):
     """All facts about a task from which its next step is chosen.
 
-    - ``allowed``: the leader has sent the full set of assignments. Until then containers are only watched.
+    - ``allowed``: the leader has sent the full list of this node's tasks. Until then containers are only watched.
     - ``dropped``: the managers no longer assign the task to this node.
     - ``removed``: the agent has removed the task's container.
     - ``started``: the container was running when it was last seen.
-    - ``unhealthy``: the container was found unhealthy.
+    - ``unhealthy``: the container was found unhealthy, or was disconnected from a network.
     - ``overdue``: the managers' time to end the unhealthy task is over.
     - ``evicted``: the container was found above its disk limit.
     - ``awaits_attach``: the task must not start yet, because no client has attached to its container.
-    - ``awaits_network``: the task is a sidecar and must not start, because the task whose network it shares is not
-      up.
+    - ``awaits_network``: the task must not start, because the task whose network namespace it shares is not up.
     """
 
     state: TaskState
@@ -96,15 +97,17 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TaskStep(msgspec.Struct, frozen=True):
-    """One step that the task manager is to take for a task. For MARK, ``state`` is the state to enter."""
+    """One step that the agent is to take for a task, such as starting its container. If ``kind`` is MARK, which
+    only changes the task's state, ``state`` is the state to enter.
+    """
 
     kind: StepKind
     state: TaskState = TaskState.NEW
 
 
 def must_end(desired: TaskState, *, dropped: bool) -> bool:
-    """Returns whether the managers want the task to end: they have dropped it, or its desired state is SHUTDOWN or
-    later.
+    """Returns whether the managers want the task to end: they no longer assign it to this node (``dropped``), or
+    its desired state is SHUTDOWN or later.
     """
     return dropped or desired.rank >= TaskState.SHUTDOWN.rank
 
@@ -179,7 +182,9 @@ def entered(
 
 
 def _note_of(status: TaskStatus) -> str:
-    """Returns the note at the end of a status message, with its separator; empty if there is no note."""
+    """Returns the remark that was appended to a task's status message, such as where its image came from, with the
+    separator ``"; "`` before it; empty if there is no remark.
+    """
     _, separator, note = status.message.partition(NOTE)
     return separator + note
 
@@ -210,16 +215,16 @@ def awaiting_port(status: TaskStatus, port: int, container: ContainerInfo) -> Ta
 
 
 def awaiting_network(status: TaskStatus, owner: str) -> TaskStatus:
-    """Returns the status of a sidecar's task that waits for the service ``owner``, whose network it shares, to be
-    healthy.
+    """Returns the status of a task that is to run in the network namespace of a task of the service ``owner``,
+    with a message that it waits for that service to be healthy.
     """
     message = f"waiting for {owner}, whose network it uses, to be healthy{_note_of(status)}"
     return msgspec.structs.replace(status, message=message)
 
 
 def attached(status: TaskStatus, container: ContainerInfo, now: datetime) -> TaskStatus:
-    """Returns the RUNNING status of a standalone container's network attachment, with the container's ID and
-    current name. The message says whether the container is stopped.
+    """Returns the RUNNING status of the task that represents a standalone container's connection to an overlay
+    network, with the container's ID and current name. The message says whether the container is stopped.
     """
     seen = ContainerStatus(container_id=container.id, name=container.name)
     message = TaskStatus.STOPPED if container.started and not container.running else _MESSAGES[TaskState.RUNNING]
@@ -291,8 +296,8 @@ def disconnected(status: TaskStatus, networks: Sequence[str], now: datetime) -> 
 
 def finished(status: TaskStatus, container: ContainerInfo, now: datetime) -> TaskStatus:
     """Returns the final status of a task whose container exited by itself, or was stopped because it was unhealthy
-    or disconnected. The status is COMPLETE after a clean exit of a healthy container, and otherwise FAILED with
-    the reason.
+    or disconnected from a network. The status is COMPLETE after a clean exit of a container that was neither, and
+    otherwise FAILED with the reason.
     """
     if status.err.startswith(_DISCONNECTED):
         ended = failed(status, status.err, now, detail=TaskStatus.INTERRUPTED + status.err)

@@ -1,5 +1,5 @@
-"""Runs all tasks of this node: starts a task manager for each assigned task, and removes the containers, networks
-and files that belong to no task.
+"""Runs all tasks of this node: starts a ``TaskManager``, which controls one container, for each service task that
+the leader assigns, and removes the containers, networks and secret files that belong to no task.
 """
 
 import asyncio
@@ -42,7 +42,9 @@ _GRACE_S = 10.0
 
 
 class RemovedObject(msgspec.Struct, frozen=True):
-    """An assignment that removes an object, such as a task, network or secret, from this node."""
+    """The leader's order to remove an object from this node. ``kind`` is, for example, ``task``, ``network`` or
+    ``secret``.
+    """
 
     kind: str
     id: str
@@ -59,8 +61,8 @@ Assignment = Task | Network | Secret | Config | ProxySettings | ProxyCertificate
 
 
 class Worker:
-    """Runs this node's tasks as the leader assigns them. Until the first full set of assignments it only watches,
-    and neither starts nor stops a container.
+    """Runs this node's tasks as the leader assigns them. Until the leader has first sent the full list of this
+    node's tasks, it only watches their containers, and neither starts nor stops a task.
     """
 
     def __init__(
@@ -145,8 +147,9 @@ class Worker:
     # --- from the database ---
 
     def load(self, contents: DatabaseContents) -> None:
-        """Resumes the tasks and networks that an earlier agent has stored, and queues their unacknowledged
-        reports. Nothing is started or stopped before ``complete``.
+        """Resumes the tasks and networks that were stored before the agent's restart, and queues the statuses that
+        the leader has not acknowledged for sending. No task is started or stopped before the leader has sent the
+        full list of this node's tasks (``complete``).
         """
         for network in contents.networks:
             self._known_networks.add(network.id)
@@ -159,8 +162,8 @@ class Worker:
     # --- from the leader ---
 
     async def complete(self, assignments: Iterable[Assignment]) -> None:
-        """Applies the full set of assignments from the leader, and removes from this node whatever is not in it.
-        From the first call on, tasks may be started and stopped.
+        """Applies the leader's full list of this node's tasks, networks, secrets, configs and proxy settings, and
+        removes from this node whatever is not in it. From the first call on, tasks may be started and stopped.
         """
         objects = list(assignments)
         tasks = {item.id for item in objects if isinstance(item, Task)}
@@ -181,12 +184,15 @@ class Worker:
             self._allow()
 
     async def incremental(self, assignments: Iterable[Assignment]) -> None:
-        """Applies changes to the last set of assignments from the leader."""
+        """Applies the leader's additions, updates and removals of this node's tasks, networks, secrets, configs
+        and proxy settings.
+        """
         await self._apply(assignments)
 
     async def _apply(self, assignments: Iterable[Assignment]) -> None:
-        """Passes each assignment to the part of the agent that it concerns, and stores tasks and networks. New
-        tasks get their task managers once they are stored, or storing fails.
+        """Passes each object that the leader assigns or removes, such as a task, network or secret, to the part of
+        the agent that it concerns, and stores tasks and networks in the task database. A new task begins to run
+        once it is stored, or storing fails.
         """
         mark = 0
         new: list[TaskRecord] = []
@@ -227,8 +233,9 @@ class Worker:
             self._manage(record)
 
     def _reassign(self, task: Task) -> TaskRecord:
-        """Passes a new version of a known task to its manager, and returns the updated record. The status is
-        reported again if the managers have an earlier state, or lack MAC addresses.
+        """Passes a new version of a known task to the object that runs the task, and returns the task's updated
+        database record. The status is reported again if the leader's version has an earlier state, or lacks the
+        container's MAC addresses.
         """
         manager = self._managers[task.id]
         manager.assign(task)
@@ -237,7 +244,9 @@ class Worker:
         return manager.record
 
     def _manage(self, record: TaskRecord) -> None:
-        """Creates and starts the task manager or attachment manager for a task's record."""
+        """Creates and starts the object that runs one task: a TaskManager for a service's task, or an
+        AttachmentManager for a task that represents a standalone container's connection to an overlay network.
+        """
         kind = AttachmentManager if record.task.is_attachment else TaskManager
         manager = kind(record, self._context, allowed=self._allowed)
         self._managers[record.task.id] = manager
@@ -257,15 +266,16 @@ class Worker:
             manager.request_inspection()
 
     def engine_down(self) -> None:
-        """Records that the engine does not answer, so that task managers wait for it before they retry."""
+        """Records that the engine does not answer, so that tasks wait for it before they retry a failed step."""
         self._engine_up.clear()
 
     async def _wait_engine(self) -> None:
         await self._engine_up.wait()
 
     def engine_event(self, event: EngineEvent) -> None:
-        """Passes an event of the engine to the manager of the container's task. An event without a task goes to
-        all network attachments.
+        """Passes an event of the engine to the TaskManager that runs the container's task. An event that names no
+        task goes to the objects that watch standalone containers on overlay networks. A ``disconnect`` event also
+        has the task's container that it concerns inspected.
         """
         manager = self._managers.get(event.task_id)
         if isinstance(manager, TaskManager):
@@ -277,8 +287,8 @@ class Worker:
                 self._inspect_task_of(event.container_id)
 
     def _inspect_task_of(self, container_id: str) -> None:
-        """Has the running container with this ID inspected by its task's manager. The events of networks name only
-        the container's ID, and not its task.
+        """Has the running container with this ID inspected by the TaskManager that runs its task. The engine's
+        network events name only the container's ID, and not its task.
         """
         for manager in self._managers.values():
             container = manager.running_container if isinstance(manager, TaskManager) else None
@@ -291,11 +301,11 @@ class Worker:
         return [manager for manager in self._managers.values() if isinstance(manager, AttachmentManager)]
 
     async def attached(self, task_id: str, container_id: str = "") -> Attachment:
-        """Waits until the leader has assigned the network attachment ``task_id`` and its network is set up here,
-        and returns its address and network.
+        """Waits until the leader has sent the task ``task_id``, which reserves an overlay address for a standalone
+        container, and its network is set up here. Returns the address and the network.
 
-        ``container_id`` is the standalone container that will use it, or empty if the container is yet to be
-        created. Raises the error that makes the attachment fail.
+        ``container_id`` is the container that will use the address, or empty if the container is yet to be
+        created. Raises the error that makes the setup fail.
         """
         arrived = self._attaching[task_id] = asyncio.Event()
         try:
@@ -313,13 +323,16 @@ class Worker:
         return self._networks.is_internal(network_id)
 
     def detach(self, task_id: str) -> None:
-        """Releases a network attachment for which no container is going to be created."""
+        """Releases the overlay address that the task ``task_id`` reserves for a standalone container, because the
+        container is not going to be created.
+        """
         if isinstance(manager := self._managers.get(task_id), AttachmentManager):
             manager.give_up()
 
     async def _reconcile(self) -> None:
-        """Restores the networks of this node's tasks. If the leader has sent the full set of assignments, it then
-        lets the task managers act, and removes the containers and networks that belong to no task.
+        """Sets up the networks of this node's tasks again. If the leader has sent the full list of this node's
+        tasks, it then lets the tasks start and stop, and removes the containers and networks that belong to no
+        task.
         """
         async with self._reconciling:
             self._reconciled = False
@@ -336,7 +349,9 @@ class Worker:
                 self._allow()
 
     def _allow(self) -> None:
-        """Lets all task managers act, if the leader has sent the full set of assignments."""
+        """Lets all tasks start and stop their containers, if the leader has sent the full list of this node's
+        tasks.
+        """
         if self._allowed:
             for manager in self._managers.values():
                 manager.allow()
@@ -345,9 +360,9 @@ class Worker:
         """Compares the engine's containers with this node's tasks, and has the tasks inspected whose status may be
         outdated. Raises when the engine does not answer.
 
-        Once the leader has sent the full set of assignments, it also removes containers and files without a task,
-        and stops the containers of ended tasks. This is needed because events can be lost, and a container may
-        appear after its task was given up.
+        Once the leader has sent the full list of this node's tasks, it also removes containers and secret files
+        without a task, and stops the containers of ended tasks. This is needed because events can be lost, and a
+        container may appear after the managers have ended its task.
         """
         found = await self._engine.containers(self._node_id)
         by_task_id = {container.task_id: container for container in found}
@@ -362,9 +377,9 @@ class Worker:
             await self._clean_up(found, by_task_id.keys())
 
     async def _clean_up(self, found: Sequence[ContainerInfo], task_ids: Set[str]) -> None:
-        """Removes the files and containers that belong to no task, and stops the containers of ended tasks.
-
-        ``found`` are the engine's containers of this node, and ``task_ids`` are the IDs of their tasks.
+        """Removes the containers and the files of secrets and configs that belong to no task, and stops the
+        containers of ended tasks. ``found`` are the engine's containers of this node, and ``task_ids`` are the IDs
+        of their tasks.
         """
         # A container that runs keeps its files, even if it should not run.
         running = {container.task_id for container in found if container.running}
@@ -436,8 +451,9 @@ class Worker:
     # --- leaving ---
 
     async def remove_everything(self) -> UnremovedObjects:
-        """Stops and removes the containers of all tasks and all cluster networks, for a node that leaves the
-        swarm. Standalone containers are only disconnected. Returns what could not be removed.
+        """Stops and removes the containers of all tasks, and removes all cluster networks from this host, for a
+        node that leaves the swarm. Standalone containers are only disconnected. Returns the names of the
+        containers and networks that could not be removed.
         """
         self._allowed = False
         containers = await self._engine.containers(self._node_id)

@@ -1,1 +1,3 @@
-"""Samples the CPU, memory and requests of this host and of its tasks."""
+"""Samples the CPU and memory usage of this host and of its tasks, and the number of HTTP requests through its
+proxy.
+"""

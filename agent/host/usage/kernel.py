@@ -29,8 +29,8 @@ class Cgroup(NamedTuple):
 
 
 class KernelCounters:
-    """Reads the CPU and memory usage of containers and of the host from the kernel. The methods block, and raise
-    OSError for a container that has ended.
+    """Reads the CPU and memory usage of containers and of the host from the kernel. The methods block, and may
+    raise OSError for a container that has ended.
     """
 
     def __init__(self, root: Path = Path("/")) -> None:

@@ -35,10 +35,10 @@ class SampledContainer(NamedTuple):
 
 
 class _Reading(NamedTuple):
-    """The counters of the host and its containers at one moment.
+    """The CPU, memory and disk counters of the host and its containers at one moment.
 
-    ``requests`` has the proxy's cumulative request counts, by service name. ``unreadable`` has the error for each
-    container whose counters could not be read.
+    ``requests`` has the HTTPS proxy's cumulative request counts, by service name. ``unreadable`` has the error for
+    each container whose counters could not be read.
     """
 
     at_s: float
@@ -53,7 +53,8 @@ class _Reading(NamedTuple):
 
 
 class UsageSampler:
-    """Samples the CPU, memory, disk and request usage of this node, and serves the samples to the leader.
+    """Samples this node's CPU, memory and disk usage and the requests through its HTTPS proxy, and serves the
+    samples to the leader.
 
     Samples are stamped with the monotonic clock and shifted to the leader's time when the leader asks for them. So
     the samples of all nodes line up, whatever their own clocks say.
@@ -87,14 +88,18 @@ class UsageSampler:
         handlers.register(queries.READ_USAGE, lambda query: cast(SamplePage[Sample], self.page(query)))
 
     async def run(self) -> None:
-        """Takes a sample at every step, aligned to the leader's clock, until cancelled."""
+        """Takes a sample of the node's resource usage whenever the leader's clock reaches a multiple of ``STEP_S``
+        seconds, until cancelled.
+        """
         while True:
             now_s = self._clock.monotonic()
             await self._clock.sleep((self._step_at(now_s) + 1) * STEP_S - self._offset_s - now_s)
             await self.sample()
 
     async def sample(self) -> None:
-        """Reads the counters, and stores a sample of the usage since the previous reading."""
+        """Reads the CPU, memory, disk and request counters, and stores a sample of the usage since the previous
+        reading, if there was one.
+        """
         sources = (self._clock.monotonic(), self._containers(), self._requests(), self._data_dirs())
         try:
             reading = await asyncio.to_thread(self._read, *sources)
@@ -118,8 +123,9 @@ class UsageSampler:
         self._has_warned = True
 
     def page(self, query: SampleQuery) -> SamplePage[msgspec.Raw]:
-        """Returns the next page of samples after ``query.after_step``, the oldest first. It also aligns the steps
-        to the leader's time, which the query carries.
+        """Returns the usage samples after ``query.after_step``, the oldest first, up to about ``PAGE_BYTES``. A
+        step is a time on the leader's clock, divided by the sampling interval. It also updates the offset between
+        this host's clock and the leader's, whose time the query carries.
         """
         self._offset_s = query.now_s - self._clock.monotonic()
         found: list[tuple[int, msgspec.Raw]] = []
@@ -133,7 +139,9 @@ class UsageSampler:
         return SamplePage(found, now_s=self._clock.now())
 
     def _step_at(self, monotonic_s: float) -> int:
-        """Returns the number of the step that is nearest to a monotonic time, on the leader's clock."""
+        """Returns the number of the sampling interval (step) for a time of this host's monotonic clock: the same
+        time on the leader's clock, divided by ``STEP_S`` and rounded.
+        """
         return round((monotonic_s + self._offset_s) / STEP_S)
 
     def _read(
@@ -183,7 +191,9 @@ def _fewest_inodes(directories: Sequence[str]) -> tuple[int, int]:
 
 
 def _sample(before: _Reading, after: _Reading) -> Sample:
-    """Returns the usage between two readings, for the host and for each service."""
+    """Returns the usage between two readings of the counters: CPU time, memory and proxied requests for the host
+    and for each service, and the host's disk space and inodes.
+    """
     duration_s = max(after.at_s - before.at_s, 1.0)
     host_cpu_s = max(after.host.cpu_s - before.host.cpu_s, 0.0)
     containers: dict[str, Used] = {}
