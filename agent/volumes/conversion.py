@@ -25,8 +25,9 @@ _PROGRESS_INTERVAL_S = 0.5
 
 
 class Conversions:
-    """Runs the jobs that copy a plain volume into a new volume with a size, which then replaces it. The
-    constructor registers their handlers with ``jobs``.
+    """Does this node's part in converting an ordinary Docker volume into a volume with a fixed size, which is a
+    file system in an image file. The data is copied into the new volume, which then replaces the old one. The
+    constructor registers the handlers of these steps with ``jobs``.
     """
 
     def __init__(self, engine: Engine, host: HostVolumes, jobs: Jobs) -> None:
@@ -70,8 +71,9 @@ class Conversions:
         await flush(target)
 
     async def _switch(self, job: Job[VolumeConversion]) -> None:
-        """Marks the copy as complete, and gives it the place of the plain volume in the engine. The plain volume
-        and the containers of tasks that mount it are removed.
+        """Finishes the conversion of an ordinary Docker volume: marks its fixed-size copy as ready for tasks, and
+        creates a Docker volume of the same name that bind-mounts the copy. The ordinary volume and the containers
+        of tasks that mount it are removed.
         """
         name = job.request.name
         async with self._store.lock(name):
@@ -94,8 +96,8 @@ class Conversions:
                 await self._store.remove(name)
 
     async def _plain(self, name: str) -> VolumeInfo | None:
-        """Returns the engine's volume of this name, or None if it is missing or only stands for a volume with a
-        size.
+        """Returns the Docker volume of this name, or None if it is missing or is only the bind mount of one of
+        pyswarm's fixed-size volumes.
         """
         return next(
             (volume for volume in await self._engine.volumes(name) if not self._host.is_bind(volume)), None

@@ -1,7 +1,8 @@
-"""Runs the jobs of long operations on this node, and tells the leader how far they are.
+"""Runs jobs on this node, and tells the leader how far they are. A job is one node's work in a step of a long
+operation on volumes, such as a backup or a move.
 
-The leader repeats its order until the job has ended, and so does the next leader. Nothing is stored here: after a
-restart of the daemon the same order starts the job again, so handlers have to be idempotent.
+The leader repeats its order to run a job until the job has ended, and so does the next leader. Nothing is stored
+here: after a restart of the daemon the same order starts the job again, so handlers have to be idempotent.
 """
 
 import asyncio
@@ -33,16 +34,20 @@ LEASE_S = 180.0
 
 
 class HeldResources(AsyncExitStack):
-    """The resources that a job leaves open for the next job of its operation, such as the copy of a volume. They
-    are closed by the job ``NOTHING``, or when the leader has stopped asking for ``LEASE_S``.
+    """The resources that one step of a long operation, such as a backup, leaves open on this node for the next
+    step, for example the temporary copy of a volume. ``value`` is an object that is handed on with them.
+
+    Unless a later step closes them itself, they are closed when the leader orders the empty job ``NOTHING``, or
+    has not asked about the operation for ``LEASE_S`` seconds.
     """
 
     value: object = None
 
 
 class Job(Generic[Request]):
-    """One running job as its handler sees it: the request, the progress and the stream to another node. A job is
-    ended by cancelling its handler's coroutine.
+    """One running job as its handler sees it: the request, the progress and the byte stream to another node. A job
+    is this node's work in a step of a long operation on volumes, such as a backup or a move. It is ended by
+    cancelling its handler's coroutine.
     """
 
     def __init__(self, order: JobOrder, of: type[Request], identity: Callable[[], TLSIdentity]) -> None:
@@ -55,12 +60,16 @@ class Job(Generic[Request]):
 
     @property
     def operation_id(self) -> str:
-        """The id of the operation, or the key of a job that belongs to none."""
+        """The ID of the long operation, such as a backup or a move, of which this job is a step. For a job outside
+        any operation, it is the key by which the leader identifies the job.
+        """
         return self._order.key
 
     @cached_property
     def request(self) -> Request:
-        """The body of the order. Raises InvalidArgument."""
+        """The decoded arguments that the leader has sent for this job. Raises InvalidArgument if they cannot be
+        decoded.
+        """
         try:
             return queries.decode_body(self._order.body, self._of)
         except UNREADABLE_DATA as exc:
@@ -72,8 +81,9 @@ class Job(Generic[Request]):
 
     @asynccontextmanager
     async def stream(self, end: StreamEnd | None = None) -> AsyncIterator[ByteStream]:
-        """Opens the byte stream to ``end``, or else to the peer that the order names. The stream's bytes count as
-        the job's progress, unless the handler reports progress itself.
+        """Opens and yields a byte stream to another node, relayed by a manager. ``end`` says how to connect, and
+        defaults to the stream that the leader has named for this job; without either, InvalidArgument is raised.
+        The stream's bytes count as the job's progress, unless the handler reports progress itself.
         """
         if (end := end or self._order.stream) is None:
             raise InvalidArgument("the order names no other node")
@@ -104,8 +114,9 @@ class _Started:
 
 
 class Jobs:
-    """Runs the jobs that the leader orders on this node, one at a time for each key, which is usually an
-    operation's ID. ``identity`` returns the node's current TLS identity.
+    """Runs the jobs that the leader orders on this node. A job is the node's work in a step of a long operation on
+    volumes, such as a backup or a move. Jobs with the same key, which is usually the operation's ID, run one at a
+    time. ``identity`` returns the node's current TLS identity.
     """
 
     def __init__(self, clock: Clock, identity: Callable[[], TLSIdentity]) -> None:
@@ -121,8 +132,9 @@ class Jobs:
         handlers.register(queries.RUN_JOB, self.run)
 
     def register(self, action: JobKind[Request, Result], handler: Handler[Request, Result]) -> None:
-        """Registers ``handler`` for the jobs of this kind. If the handler raises a retryable error, the leader
-        repeats the step; any other error fails the operation.
+        """Registers ``handler`` as the function that runs when the leader orders a job of the kind ``action``,
+        such as making a backup. An error of the handler is reported to the leader: a retryable one as Unavailable,
+        so that the leader may repeat the job, and any other as a failure.
         """
 
         async def work(job: Job[Request]) -> bytes:
@@ -135,8 +147,9 @@ class Jobs:
         await self._tasks.stop()
 
     async def run(self, order: JobOrder) -> NodeJobStatus:
-        """Starts the ordered job unless it was started before, waits briefly for its end, and returns its status.
-        A higher sequence number replaces the key's present job, and a lower one raises Unavailable.
+        """Starts the job that the leader has ordered, unless it was started before, waits briefly for its end, and
+        returns its status. If this node has a job with the same ``order.key`` already, an order with a higher
+        ``sequence`` replaces that job, and one with a lower ``sequence`` raises Unavailable.
         """
         started = self._started.get(order.key)
         if started is not None and started.sequence > order.sequence:
@@ -156,8 +169,9 @@ class Jobs:
         return started
 
     async def _supervise(self, order: JobOrder, handler: _Work, own: _Started, former: _Started | None) -> None:
-        """Runs a job once the key's former job has ended. Cancels the job when a later job replaces it, or when
-        the leader has stopped asking about it.
+        """Runs the job ``own``, after cancelling and waiting for ``former``, the previous job of the same
+        operation, whose open resources it takes over. Cancels ``own`` when a later job replaces it, or when the
+        leader has not asked about it for ``LEASE_S`` seconds.
         """
         if former is not None:
             former.replaced.set()
@@ -198,7 +212,8 @@ async def _outcome(action: str, handler: _Work, job: Job[Any]) -> NodeJobStatus:
 
 
 async def _nothing(job: Job[None]) -> None:
-    """Handles the empty job, which only closes the resources that earlier jobs of its key have left open. Like any
-    job, it has cancelled its predecessor by starting.
+    """Handles the empty job, by which the leader ends an operation's work on this node: closes the resources, such
+    as temporary copies of volumes, that the operation's earlier jobs have left open. Like any job, it has
+    cancelled its predecessor by starting.
     """
     await job.held.aclose()

@@ -47,7 +47,9 @@ class Replacements:
         self._paths = PathSwaps(volumes.paths)
 
     def register(self, jobs: Jobs) -> None:
-        """Registers the handlers of the jobs that replace a volume's data."""
+        """Registers with ``jobs``, which runs the work that the leader orders on this node, the handlers for the
+        steps of ``volume restore --replace``.
+        """
         jobs.register(actions.PREPARE_REPLACEMENT, self._prepare)
         jobs.register(actions.CHECK_REPLACEMENT, self._check)
         jobs.register(actions.SWAP_REPLACEMENT, self._swap)
@@ -62,8 +64,9 @@ class Replacements:
         await self._remove_staging(swap)
 
     async def _check(self, job: Job[Swap]) -> int:
-        """Checks that the data can be swapped, now that the tasks have stopped. Returns the inode of the new
-        data.
+        """Checks that the data of a volume or a host path can be replaced with the new data, now that the tasks
+        have stopped. Returns the inode number of the new data's directory or file, by which later steps recognize
+        that data.
         """
         swap = job.request
         if is_path(swap.name):
@@ -76,8 +79,9 @@ class Replacements:
         return inode
 
     async def _swap(self, job: Job[Swap]) -> FormerData:
-        """Gives the volume the new data, unless an earlier job has done that. Returns the state of the former
-        data.
+        """Replaces the data of a volume or a host path with the new data, unless an earlier attempt has done that.
+        Returns the state of the former data, which is kept under another name: ``INTACT``, ``DAMAGED``, or
+        ``MISSING`` if there was none.
         """
         swap = job.request
         if is_path(swap.name):
@@ -127,8 +131,9 @@ class Replacements:
                 ) from exc
 
     async def _rename(self, swap: Swap, name: str, new_name: str, labels: dict[str, str]) -> None:
-        """Moves the data of volume ``name`` to volume ``new_name`` by renaming its directory. For plain volumes,
-        ``new_name`` is first created in the engine with ``labels``. Fails if ``new_name`` has any files.
+        """Moves the data of volume ``name`` to volume ``new_name`` by renaming its directory. For ordinary Docker
+        volumes, ``new_name`` is first created in Docker Engine with ``labels``. Fails if ``new_name`` has any
+        files.
         """
         if not swap.is_sized:
             await self._engine.create_volume(new_name, {}, labels)
@@ -153,7 +158,9 @@ class Replacements:
             await self._volumes.remove(swap.incoming, force=True)
 
     async def _is_placeholder(self, name: str, operation_id: str) -> bool:
-        """Returns whether the volume is a plain volume that this operation has created and that is still empty."""
+        """Returns whether the volume is an ordinary Docker volume that the restore with the ID ``operation_id``
+        has created, and that is still empty.
+        """
         for volume in await self._engine.volumes(name):
             if volume.labels.get(RESTORE_LABEL) == operation_id:
                 with os.scandir(volume.mountpoint) as entries:
@@ -161,9 +168,10 @@ class Replacements:
         return False
 
     async def _directory(self, swap: Swap, name: str) -> Path | None:
-        """Returns the directory that a swap renames for this volume, or None if the engine has no such plain
-        volume. For a volume with a size, it is the directory with the image, the record and the mount, and need
-        not exist.
+        """Returns the directory that is renamed when the data of volume ``name`` is replaced. For an ordinary
+        Docker volume, that is the directory with its files, or None if the volume is missing. If ``swap.is_sized``
+        is set, it is the fixed-size volume's directory, which has the disk image and the mount point, and need not
+        exist.
         """
         if swap.is_sized:
             return self._store.paths(name).directory
@@ -180,8 +188,9 @@ class Replacements:
         return directory.stat().st_ino if directory is not None and directory.exists() else 0
 
     async def _require_swappable(self, swap: Swap, *, tasks_may_run: bool) -> None:
-        """Raises an error if the volume or the new data is of the wrong kind, or is used by a running container.
-        ``tasks_may_run`` exempts the containers of tasks.
+        """Raises an error if the volume to replace, or the volume with the new data, is of the wrong kind or is
+        used by a running container. The kind is wrong if a driver keeps the files elsewhere, or if whether the
+        volume has a fixed size differs from ``swap.is_sized``. ``tasks_may_run`` exempts the containers of tasks.
 
         A running container would continue with the old data. A stopped container is no obstacle, as it gets the
         new data.

@@ -38,7 +38,10 @@ def _altered(root: str, *, with_links: bool) -> Iterator[str]:
 
 
 def main(root: str, *options: str) -> None:
-    """Prints, as JSON, how many paths below ``root`` restic would alter, and the first few of these paths."""
+    """Prints, as JSON, how many paths below ``root`` restic would not restore faithfully, and the first few of
+    these paths. Such a path has an extended attribute whose name is not UTF-8 or, with the option ``--links``, is
+    a symbolic link whose target is not UTF-8.
+    """
     count, shown = 0, list[str]()
     for path in _altered(root, with_links="--links" in options):
         count += 1

@@ -1,7 +1,8 @@
 """Brings the copy of a large file up to date by writing only the blocks that differ.
 
-rsync either writes the whole file or computes checksums of both. A database changes a few pages in each of its
-large files, and comparing them shortens its pause several times.
+rsync either writes the whole file or computes checksums of both files. A database changes only a few pages in each
+of its large files, so comparing the blocks directly is several times faster. That shortens the time for which a
+backup pauses the database's container.
 """
 
 import asyncio

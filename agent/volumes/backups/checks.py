@@ -13,8 +13,8 @@ from pyswarm.proto import jobs as actions
 
 
 class CheckJobs:
-    """Runs the jobs that check backups for damage and that delete damaged backups. ``sources`` provides the
-    temporary directory for restic's cache.
+    """Carries out the leader's requests (jobs) to check the backups in a restic repository for damage, and to
+    delete damaged backups. ``sources`` provides the temporary directory for restic's cache.
     """
 
     def __init__(self, sources: BackupSources, repositories: Repositories) -> None:
@@ -22,13 +22,16 @@ class CheckJobs:
         self._repositories = repositories
 
     def register(self, jobs: Jobs) -> None:
-        """Registers the handlers of the jobs that check and drop backups."""
+        """Registers with ``jobs``, which runs the work that the leader orders on this node, the handlers that
+        check backups for damage and that delete damaged backups.
+        """
         jobs.register(actions.CHECK_BACKUPS, self._check)
         jobs.register(actions.DROP_BACKUPS, self._drop)
 
     async def _check(self, job: Job[CheckOrder]) -> bytes:
-        """Checks one snapshot, or else the repository's structure and a part of its data. Returns a description of
-        the damage, which is empty if there is none.
+        """Checks a restic repository for damage, and returns a description of the damage, which is empty if there
+        is none. If the request names a snapshot, all data of that snapshot is read. Otherwise ``restic check``
+        checks the repository's structure and the requested part of its data.
         """
         order, program = job.request, require_program("restic")
         async with self._sources.scratch() as scratch, self._repositories.open(order.grant) as served:

@@ -1,7 +1,8 @@
 """Runs a program of the host with a directory as its root: ``python chroot.py DIRECTORY PROGRAM [ARGUMENT...]``.
 
-The daemon's unit allows no mount namespace. So the program's libraries are copied into the directory, and the
-program itself, which is large, is started by a descriptor that was opened outside.
+The daemon's systemd unit allows no mount namespace, so nothing can be bind-mounted into the directory. Instead,
+the program's libraries are copied there, and the program itself, which is large, is started by a file descriptor
+that was opened outside.
 """
 
 import os

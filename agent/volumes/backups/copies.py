@@ -74,13 +74,16 @@ class RsyncCopy:
             self._before = Survey()
 
     async def is_current(self) -> bool:
-        """Returns whether no file of the source has changed since the first pass began."""
+        """Returns whether the copy is known to be up to date: rsync has copied every file in the first pass, which
+        ran while the containers could write, and no file of the source has changed since that pass began.
+        """
         return await is_unchanged(self._source, self._before)
 
     async def before_pause(self) -> None:
-        """Prepares the last pass: lists the large files of the copy, and deletes its other files that were
-        modified since the first pass began. Such a file may have changed again without getting a new modification
-        time, so rsync would skip it.
+        """Prepares the last pass of rsync, for which the containers are paused. Lists the copy's large files
+        (above 4 MiB, with one hard link), which that pass updates block by block. Deletes the copy's other files
+        if their modification time is after the start of the first pass: the source of such a file may have changed
+        again without getting a new modification time, so rsync would skip it.
         """
         target, began_s = self.target, self._began_s
         await output_of(["find", target, "-type", "f", "!", *_LARGE, "-newermt", f"@{began_s}", "-delete"])
@@ -127,7 +130,9 @@ class ReflinkCopy:
         return await is_unchanged(Files(self._source), self._before)
 
     async def before_pause(self) -> None:
-        """Removes the copy of the first pass, and flushes the source to its disk."""
+        """Removes the copy that ``first_pass`` has made while the containers were writing, and flushes the source
+        to its disk. The containers are then paused, and the files are copied again.
+        """
         await remove_tree(self.target)
         await flush(self._source)  # or the pause would wait for it
 
@@ -138,7 +143,9 @@ class ReflinkCopy:
 
 
 class SnapshotCopy:
-    """Copies a volume by a btrfs snapshot, which is atomic and so needs no first pass."""
+    """Makes a point-in-time copy of a volume by taking a btrfs snapshot. A snapshot is atomic, so unlike the other
+    kinds of copy, it needs no preliminary pass over the files.
+    """
 
     def __init__(self, volumes: HostVolumes, volume: str, source: Path, snapshot: str) -> None:
         self.target = volumes.snapshots.path(volume, snapshot)
@@ -156,7 +163,7 @@ class SnapshotCopy:
         await flush(self._source)
 
     async def last_pass(self) -> None:
-        """Takes the snapshot."""
+        """Takes the read-only btrfs snapshot of the volume, which is the point-in-time copy."""
         async with self._volumes.store.lock(self._volume):
             await self._volumes.snapshots.take(self._volume, self._snapshot)
 

@@ -20,12 +20,15 @@ class CopyJob:
         self._repositories = repositories
 
     def register(self, jobs: Jobs) -> None:
-        """Registers the handler of the job that copies backups."""
+        """Registers with ``jobs``, which runs the work that the leader orders on this node, the handler that
+        copies backups from one restic repository to another.
+        """
         jobs.register(actions.COPY_BACKUPS, self._copy)
 
     async def _copy(self, job: Job[CopyOrder]) -> CopyResult:
-        """Copies the ordered snapshots. Returns the ID in the target of each snapshot that is there now, and the
-        first error if there was one.
+        """Copies the requested restic snapshots from the source repository to the target repository. The result
+        maps the source ID of each requested snapshot that the target now has to its ID in the target, and has the
+        text of the first error if there was one.
         """
         order, program = job.request, require_program("restic")
         originals, copies, error = {}, {}, ""

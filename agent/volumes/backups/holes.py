@@ -39,7 +39,9 @@ _SPECIAL_BITS = {1 << 23: 0o4000, 1 << 22: 0o2000, 1 << 20: 0o1000}
 
 
 class SnapshotFile(NamedTuple):
-    """A file of a snapshot, and the ID of the tree that lists it."""
+    """The path of a file in a restic snapshot, and the ID of the restic tree (a directory listing) that has the
+    file.
+    """
 
     path: str
     tree_id: str
@@ -104,8 +106,10 @@ def _zero_bytes_by_file(hits: Iterable[bytes]) -> Counter[SnapshotFile]:
 
 
 def worthwhile(holes: Mapping[SnapshotFile, int], excess_bytes: int) -> dict[SnapshotFile, int]:
-    """Chooses the files to restore with their holes: those with large holes, and as many others as it takes to
-    save ``excess_bytes`` of disk space. Returns each chosen file with the bytes of its holes.
+    """Chooses which files of a backup to restore as sparse files, and returns each chosen file with the bytes of
+    its holes. ``holes`` has these bytes for every candidate. The files with the most holes come first: all with at
+    least ``MIN_HOLE_BYTES``, and further ones until the chosen files save ``excess_bytes`` of disk space. At most
+    ``_MAX_FILES`` files are chosen.
     """
     chosen = {}
     for file, hole_bytes in Counter(holes).most_common(_MAX_FILES):

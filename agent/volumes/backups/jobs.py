@@ -72,7 +72,9 @@ class BackupJobs:
         self._identity = identity
 
     def register(self, jobs: Jobs) -> None:
-        """Registers the handlers of the backup jobs."""
+        """Registers with ``jobs``, which runs the work that the leader orders on this node, the handlers for
+        backups, such as those that make, verify, download, restore and prune them.
+        """
         jobs.register(actions.CREATE_BACKUP, self._create)
         jobs.register(actions.CREATE_BACKUP_SET, self._create_set)
         jobs.register(actions.CAPTURE_VOLUMES, self._capture)
@@ -86,8 +88,9 @@ class BackupJobs:
     async def _with_restic(
         self, grant: RepositoryGrant, work: Callable[[VolumeRepository], Coroutine[Any, Any, T]]
     ) -> T:
-        """Opens the granted repository, runs ``work`` on it, and returns the result. An unavailable store raises
-        FailedPrecondition, so that the leader does not retry the job.
+        """Opens the restic repository to which ``grant`` gives access, runs ``work`` on it, and returns the
+        result. If the storage with the repository is unavailable during ``work``, raises FailedPrecondition, an
+        error after which the leader does not retry.
         """
         program = require_program("restic")
         async with self._sources.scratch() as scratch, self._repositories.open(grant) as repository:
@@ -130,8 +133,9 @@ class BackupJobs:
     async def _back_up(
         self, job: Job[Any], order: BackupSetOrder, errors: Errors
     ) -> tuple[dict[str, BackupResult], set[str]]:
-        """Backs up the order's volumes at one moment. Returns the new backups by volume, and the names of the
-        unchanged volumes, which need no backup. The error of each volume that fails is added to ``errors``.
+        """Backs up the volumes in ``order`` so that all backups show the same moment. Returns the new backups by
+        the volume's name, and the names of the volumes that have not changed since their last backup and so need
+        none. The error of each volume that fails is added to ``errors``.
         """
 
         async def store(name: str, source: Path, pause_s: float, restic: VolumeRepository) -> BackupResult:
@@ -156,8 +160,9 @@ class BackupJobs:
         return made, frozen.unchanged
 
     async def _capture(self, job: Job[BackupSetOrder]) -> BackupSetResult:
-        """Makes point-in-time copies of the order's volumes, and keeps them for the operation's next job, which
-        stores them.
+        """Makes point-in-time copies of the requested volumes on this host, and keeps them in ``job.held``, so
+        that the next step of the backup can write them to the restic repositories. Returns the names of the
+        volumes that have not changed since their last backup, and the error of each volume that has failed.
         """
         await job.held.aclose()
         job.held.value = frozen = await self._freeze(job, job.request)
@@ -165,8 +170,9 @@ class BackupJobs:
         return BackupSetResult(unchanged=tuple(frozen.unchanged), errors=errors)
 
     async def _freeze(self, job: Job[Any], order: BackupSetOrder) -> Frozen:
-        """Makes point-in-time copies of the order's volumes, and creates their repositories if they are missing.
-        The copies exist until ``job.held`` is closed.
+        """Creates the missing restic repositories of the volumes in ``order``, and then makes and returns
+        point-in-time copies of these volumes on this host. The copies exist until the exit stack ``job.held`` is
+        closed.
         """
         errors: Errors = {}
         # The repositories come first, so that no task is paused for a store that is unreachable.
@@ -248,8 +254,9 @@ class BackupJobs:
             await flush(directory)
 
     async def _fill_path(self, order: RestoreOrder, operation_id: str, fill: _Fill) -> None:
-        """Has ``fill`` write restored data into the staging directory of a host path, and then installs the data
-        at the path. Data that is to replace the path's present data stays staged, for the swap to install.
+        """Restores data to a directory or file of the host: ``fill`` writes the data into a hidden staging
+        directory, from which it is then moved to the path. If the data is to replace the path's present data
+        (``volume restore --replace``), it stays in the staging directory, and a later step exchanges the two.
         """
         paths, path = self._volumes.paths, order.volume.removesuffix(STAGING_SUFFIX)
         replaces = path != order.volume
@@ -268,7 +275,9 @@ class BackupJobs:
             await self._remove_restored(job.request, job.operation_id)
 
     async def _remove_restored(self, name: str, operation_id: str) -> None:
-        """Removes the volume of this name, but only if this operation has created it."""
+        """Removes the volume of this name, but only if its label says that the restore with the ID
+        ``operation_id`` has created it.
+        """
         store = self._volumes.store
         found = [store.get(name)] if store.has(name) else await self._volumes.all(name)
         if any(volume.labels.get(RESTORE_LABEL) == operation_id for volume in found):
@@ -289,8 +298,8 @@ class BackupJobs:
 
 
 def _progress_of(job: Job[Any], order: ReadOrder) -> Callable[[int, int], None]:
-    """Returns a callback that reports the bytes done as the job's progress, out of the size of the order's
-    backup.
+    """Returns a callback that takes the bytes read so far and reports them as the progress of ``job``. The total
+    is the size of the backup that ``order`` names; the callback ignores its second argument.
     """
     total_bytes = order.backup.snapshot.size_bytes
     return lambda done_bytes, _total_bytes: job.progress(min(done_bytes, total_bytes), total_bytes)

@@ -122,7 +122,8 @@ class VolumeRepository:
 
     async def altered_in(self, source: Path) -> tuple[int, tuple[str, ...]]:
         """Returns how many paths below ``source`` restic would not restore faithfully, and the first few of them.
-        They have an xattr name or a link target that is not UTF-8.
+        Such a path has an xattr name that is not UTF-8 or, with restic before 0.16, is a symbolic link whose
+        target is not UTF-8.
         """
         options = ["--links"] if await self._restic.version() < _FIRST_WITH_RAW_LINKS else []
         output = await output_of([sys.executable, "-I", "-S", altered.__file__, source, *options])

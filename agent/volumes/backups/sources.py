@@ -1,5 +1,5 @@
-"""Provides what a backup reads: point-in-time copies of volumes, surveys of their size and changes, and temporary
-directories.
+"""Provides what a backup reads: point-in-time copies of volumes, measurements that tell how large a volume is and
+whether it has changed, and temporary directories.
 """
 
 import asyncio
@@ -50,8 +50,9 @@ class Frozen(NamedTuple):
 
 
 class BackupSources:
-    """Makes the point-in-time copies, surveys and temporary directories that backups need. The temporary
-    directories are on the disk that has the volumes with a size.
+    """Makes what backups need on this host: point-in-time copies of volumes, measurements that tell how large a
+    volume is and whether it has changed, and temporary directories. The temporary directories are on the disk that
+    has the image files of pyswarm's fixed-size volumes.
     """
 
     def __init__(self, volumes: HostVolumes, pauses: EnginePauses, clock: Clock) -> None:
@@ -84,8 +85,9 @@ class BackupSources:
                 self._is_clean = True
 
     async def _remove_source(self, name: str) -> None:
-        """Deletes the snapshot or copy that a backup has made inside a volume with a size. It would take more of
-        the volume's space with each change.
+        """Deletes the btrfs snapshot or reflink copy that a backup has made inside the file system of a fixed-size
+        volume. Left there, it would take more of the volume's space with each change of the files. Does nothing if
+        this host has no such volume, or only a copy of it that tasks may not mount.
         """
         if self._store.has(name) and self._store.get(name).is_complete:
             copy = (await self._volumes.mount(name)).with_name(SOURCE_NAME)
@@ -108,8 +110,10 @@ class BackupSources:
             await copies.remove_tree(directory)
 
     async def surveys(self, names: Iterable[str]) -> dict[str, Survey]:
-        """Returns the size and fingerprint of each of these volumes, by name. Volumes that are missing, damaged or
-        not usable on this host are left out.
+        """Returns, by name, the disk space of each of these volumes or host paths, and a fingerprint (a hash of
+        the files' metadata that changes with any file). Volumes that are missing, damaged or not usable on this
+        host are left out. A host path above ``MAX_DEFAULT_BACKUP_BYTES`` is measured only until it exceeds that
+        limit and gets no fingerprint, and that result is reused for a day.
         """
         found = {}
         for name in names:
@@ -133,8 +137,9 @@ class BackupSources:
     async def frozen(self, names: Set[str], order: BackupSetOrder) -> AsyncIterator[Frozen]:
         """Yields point-in-time copies of the named volumes, which exist during the block.
 
-        A volume is not copied if it has the order's fingerprint both before and after the other volumes are
-        copied. If such a volume has changed meanwhile, all volumes are copied again.
+        A volume is not copied if it is unchanged since its last backup, which means that the hash of its files'
+        metadata equals its entry in ``order.fingerprints``. If other volumes were copied, that is checked again
+        afterwards, and if a skipped volume has changed meanwhile, all volumes are copied again.
         """
         fingerprints = order.fingerprints
         unchanged = await self._unchanged(names & fingerprints.keys(), fingerprints)
@@ -146,7 +151,9 @@ class BackupSources:
             yield frozen
 
     async def _unchanged(self, names: Iterable[str], fingerprints: Mapping[str, str]) -> set[str]:
-        """Returns the names of the volumes that still have the given fingerprints."""
+        """Returns the names of the volumes whose fingerprint, a hash of the files' metadata that changes with any
+        file, still equals their entry in ``fingerprints``.
+        """
         found = await self.surveys(names)
         return {
             name
@@ -193,8 +200,12 @@ class BackupSources:
             yield Frozen({name: begun[name].target for name in made - errors.keys()}, set(), errors, pause_s)
 
     async def _copy_of(self, name: str, files: Files, max_size_bytes: int, cleanup: AsyncExitStack) -> copies.Copy:
-        """Returns the object that will copy the volume: by rsync, or for a volume with a size by a btrfs snapshot
-        or by reflinks. ``cleanup`` gets what deletes the copy.
+        """Returns the object that will make a point-in-time copy of the volume. A fixed-size volume, which has a
+        file system of its own, is copied by a btrfs snapshot or by reflinks, and anything else by rsync. The
+        callbacks that delete the copy are pushed onto ``cleanup``.
+
+        A copy by rsync is refused with FailedPrecondition if the disk lacks the room, or if the files exceed a
+        ``max_size_bytes`` other than 0.
         """
         live = files.path
         if not self._store.has(name):

@@ -49,8 +49,9 @@ async def survey(files: Files, limit_bytes: int | None = None) -> Survey:
 
 
 async def _walk(files: Files, limit_bytes: int | None = None) -> tuple[Survey, float]:
-    """Walks the files with ``find``. Returns their size and fingerprint, and the Unix time of their latest
-    change.
+    """Walks the files with ``find``. Returns their disk space together with a hash of their metadata (the
+    fingerprint), and the Unix time of their latest change. The fingerprint is empty if ``find`` fails. Once the
+    size is above ``limit_bytes``, the walk ends with an empty fingerprint and the time 0.
     """
     pruned = [word for path in files.excluded for word in ("-path", as_pattern(str(path)), "-prune", "-o")]
     digest, size_bytes, changed_s, rest, is_whole = hashlib.sha256(), 0, 0.0, b"", True
@@ -78,7 +79,7 @@ async def _walk(files: Files, limit_bytes: int | None = None) -> tuple[Survey, f
 
 
 async def is_unchanged(files: Files, before: Survey) -> bool:
-    """Returns whether no file has changed since the survey ``before``. Returns False if that survey has no
-    fingerprint.
+    """Returns whether no file has changed since the earlier measurement ``before``, by comparing a hash of the
+    files' metadata with ``before.fingerprint``. Returns False if that fingerprint is empty.
     """
     return bool(before.fingerprint) and (await _walk(files))[0].fingerprint == before.fingerprint

@@ -34,11 +34,15 @@ def noting(errors: Errors, name: str) -> Iterator[None]:
 
 
 async def copy_together(copies: Mapping[str, Copy], pause: Pause, errors: Errors) -> set[str]:
-    """Carries out the copies so that all show one moment, and returns the names of the volumes that were copied.
-    The containers are paused only if a volume changes during the first pass, or if there are several snapshots.
+    """Makes the point-in-time copies of several volumes so that all show one moment, and returns the names of the
+    volumes that were copied.
 
-    Each volume's failure is added to ``errors``. If the allowed pause is too short, no copy counts, and the
-    volumes that needed more time get PauseTooShort.
+    Volumes that are not copied by a btrfs snapshot are first copied while their containers run. If none of these
+    volumes may have changed meanwhile, and at most one snapshot is needed, that is enough. Otherwise the
+    containers that write are paused with ``pause``, and all copies are brought up to date.
+
+    Each volume's failure is added to ``errors``. If the allowed pause is too short, the result is empty, and the
+    volumes that needed more time get PauseTooShort in ``errors``.
     """
     limit = asyncio.Semaphore(_MAX_AT_ONCE)
 

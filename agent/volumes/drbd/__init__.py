@@ -1,1 +1,3 @@
-"""A host's side of synchronous standbys, on DRBD. See docs/design/failover.md."""
+"""A host's side of synchronous standbys: copies of volumes on a second host, to which DRBD sends every write. See
+docs/design/failover.md.
+"""

@@ -1,21 +1,27 @@
-"""Decides a host's next step for a volume with a synchronous standby, which DRBD replicates. Pure.
+"""Decides a host's next step for a volume with a synchronous standby, a copy on a second host to which DRBD sends
+every write. Pure.
 
-The managers' order gives the roles: which host is the primary, and which the standby. The rules:
+The managers send each host an order (``SyncOrder``) with the roles: which host is the primary, which mounts the
+volume, and which is the standby. The roles also say whether the two hosts are paired, or the primary runs alone.
+The rules:
 
-1. A host does nothing for an order of a restored swarm that the hosts have not confirmed, or for roles that are
-   older than those it has saved.
-2. A host saves new roles before it acts on them. A former primary that cannot save them takes its resource down.
+1. A host does nothing for an order whose roles come from a restored backup of the swarm and are not yet confirmed
+   by the hosts, or for roles that are older than those it has saved.
+2. A host saves new roles before it acts on them. A former primary that cannot save them takes its DRBD resource
+   down.
 3. While the hosts are paired, the primary is promoted only after DRBD has compared both disks. A primary that is
    alone is promoted even if its disk is inconsistent or outdated.
 4. The hosts connect only while they are paired and the managers are preparing no change of roles.
 5. A former primary disconnects and detaches its disk before it resumes I/O, so that its frozen writes fail.
-6. A copy that may have writes which a user has given up is kept as an ordinary volume of another name.
+6. A copy that may have writes which a user has given up, by choosing another host's copy, is kept as an ordinary
+   volume of another name.
 7. A host that has neither role deletes its copy only once the standby is up to date, or the volume no longer has a
    synchronous standby.
 
-One loop for each volume takes the newest order, then reads the ``DrbdCopy``, reports it with that order's counter,
-and carries out ``next_step``. A step may fail or be cut short at any point. Without an order there is no step, and
-orders are not kept across a restart of the daemon. See docs/design/failover.md.
+One loop for each volume takes the newest order, then reads the copy's state (``DrbdCopy``), reports it with that
+order's counter, which tells the managers which order the host has seen, and carries out ``next_step``. A step may
+fail or be cut short at any point. Without an order there is no step, and orders are not kept across a restart of
+the daemon. See docs/design/failover.md.
 """
 
 from enum import StrEnum
@@ -97,8 +103,12 @@ def next_step(node_id: str, order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
 
 
 def may_start_task(node_id: str, order: SyncOrder | None, copy: DrbdCopy) -> bool:
-    """Returns whether a task or a job may begin to use the volume on this node. If not, it has to wait, and must
-    not mount the image.
+    """Returns whether a task, or work such as a backup, may begin to use a DRBD volume on this node. If not, it
+    has to wait, and must not mount the volume's disk image.
+
+    While DRBD replicates the volume, this node must be the primary, have the volume mounted and not frozen, and
+    not be handing the volume over to the other host. Once the replication is turned off, DRBD's metadata must be
+    gone, and no other node may be named as the primary.
     """
     is_latest = order is not None and order.state.roles.generation >= copy.roles.generation
     roles = order.state.roles if order is not None and is_latest else copy.roles
@@ -124,8 +134,9 @@ def release_step(copy: DrbdCopy) -> DrbdStep:
 
 
 def shared_secret(uid: str, roles: Roles) -> str:
-    """Returns the value of DRBD's ``shared-secret`` for this volume and generation of roles. The value is not
-    confidential. It keeps a former host from connecting, as DRBD accepts any caller on its port.
+    """Returns the value of DRBD's ``shared-secret``, made of the volume's ID ``uid`` and ``roles.generation``, a
+    number that rises whenever the hosts' roles change. The value is not confidential. It keeps a host with
+    outdated roles from connecting, as DRBD accepts any caller on its port.
     """
     return f"{uid}-{roles.generation}"
 
@@ -134,7 +145,9 @@ _HANDING_OVER = (Intent.DEMOTE, Intent.TAKE_OVER, Intent.FORCE)
 
 
 def _as_primary(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
-    """Returns the next step of the host that the roles name as the primary."""
+    """Returns the next DRBD step of the host that the managers have made the volume's primary, the host that
+    mounts the volume and writes to it.
+    """
     state = order.state
     is_alone = state.roles.stage is Stage.ALONE
     if not copy.metadata_generation:
@@ -187,15 +200,18 @@ def _has_every_write(copy: DrbdCopy) -> bool:
 
 
 def _has_diverged(node_id: str, copy: DrbdCopy) -> bool:
-    """Returns whether this host's copy may have writes that a user has given up by choosing another host's
-    copy.
+    """Returns whether this host's DRBD copy may have writes that a user has given up by choosing to continue from
+    another host's copy. That is so if the copy's DRBD metadata was created before that choice, and this node is
+    not the chosen one.
     """
     is_earlier = 0 < copy.metadata_generation < copy.roles.diverged_generation
     return node_id != copy.roles.chosen_id and copy.has_image and is_earlier
 
 
 def _as_standby(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
-    """Returns the next step of the host that the roles name as the standby."""
+    """Returns the next DRBD step of the host that the managers have made the volume's standby, the host that
+    receives every write from the primary.
+    """
     state, roles = order.state, order.state.roles
     if copy.role is Role.PRIMARY or copy.disk is DrbdDisk.DISKLESS or copy.is_mounted:
         return _take_down(copy)
@@ -224,7 +240,10 @@ def _as_former_host(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
 
 
 def _as_ordinary_volume(copy: DrbdCopy) -> DrbdStep:
-    """Returns the primary's next step towards a volume without DRBD."""
+    """Returns the primary host's next step towards turning a DRBD volume back into a volume without DRBD:
+    unmounting it, taking the resource down, and deleting DRBD's metadata. Returns ``WAIT`` once the metadata is
+    gone.
+    """
     if not copy.metadata_generation:
         return DrbdStep.WAIT
     if copy.is_mounted:

@@ -1,6 +1,8 @@
-"""The files of one volume's copy: its saved roles, its image and DRBD's metadata.
+"""Manages the files of this host's DRBD copy of one volume: the saved roles (which node is the primary and which
+the standby), the disk image and DRBD's metadata.
 
-A standby is an incomplete volume of the store under the volume's own name, so a promotion renames nothing.
+A standby host keeps its copy under the volume's own name, marked as incomplete so that users do not see it. So
+nothing has to be renamed when that host becomes the primary.
 """
 
 import asyncio
@@ -26,8 +28,9 @@ log = get_logger("volumes")
 
 
 class Saved(msgspec.Struct, frozen=True, kw_only=True):
-    """A volume's name and DRBD roles, as this host has saved them. The file is outside the volume's directory, so
-    that it outlasts the copy.
+    """The content of the file in which this host saves a DRBD volume's name and its roles (which node is the
+    primary and which the standby). The file is outside the volume's directory, so that it outlasts this host's
+    copy of the data.
     """
 
     name: str
@@ -35,8 +38,9 @@ class Saved(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def saved_volumes(store: VolumeStore) -> dict[str, Saved]:
-    """Returns the name and the saved roles of each volume for which this host has roles or a DRBD copy, by the
-    volume's uid.
+    """Returns the name and the saved roles (which node is the primary and which the standby) of each volume for
+    which this host has saved roles or a DRBD copy. The keys are the volumes' swarm-wide IDs. Files that cannot be
+    read are logged and skipped.
     """
     found = {}
     for name in store.names():
@@ -54,8 +58,8 @@ def saved_volumes(store: VolumeStore) -> dict[str, Saved]:
 
 
 class CopyFiles:
-    """Reads and changes the files of this host's DRBD copy of one volume: its saved roles, its image and DRBD's
-    metadata. The methods raise OSError and PyswarmError.
+    """Reads and changes the files of this host's DRBD copy of one volume: the saved roles (which node is the
+    primary and which the standby), the disk image and DRBD's metadata. The methods raise OSError and PyswarmError.
     """
 
     def __init__(self, store: VolumeStore, node_id: str, uid: str, saved: Saved) -> None:
@@ -68,23 +72,25 @@ class CopyFiles:
         self.paths = store.paths(saved.name)
 
     def record(self) -> DrbdRecord | None:
-        """Returns the DRBD record in the volume's directory, or None if there is none or it belongs to a volume
-        with another uid.
+        """Returns the content of ``drbd.json``, the file in the volume's directory that marks the disk image as
+        DRBD's. Returns None if there is no such file, or if it names another volume's ID or name.
         """
         record = drbd_record(self.paths)
         return record if record is not None and record.uid == self.uid else None
 
     def is_adoptable(self) -> bool:
-        """Returns whether this host is the primary and has the volume as an ordinary one, which DRBD can take
-        over. On any other host, an ordinary volume of the same name is a different volume.
+        """Returns whether DRBD can take over an existing volume here: the saved roles name this host as the
+        primary, and the host has a usable fixed-size volume of this name that DRBD does not replicate yet. On any
+        other host, a volume of the same name is a different volume.
         """
         store, name = self._store, self.name
         is_ordinary = store.has(name) and not store.is_replicated(name) and store.get(name).is_complete
         return is_ordinary and self.roles.primary_id == self._node_id
 
     def read(self) -> DrbdCopy:
-        """Returns the state of the copy as its files and mounts show it, without the fields that come from DRBD.
-        Touches nothing in the volume's file system, which may be frozen.
+        """Returns the state of this host's DRBD copy as its files and mounts show it. The fields that only DRBD
+        knows, such as the connection state, keep their defaults. Touches nothing in the volume's file system,
+        which may be frozen.
         """
         record = self.record()
         if record is None and not self.is_adoptable():
@@ -101,8 +107,9 @@ class CopyFiles:
         )
 
     async def save_roles(self, roles: Roles) -> None:
-        """Stores the roles durably. Also marks the copy as complete on the primary and as incomplete elsewhere, so
-        that users see it as a volume only on the primary.
+        """Writes the roles (which node is the volume's primary and which its standby) durably to this host's disk.
+        Also marks this host's DRBD copy, if there is one, as complete on the primary and as incomplete elsewhere.
+        Users see only complete copies as volumes.
         """
         is_primary = roles.primary_id == self._node_id
         if self.record() is not None and self._store.get(self.name).is_complete != is_primary:
@@ -114,14 +121,16 @@ class CopyFiles:
         self.roles = roles
 
     def forget_roles(self) -> None:
-        """Deletes the saved roles. Call it for a volume that the swarm no longer has."""
+        """Deletes the file in which this host has saved which node is the volume's DRBD primary and which its
+        standby. Call it for a volume that the swarm no longer has.
+        """
         if self._roles_file.exists():
             remove_durably(self._roles_file)
         self.roles = Roles()
 
     async def prepare(self, order: SyncOrder) -> None:
-        """Makes sure that the image and the file for DRBD's metadata exist, before new metadata is written. The
-        caller holds the volume's lock.
+        """Makes sure that the volume's disk image and the file for DRBD's metadata exist, before new metadata is
+        written. The caller holds the volume's lock.
         """
         if mounts_of(self.paths.mount_point) and self.read().is_mounted:
             raise VolumeInUse(f"volume {self.name} is still mounted")
@@ -138,7 +147,9 @@ class CopyFiles:
         await self._reserve_metadata(0)
 
     def require_free_name(self, *, engine_has_name: bool = False) -> None:
-        """Raises AlreadyExists if the store or the engine has a volume with the name that the standby needs."""
+        """Raises AlreadyExists if the name that the standby copy needs is taken on this host: by one of pyswarm's
+        fixed-size volumes or, as the caller says with ``engine_has_name``, by a Docker volume.
+        """
         if engine_has_name or self._store.has(self.name):
             host = os.uname().nodename
             raise AlreadyExists(
@@ -147,8 +158,9 @@ class CopyFiles:
             )
 
     async def note_metadata(self) -> None:
-        """Writes the DRBD record with the current generation, which marks DRBD's metadata as completely
-        created.
+        """Notes in the volume's ``drbd.json`` that DRBD's metadata has been created completely. It does so by
+        storing the generation of the saved roles, a number that rises whenever the managers change the hosts'
+        roles; 0 in that file means that there is no complete metadata.
         """
         known_bytes = self._store.get(self.name).size_bytes if self.is_adoptable() else 0
         await self.write_record(
@@ -158,12 +170,14 @@ class CopyFiles:
         )
 
     async def write_record(self, record: DrbdRecord) -> None:
-        """Stores the volume's DRBD record durably."""
+        """Writes ``record`` durably to ``drbd.json``, the file in the volume's directory that marks the disk image
+        as DRBD's.
+        """
         await asyncio.to_thread(write_durably, self.paths.drbd_record, msgspec.json.encode(record))
 
     async def grow(self, size_bytes: int) -> None:
-        """Grows the image to at least ``size_bytes`` and the metadata file to match, and tells their loop
-        devices.
+        """Grows the volume's disk image to at least ``size_bytes`` and DRBD's metadata file to match, and makes
+        their loop devices take the new sizes.
         """
         # The image grows last, because its size says whether this step is done.
         await self._reserve_metadata(size_bytes)
@@ -172,9 +186,9 @@ class CopyFiles:
             await loop.refresh_size(file)
 
     async def _reserve_metadata(self, size_bytes: int) -> None:
-        """Makes the metadata file large enough for the image, or for an image of ``size_bytes`` if that is larger.
-        The file is small, and the volume's tasks may have stopped for it, so it may use the space that
-        ``volume-min-free`` keeps free.
+        """Makes DRBD's metadata file large enough for the volume's disk image, or for a disk image of
+        ``size_bytes`` if that is larger. The file is small, and the volume's tasks may be stopped until it exists,
+        so it may use the disk space that the setting ``volume-min-free`` keeps free.
         """
         needed_bytes = metadata_bytes(max(self.paths.image.stat().st_size, size_bytes))
         await self._store.reserve(self.name, self.paths.drbd_metadata, needed_bytes, may_use_floor=True)

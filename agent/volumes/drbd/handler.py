@@ -59,7 +59,9 @@ class FenceHandler:
         self._refused: set[str] = set()
 
     async def start(self) -> None:
-        """Installs the handler's files and listens on its socket, unless that was done. Raises OSError."""
+        """Installs the files of DRBD's fence-peer handler, and listens on the Unix socket that the handler calls,
+        unless that was done already. Raises OSError.
+        """
         async with self._starting:
             if self._server is not None:
                 return
@@ -76,8 +78,8 @@ class FenceHandler:
             self._server = await asyncio.start_unix_server(self._accept, self._directory / "fence.sock")
 
     async def stop(self) -> None:
-        """Stops listening, and ends all waiting calls without an answer. Their handlers then ask the next
-        daemon.
+        """Stops listening for calls of DRBD's fence-peer handlers, and ends all waiting calls without an answer.
+        These handlers retry, and so ask the daemon that starts next.
         """
         if self._server is not None:
             self._server.close()
@@ -85,8 +87,8 @@ class FenceHandler:
         await self._calls.stop()
 
     async def register(self, name: str, minor: int, uid: str) -> None:
-        """Writes the configuration and the links by which DRBD finds the handler for a resource. ``drbdsetup
-        down`` removes the links.
+        """Writes the drbdadm configuration, and the symbolic links to it, by which DRBD finds the fence-peer
+        handler for the resource ``name``. ``drbdsetup down`` removes the links.
         """
         await self.start()
         path = self._configuration(uid)
@@ -97,8 +99,8 @@ class FenceHandler:
             link_durably(self._run_dir / link, str(path))
 
     def unregister(self, uid: str) -> None:
-        """Deletes a volume's handler configuration, so that its handlers are refused from now on. Call it when the
-        resource is down.
+        """Deletes the drbdadm configuration of a volume's fence-peer handler. From then on, the daemon answers
+        that handler's calls with a refusal to continue without the peer. Call it when the DRBD resource is down.
         """
         self._configuration(uid).unlink(missing_ok=True)
 

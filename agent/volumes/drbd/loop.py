@@ -1,5 +1,5 @@
-"""The reconciliation loop of one volume with a synchronous standby: it reads this host's copy, reports it, and
-takes the next step.
+"""The reconciliation loop of one volume that DRBD replicates to a second host: it reads the state of this host's
+copy, reports it, and takes the next step towards the state that the managers want.
 """
 
 import asyncio
@@ -57,8 +57,8 @@ class VolumeLoop:
         self._release: asyncio.Future[None] | None = None
 
     def take_order(self, order: SyncOrder | None) -> None:
-        """Sets the order that the loop works towards, and wakes the loop. None means that the managers have no
-        order for the volume.
+        """Sets the managers' order, which describes the wanted state of this host's DRBD copy, and wakes the loop
+        that works towards it. None means that the managers have no order for the volume.
         """
         if _goal(order) != _goal(self.order):
             self._forget_repetitions()
@@ -66,7 +66,7 @@ class VolumeLoop:
         self.wake()
 
     def wake(self) -> None:
-        """Wakes the loop, so that it reads the copy again."""
+        """Wakes the reconciliation loop, so that it reads the state of this host's DRBD copy again."""
         self._woken.set()
 
     @property
@@ -93,7 +93,9 @@ class VolumeLoop:
                 self.wake()
 
     async def run(self) -> None:
-        """Reads the copy, reports it and takes the next step, again and again until it is cancelled."""
+        """Reads the state of this host's DRBD copy, reports it, and takes the next step towards the state that the
+        managers want, again and again until it is cancelled.
+        """
         while True:
             self._woken.clear()
             try:
@@ -106,8 +108,8 @@ class VolumeLoop:
                 await wait_at_most(self._woken, self._clock, delay_s)
 
     async def _advance(self) -> float:
-        """Reads and reports the copy, and takes at most one step. Returns the seconds to wait before the next
-        call.
+        """Runs one iteration of the reconciliation loop: reads and reports the state of this host's DRBD copy, and
+        takes at most one step, such as connecting or mounting. Returns the seconds to wait before the next call.
         """
         order, release = self.order, self._release
         if release is not None and release.done():
@@ -140,8 +142,9 @@ class VolumeLoop:
         return 0
 
     def _rest(self, step: DrbdStep, copy: DrbdCopy) -> float:
-        """Returns the seconds to wait when there is no step to take. Unless the loop waits for tasks, a pending
-        release is complete now.
+        """Returns the seconds until the DRBD copy is read again, when there is no step to take. Unless ``step``
+        says to wait for tasks to stop, it also wakes any caller of ``released``, which waits for the DRBD resource
+        to be down.
         """
         if step is DrbdStep.WAIT_FOR_TASKS:
             return _TASKS_POLL_S
@@ -187,7 +190,9 @@ class VolumeLoop:
             self._on_report()
 
     def _end_release(self, error: str = "") -> None:
-        """Lets a waiting ``released`` enter its block, or makes it raise VolumeInUse if there is an ``error``."""
+        """Wakes the caller of the context manager ``released`` that waits for the DRBD resource to be down, if
+        there is one. That caller then enters its block, or gets VolumeInUse if there is an ``error``.
+        """
         if self._release is None or self._release.done():
             return
         if error:
@@ -201,7 +206,8 @@ class VolumeLoop:
 
 
 def _goal(order: SyncOrder | None) -> object:
-    """Returns the fields that say what an order asks for, so that two orders can be compared. The counter is left
-    out, because it also rises with each attempt to connect.
+    """Returns the fields that say which state the managers' order wants for a DRBD volume, so that two orders can
+    be compared, or None without an order. The order's sequence number ``counter`` is left out, because it also
+    rises with each attempt to connect.
     """
     return order and (order.state.roles, order.state.intent, order.state.is_restored, order.size_bytes)

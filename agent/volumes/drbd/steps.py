@@ -1,4 +1,6 @@
-"""Reads one volume's copy, and carries out the steps that ``decisions`` chooses."""
+"""Reads the state of this host's DRBD copy of one volume, and carries out the steps, such as connecting or
+mounting, that the module ``decisions`` chooses.
+"""
 
 import asyncio
 import signal
@@ -51,8 +53,8 @@ class Fencing(Protocol):
     """
 
     async def fence(self, request: FenceRequest) -> FenceAnswer:
-        """Sends a fence request to the managers, without retries, and returns their answer. Raises
-        PyswarmError.
+        """Asks the managers whether this host may connect DRBD to its peer, or may continue to write without the
+        peer, and returns their answer. It does not retry. Raises PyswarmError.
         """
         ...
 
@@ -69,10 +71,12 @@ class DrbdHost(NamedTuple):
 
 
 class DrbdSteps:
-    """Reads the state of this host's DRBD copy of one volume, and carries out steps on it. The methods raise
-    PyswarmError and OSError. ``VolumeLoop`` decides which of them may run at the same time.
+    """Reads the state of this host's DRBD copy of one volume, and carries out steps on it, such as connecting or
+    mounting. The methods raise PyswarmError and OSError. ``VolumeLoop`` decides which of them may run at the same
+    time.
 
-    The steps that end a frozen resource take no lock, because a job may hold the volume's lock while it hangs.
+    The steps that unblock a resource whose I/O is frozen take no lock, because other work, such as a backup, may
+    hold the volume's lock while it hangs.
     """
 
     def __init__(self, host: DrbdHost, files: CopyFiles) -> None:
@@ -133,8 +137,9 @@ class DrbdSteps:
 
     @property
     def _minor(self) -> int:
-        """The minor number of the resource's device. Until the resource has a device, this is its replication
-        port, which is far from the numbers that people choose for their own resources.
+        """The minor number of the DRBD resource's device. Until the resource has a device, the number of its TCP
+        port for replication is used, which is far from the minor numbers that people choose for their own
+        resources.
         """
         minor = self._resource.minor
         return replication_port(self.files.roles.resource) if minor is None else minor
@@ -252,11 +257,12 @@ class DrbdSteps:
                 await self._store.remove(name, is_released=True)
 
     async def keep_data(self, disk: DrbdDisk) -> None:
-        """Turns the copy into an ordinary volume, and deletes the saved roles. The resource must be down, and
-        ``disk`` is the state that its disk had before.
+        """Turns this host's DRBD copy into a volume without DRBD, and deletes the saved roles (which node is the
+        primary and which the standby). The resource must be down, and ``disk`` is the state that its disk had
+        before.
 
-        A primary's copy keeps its name. A standby may be all that is left of its swarm, so it becomes
-        ``NAME-standby``. Only an inconsistent standby is deleted.
+        A primary's copy keeps its name. A standby's copy may be all that is left of the swarm's data, so it is
+        kept as ``NAME-standby``, unless its disk was inconsistent: then it is deleted.
         """
         files = self.files
         if files.record() is not None and self._store.get(files.name).is_complete:
@@ -290,5 +296,7 @@ class DrbdSteps:
             await engine.remove_volume(volume.name, force=True)
 
     async def _binds(self) -> list[VolumeInfo]:
-        """Returns the engine's volume that binds this copy, as a list that is empty if there is none."""
+        """Returns the Docker volume that bind-mounts this host's DRBD copy, as a list that is empty if there is
+        none.
+        """
         return list(filter(self._host.volumes.is_bind, await self._host.engine.volumes(self.files.name)))

@@ -133,7 +133,9 @@ class Drbd:
             await self._setup("disconnect", f"ipv4:{found['this']}", f"ipv4:{found['remote']}", "--force")
 
     async def promote(self, minor: int, *, force: bool) -> None:
-        """Makes the resource primary. Without a peer, this waits for the handler."""
+        """Makes the DRBD resource primary. Without a connected peer, this waits until DRBD's fence-peer handler
+        has ended.
+        """
         await self._setup("primary", minor, *(["--force"] if force else []))
 
     async def demote(self, minor: int) -> None:
@@ -149,7 +151,9 @@ class Drbd:
         await self._setup("resume-io", minor)
 
     async def resize(self, minor: int, *, is_connected: bool) -> None:
-        """Grows the DRBD device to the size that both hosts' disks allow. Fails during a resynchronization."""
+        """Grows the DRBD device to the size that both hosts' disks allow. If ``is_connected`` is false, the peer's
+        disk is assumed to be large enough. Fails during a resynchronization.
+        """
         # What is added to a file reads as zeros on both hosts. A peer that is away grows before it connects.
         await self._setup("resize", minor, "--assume-clean" if is_connected else "--assume-peer-has-space")
 

@@ -1,6 +1,7 @@
-"""This host's copies of volumes with a synchronous standby: their loops, reports and fence requests.
+"""Manages this host's copies of the volumes that DRBD replicates between two hosts: runs a reconciliation loop for
+each, reports their state to the leader, and asks the managers whether a primary may continue without its peer.
 
-Resources and mounts outlive the daemon. A host that has no such copy runs nothing of this.
+DRBD resources and mounts outlive the daemon. A host that has no such copy runs nothing of this.
 """
 
 import asyncio
@@ -42,17 +43,21 @@ _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.2, 2.0
 
 
 class LeaderConnection(Fencing, Protocol):
-    """The connection over which this host sends reports and fence requests to the current leader."""
+    """The connection over which this host reports the state of its DRBD copies to the current leader, and asks
+    whether it may connect to a peer or continue without it.
+    """
 
     async def report(self, reports: Sequence[SyncReport]) -> None:
-        """Sends the reports of all of this node's copies to the leader, without retries. Raises PyswarmError."""
+        """Sends the state of all of this node's DRBD copies of volumes to the leader, without retries. Raises
+        PyswarmError.
+        """
         ...
 
 
 class SynchronousVolumes(Replicas):
-    """Manages all of this host's DRBD copies: it runs a loop for each, sends their reports to the leader, and
-    answers DRBD's fence-peer handler. The constructor installs the object as the ``replicas`` of the host's volume
-    store.
+    """Manages all of this host's DRBD copies of volumes: it runs a reconciliation loop for each, reports their
+    state to the leader, and answers DRBD's fence-peer handler. The constructor assigns the object to
+    ``volumes.store.replicas``, through which other code asks whether such a volume is writable.
     """
 
     def __init__(
@@ -82,8 +87,8 @@ class SynchronousVolumes(Replicas):
         self._changed = asyncio.Event()
 
     async def start(self) -> None:
-        """Starts a loop for each copy on this host that has none yet. A loop takes no step before it has an
-        order.
+        """Starts a reconciliation loop for each DRBD copy on this host that has none yet. A loop changes nothing
+        until the managers have said which state they want, or a caller has the resource taken down.
         """
         for uid, saved in saved_volumes(self._store).items():
             if uid not in self._loops:
@@ -108,9 +113,12 @@ class SynchronousVolumes(Replicas):
     # --- the managers ---
 
     def take_orders(self, orders: list[SyncOrder]) -> None:
-        """Hands each of the managers' orders to its volume's loop, and starts the loops that are missing.
-        ``orders`` is this node's complete list. A removed volume without an order loses its loop and its saved
-        roles.
+        """Hands each of the managers' orders, which describes the wanted state of one DRBD volume, to that
+        volume's reconciliation loop, and starts the loops that are missing. ``orders`` is this node's complete
+        list. If a removed volume has no order and no data left here, its loop is stopped, and the file with its
+        DRBD roles is deleted.
+
+        Raises InvalidArgument if an order has an invalid volume ID or name.
         """
         if not all(order.uid.isalnum() and VOLUME_NAME.fullmatch(order.name) for order in orders):
             raise InvalidArgument("an order names an invalid volume")
@@ -127,12 +135,16 @@ class SynchronousVolumes(Replicas):
         self.report()
 
     def _is_gone(self, copy: DrbdCopy) -> bool:
-        """Returns whether the volume was removed, so that this host has nothing left of it but the saved roles."""
+        """Returns whether a DRBD volume was removed, so that this host has nothing left of it but the saved roles
+        (which node was the primary and which the standby).
+        """
         is_removed = copy.roles.stage is Stage.OFF and copy.roles.primary_id in ("", self._host.node_id)
         return is_removed and not copy.has_image and not copy.metadata_generation and copy.role is Role.DOWN
 
     def report(self) -> None:
-        """Requests that the reports of all copies are sent again, for example to a new leader."""
+        """Requests that the state of all of this host's DRBD copies is reported to the leader again, for example
+        because there is a new leader.
+        """
         self._must_report.set()
 
     def _on_report(self) -> None:
@@ -179,9 +191,9 @@ class SynchronousVolumes(Replicas):
                 loop.wake()
 
     async def _may_go_on(self, uid: str) -> bool:
-        """Asks the managers whether the volume's primary may continue without its standby, and returns their
-        answer for the fence-peer handler. Retries until they decide, but returns False early if the resource is
-        not primary.
+        """Asks the managers whether this host, the volume's DRBD primary, may continue to write without its
+        standby, and returns their answer for the fence-peer handler. Retries until they decide, but returns False
+        early if the resource is not primary or this host no longer manages the volume.
 
         The managers identify the node by its certificate, and refuse a request for another node's volume.
         """
@@ -205,8 +217,8 @@ class SynchronousVolumes(Replicas):
     # --- the store ---
 
     def _named(self, name: str) -> list[VolumeLoop]:
-        """Returns the loops of the volumes with this name. There may be several, as a removed volume and a later
-        one can have the same name.
+        """Returns the reconciliation loops of the DRBD volumes with this name. There may be several, as a removed
+        volume and a later one can have the same name.
         """
         return [loop for loop in list(self._loops.values()) if loop.files.name == name]
 
@@ -231,7 +243,9 @@ class SynchronousVolumes(Replicas):
             await wait_at_most(self._changed, self._clock, left_s)
 
     def _is_claimed(self, name: str) -> bool:
-        """Returns whether DRBD has the volume, or is ordered to take it over."""
+        """Returns whether this host's volume of this name is replicated by DRBD, or the managers have ordered that
+        it be.
+        """
         return self._store.is_replicated(name) or any(
             loop.order is not None and loop.order.state.roles.stage is not Stage.OFF and loop.files.is_adoptable()
             for loop in self._named(name)

@@ -1,1 +1,3 @@
-"""The volumes of this host: the engine's plain ones, and those with a size, each a file system in a file."""
+"""Manages the volumes of this host: ordinary Docker volumes, and volumes with a fixed size, each of which is a
+file system in a file.
+"""

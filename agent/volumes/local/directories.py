@@ -19,7 +19,9 @@ END { printf "%.0f %.0f %.0f", used, holes, longest }
 
 
 class FileSizes(NamedTuple):
-    """The measurements of a volume's files that decide with which options they are copied."""
+    """The length of the longest file in a volume, and whether the volume's files are sparse. Both decide with
+    which options rsync copies them.
+    """
 
     #: The length of the longest file, including its holes.
     longest_bytes: int

@@ -1,5 +1,5 @@
-"""The commands that make and grow the file system of a volume with a size, its mount options, and the layout of
-the volume's directory.
+"""Describes volumes with a fixed size, each of which is a file system in an image file: the commands that make and
+grow the file system, its mount options, and the layout of the volume's directory.
 """
 
 import os
@@ -55,7 +55,9 @@ def uncommitted_bytes(image: Path) -> int:
 
 
 class VolumePaths(NamedTuple):
-    """The paths of the files that make up a volume with a size, which are all in one directory."""
+    """The paths of the files that make up a volume with a fixed size, such as the image file with its file system
+    and its mount point. They are all in one directory.
+    """
 
     directory: Path
 
@@ -71,19 +73,22 @@ class VolumePaths(NamedTuple):
 
     @property
     def drbd_record(self) -> Path:
-        """The JSON file that says which volume of the swarm the image holds. Only a volume with a synchronous
-        standby has it.
+        """The JSON file that marks the disk image as DRBD's, and says which volume of the swarm it holds. Only a
+        volume that DRBD replicates to a second host has it.
         """
         return self.directory / "drbd.json"
 
     @property
     def drbd_metadata(self) -> Path:
-        """The file with DRBD's metadata. Only a volume with a synchronous standby has it."""
+        """The file with DRBD's metadata. Only a volume that DRBD replicates to a second host has it."""
         return self.directory / "drbd.img"
 
     @property
     def replica_record(self) -> Path:
-        """The JSON file with the volume's uid and epoch, which btrfs replication keeps for standbys and moves."""
+        """The JSON file with the volume's swarm-wide ID and its epoch (a number that rises with each failover or
+        recovery). It is written for volumes that are copied to other hosts with ``btrfs send``, and for their
+        copies.
+        """
         return self.directory / "replica.json"
 
     @property

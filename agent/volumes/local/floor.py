@@ -1,5 +1,5 @@
-"""Keeps the floor free while data without reserved space is written, for example into a plain volume. The floor is
-the minimum of free disk space that ``volume-min-free`` sets.
+"""Keeps a minimum of disk space free while data without reserved space is written, for example into an ordinary
+Docker volume. The setting ``volume-min-free`` gives that minimum, which is called the floor.
 """
 
 from collections.abc import Callable, Coroutine

@@ -1,12 +1,13 @@
 """Watches which volumes and paths of this host are used by containers that are not tasks.
 
-The leader lets go of a volume that has moved out to Docker Compose (``volume_records/moved_out.py``). Docker
-Compose's containers may be gone again before the leader asks, so this host remembers what they have mounted:
+The leader stops managing a volume that Docker Compose has taken back from the swarm
+(``volume_records/moved_out.py``). Docker Compose's containers may be gone again before the leader asks, so this
+host remembers what they have mounted:
 
 1. A volume or path is remembered for a project as soon as a container of that Compose project mounts it.
 2. It is forgotten when a task of the same project mounts it, or when the volume is removed.
-3. A stopped container that a task has taken over from does not count until it runs again. A move into the swarm
-   leaves such containers when it is interrupted.
+3. A stopped container whose volume or path a task of its project has mounted does not count until it runs again.
+   Such containers are left if the swarm is interrupted while it takes a project over from Docker Compose.
 """
 
 import asyncio
@@ -42,7 +43,8 @@ class ComposeMount(msgspec.Struct, frozen=True):
 
 class ComposeMounts(msgspec.Struct, frozen=True):
     """The volumes and paths that containers of Docker Compose have mounted on this host, as far as the host
-    remembers. ``replaced_ids`` are the IDs of the stopped containers that tasks have taken over from.
+    remembers. ``replaced_ids`` are the IDs of stopped Compose containers whose mounts are ignored, because a swarm
+    task of the same project has mounted their data.
     """
 
     mounts: tuple[ComposeMount, ...] = ()
@@ -50,8 +52,12 @@ class ComposeMounts(msgspec.Struct, frozen=True):
 
 
 def after_scan(before: ComposeMounts, users: Sequence[MountUser], volume_names: Collection[str]) -> ComposeMounts:
-    """Returns the updated memory of what Docker Compose has mounted, given what all containers mount now and which
-    volumes exist. The module's docstring has the rules.
+    """Returns the updated memory of which volumes and paths Docker Compose has mounted on this host. ``users`` are
+    the present mounts of all containers, and ``volume_names`` the volumes that exist.
+
+    The mounts of Compose containers are added, except those of a stopped container whose data a swarm task of the
+    same project has mounted. A mount is forgotten when such a task mounts it, or when its volume is gone. Beyond
+    ``MAX_REMEMBERED_MOUNTS``, the mounts that were seen longest ago are dropped.
     """
     task_sources: dict[str, set[str]] = {}
     for user in users:
@@ -98,8 +104,8 @@ class ForeignUseWatcher:
         self._scan_is_due.set()
 
     def engine_event(self, event: EngineEvent) -> None:
-        """Requests a scan of the containers' mounts if this event of the engine may change what the host
-        remembers.
+        """Requests a scan of all containers' mounts if this Docker event may change the host's memory of which
+        volumes and paths Docker Compose has mounted.
         """
         if event.task_id or event.action == VOLUME_REMOVED:
             # The events of tasks and the removal of a volume can only make the host forget a mount.

@@ -1,6 +1,8 @@
-"""Shows the engine's volumes and those with a size as one list, and creates and removes both kinds.
+"""Shows ordinary Docker volumes and pyswarm's volumes with a fixed size (file systems in image files) as one list,
+and creates and removes both kinds.
 
-To the engine, a volume with a size is a volume of the driver ``local`` that binds the directory ``live``.
+To Docker Engine, a volume with a fixed size is a volume of the driver ``local`` that bind-mounts the directory
+``live`` of that file system.
 """
 
 import itertools
@@ -42,11 +44,11 @@ _MAX_STEM_CHARS = 230
 
 
 class HostVolumes:
-    """Lists, creates, mounts and removes the volumes of this host, both the engine's plain volumes and those with
-    a size. The methods take the volume's lock themselves.
+    """Lists, creates, mounts and removes the volumes of this host, both ordinary Docker volumes and those with a
+    fixed size, which are file systems in image files. The methods take the volume's lock themselves.
 
-    ``own_dirs`` are the daemon's directories. A host path that the swarm keeps may neither be nor contain one of
-    them.
+    ``own_dirs`` are the daemon's directories. A host path that the swarm backs up and restores like a volume may
+    not be, contain or lie in one of them.
     """
 
     def __init__(self, engine: Engine, store: VolumeStore, own_dirs: Sequence[str] = ()) -> None:
@@ -61,7 +63,10 @@ class HostVolumes:
         self._mount_errors: dict[str, str] = {}
 
     def register_queries(self, handlers: QueryHandlers) -> None:
-        """Registers the handlers of the queries by which the leader lists, inspects, grows and removes volumes."""
+        """Registers the handlers of the queries by which the leader lists, inspects, grows, removes and prunes
+        this host's volumes, inspects host paths, and asks which containers other than tasks use a volume or a
+        path.
+        """
         handlers.register(queries.LIST_VOLUMES, lambda query: self.all(query.name))
         handlers.register(queries.INSPECT_VOLUME, lambda query: self.all(query.name))
         handlers.register(queries.GROW_VOLUME, lambda order: self.grow(order.name, order.size_bytes))
@@ -71,12 +76,14 @@ class HostVolumes:
         handlers.register(queries.FOREIGN_USE, self.foreign_use.report)
 
     def bind_options(self, name: str) -> dict[str, str]:
-        """Returns the options of the ``local`` driver with which the engine bind-mounts a volume with a size."""
+        """Returns the options of Docker's ``local`` volume driver that bind-mount the data directory of pyswarm's
+        fixed-size volume ``name``.
+        """
         return {"type": "none", "o": "bind", "device": str(self.store.paths(name).live)}
 
     def is_bind(self, volume: VolumeInfo) -> bool:
-        """Returns whether a volume of the engine is only the bind mount of one of pyswarm's volumes with a
-        size.
+        """Returns whether a Docker volume is only the bind mount of one of pyswarm's fixed-size volumes, which are
+        file systems in image files.
         """
         return (
             volume.driver == "local"
@@ -85,7 +92,10 @@ class HostVolumes:
         )
 
     async def all(self, name: str = "") -> list[VolumeInfo]:
-        """Returns all volumes of this host, or only the volume called ``name``. Incomplete copies are left out."""
+        """Returns all volumes of this host, or only the volume called ``name``. Fixed-size volumes that are marked
+        as incomplete, because they are still being filled or are standby copies of another host's volume, are left
+        out.
+        """
         found = {volume.name: volume for volume in await self._engine.volumes(name)}
         binds = [volume.name for volume in found.values() if self.is_bind(volume)]
         in_store = [stored for stored in self.store.names() if name in ("", stored)]
@@ -106,8 +116,9 @@ class HostVolumes:
         return next(free for free in names if free not in taken)
 
     def _shown(self, info: VolumeInfo) -> VolumeInfo | None:
-        """Returns the description of a volume with a size as users see it, with its usage or its damage. Returns
-        None for an incomplete copy, which users do not see.
+        """Returns the description of a fixed-size volume as users see it, with its usage or its damage. Returns
+        None for a volume that is marked as incomplete, because it is still being filled or is a standby copy;
+        users do not see those.
         """
         paths = self.store.paths(info.name)
         info = replace(info, mountpoint=str(paths.live), options={})
@@ -128,8 +139,8 @@ class HostVolumes:
         )
 
     def usage(self, volume: SizedVolume) -> VolumeUsage:
-        """Returns how full a volume with a size is, and its problem if it could not be mounted or is nearly
-        full.
+        """Returns how full a fixed-size volume is. If the volume could not be mounted or is nearly full, the
+        result's ``problem`` has a message that says so.
         """
         used = self.store.used_bytes(volume)
         problem = self._mount_errors.get(volume.name, "")
@@ -150,14 +161,15 @@ class HostVolumes:
         self._mount_errors.pop(name, None)
 
     def missing(self, name: str) -> VolumeDamaged:
-        """Returns the error to raise when a volume with a size should be on this host, but its directory is
-        missing.
+        """Returns the error to raise when a fixed-size volume should be on this host, but the directory with its
+        image file is missing.
         """
         return VolumeDamaged(name, f"{self.store.paths(name).directory} is missing")
 
     async def mount(self, name: str, *, is_synchronous: bool = False) -> Path:
-        """Mounts a volume with a size, and returns the directory with its files. For a volume with a synchronous
-        standby, it waits for DRBD's mount instead, and raises NotPrimary if that does not come.
+        """Mounts a fixed-size volume from its image file, and returns the directory with its files. If DRBD
+        replicates the volume, or ``is_synchronous`` says that it has to, the method instead waits until the volume
+        is mounted through DRBD, and raises NotPrimary if that does not happen in time.
         """
         await self.store.replicas.until_ready(name, is_synchronous=is_synchronous)
         async with self.store.lock(name):
@@ -170,9 +182,11 @@ class HostVolumes:
             return paths.live
 
     async def directory(self, name: str) -> Path:
-        """Returns the directory with the files of a plain volume or a volume with a size, which it mounts if
-        necessary. Raises NotFound, and FailedPrecondition for a volume that is damaged or whose driver keeps the
-        files elsewhere.
+        """Returns the directory with the files of an ordinary Docker volume or of a fixed-size volume, which it
+        mounts if necessary.
+
+        Raises NotFound for a missing volume, FailedPrecondition for a volume that is damaged or whose driver keeps
+        the files elsewhere, and NotPrimary for a DRBD volume that is not writable on this host.
         """
         return await self._directory(name, await self.all(name))
 
@@ -188,8 +202,9 @@ class HostVolumes:
         return Path(found[0].mountpoint)
 
     async def files(self, name: str, mount_point: str = "") -> Files:
-        """Returns where the files of a volume or a host path are. Unlike ``directory``, it also accepts a volume
-        with ``o: bind``. A path has to be on the file system at ``mount_point``, unless that is empty.
+        """Returns where the files of a volume or a host path are, and which directories a copy leaves out. For a
+        volume with the driver option ``o: bind``, these are the files of the bound path. If ``name`` is a path, it
+        has to be on the file system that is mounted at ``mount_point``, unless that is empty.
         """
         if is_path(name):
             return await self.paths.files(name, mount_point)
@@ -199,8 +214,9 @@ class HostVolumes:
         return Files(await self._directory(name, found))
 
     async def create(self, name: str, settings: VolumeSettings, labels: Mapping[str, str]) -> Path:
-        """Creates an empty volume, with a size if ``settings`` has one, and returns its directory. A volume with a
-        size is incomplete until ``store.set_complete`` is called. Raises AlreadyExists.
+        """Creates an empty volume, and returns the directory for its files. If ``settings`` has a size, the volume
+        is a file system of that size, which tasks cannot mount until ``store.set_complete`` is called. Otherwise
+        it is an ordinary Docker volume. Raises AlreadyExists if the name is taken.
         """
         async with self.store.lock(name):
             if self.store.has(name) or await self._engine.volumes(name):
@@ -216,7 +232,9 @@ class HostVolumes:
             await self.store.grow(name, size_bytes)
 
     async def remove(self, name: str, *, force: bool = False) -> None:
-        """Removes a volume with its data. Raises VolumeInUse, and NotFound unless ``force`` is set."""
+        """Removes a volume with its data. A DRBD standby copy of that name stays. Raises VolumeInUse if the volume
+        is in use, and NotFound if it is missing and ``force`` is not set.
+        """
         async with self.store.lock(name):
             # The engine comes first, because it refuses while a container has the volume.
             try:
@@ -233,8 +251,9 @@ class HostVolumes:
         self._mount_errors.pop(name, None)
 
     async def prune(self, order: VolumePrune) -> list[VolumeInfo]:
-        """Removes the unused volumes that match the order's filters, except those that the swarm keeps. Returns
-        the removed volumes, each with the bytes that it has freed.
+        """Removes the unused volumes that match the filters in ``order``, and returns them, each with the bytes
+        that it has freed. Volumes stay if their data is being moved or restored, was replaced by a restore, or may
+        be the only copy of some writes, as after a failover. A volume that cannot be removed is skipped.
         """
         sizes = await self._sizes()
         gone: list[VolumeInfo] = []
@@ -252,8 +271,9 @@ class HostVolumes:
         return gone
 
     def _is_kept(self, name: str) -> bool:
-        """Returns whether a volume is exempt from pruning, because it has data that is being moved or restored, or
-        that was replaced or salvaged.
+        """Returns whether a volume is exempt from pruning: its name shows that it has data that is being moved or
+        restored, or that a restore has replaced, or it is a fixed-size volume that is marked as possibly having
+        the only copy of some writes.
         """
         if name.startswith(STAGING_PREFIX) or name.endswith(STAGING_SUFFIX) or KEPT_INFIX in name:
             return True

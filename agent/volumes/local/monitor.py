@@ -1,4 +1,6 @@
-"""Mounts the volumes with a size when the agent starts, and watches how full they and their disk are."""
+"""Mounts the fixed-size volumes (file systems in image files) when the agent starts, and watches how full they and
+their disk are.
+"""
 
 from collections.abc import Callable, Iterator
 
@@ -26,8 +28,9 @@ IDLE_POLL_INTERVAL_S = 10.0
 
 
 class VolumeMonitor(Collector):
-    """Watches how full the volumes with a size and their disk are, and exports that as metrics. ``space`` is the
-    measurement that the node reports to the managers, and ``on_change`` is called when it has changed.
+    """Watches how full the fixed-size volumes (file systems in image files) and their disk are, and exports that
+    as metrics. The attribute ``space`` has what the node reports to the managers, such as the free bytes and the
+    nearly full volumes, and ``on_change`` is called when it has changed.
     """
 
     def __init__(
@@ -44,8 +47,8 @@ class VolumeMonitor(Collector):
         self._used: list[tuple[SizedVolume, int]] = []
 
     async def run(self) -> None:
-        """Mounts the volumes with a size, except DRBD's, and then measures them periodically until it is
-        cancelled.
+        """Mounts the fixed-size volumes of this host, except those that DRBD replicates, and then measures their
+        usage periodically until it is cancelled.
         """
         self._collectors.register(self)
         try:
@@ -63,8 +66,11 @@ class VolumeMonitor(Collector):
             self._collectors.unregister(self)
 
     async def check(self) -> None:
-        """Measures the volumes and their disk once, and updates ``space``. Logs a warning for each volume that has
-        become nearly full, and deletes the snapshots of volumes that have no room for them.
+        """Measures the fixed-size volumes and their disk once. If the result differs enough from ``space``, the
+        measurement that the node reports to the managers, it replaces ``space`` and calls ``on_change``.
+
+        Also logs a warning for each volume that has become nearly full, and deletes the btrfs snapshots of volumes
+        that have no room for them. Copies that tasks may not mount yet keep their snapshots.
         """
         try:
             space, self._used = await run_in_own_thread(self._measure, "volumes")
@@ -83,7 +89,10 @@ class VolumeMonitor(Collector):
             self._on_change()
 
     def _measure(self) -> tuple[VolumeSpace, list[tuple[SizedVolume, int]]]:
-        """Returns the node's report of its volume space, and each mounted volume with its used bytes."""
+        """Returns what the node reports to the managers about its space for fixed-size volumes (free bytes,
+        available file systems, the volumes' sizes, and the nearly full volumes), and each mounted volume with its
+        used bytes.
+        """
         sizes, mounted = {}, []
         for name in self._store.names():
             try:

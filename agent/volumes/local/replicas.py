@@ -1,4 +1,6 @@
-"""The volume store's interface to the volumes with a synchronous standby, which ``agent.volumes.drbd`` mounts."""
+"""The interface through which ``VolumeStore``, which keeps this host's fixed-size volumes, asks about the volumes
+that DRBD replicates to a second host. ``agent.volumes.drbd`` mounts those volumes.
+"""
 
 import os
 from collections.abc import AsyncIterator
@@ -12,7 +14,9 @@ from pyswarm.common.system.durable import remove_durably
 
 
 class NotPrimary(Unavailable):
-    """A volume with a synchronous standby cannot be used on this host at present."""
+    """Raised if a volume that DRBD replicates between two hosts is not writable on this host at present, for
+    example because the other host is the primary.
+    """
 
     def __init__(self, name: str, reason: str = "") -> None:
         super().__init__(
@@ -22,7 +26,9 @@ class NotPrimary(Unavailable):
 
 
 class DrbdRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """The content of the file that marks a volume's image as DRBD's, so that nothing else opens the image."""
+    """The content of ``drbd.json``, the file that marks a volume's disk image as DRBD's, so that nothing else
+    opens the disk image.
+    """
 
     uid: str = ""
     #: The volume's name. The record does not count in a directory of another name, which holds replaced data.
@@ -34,8 +40,10 @@ class DrbdRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def drbd_record(paths: VolumePaths) -> DrbdRecord | None:
-    """Returns the DRBD record in a volume's directory, or None for an ordinary volume. A corrupt file gives an
-    empty record, so that it still protects the image. Raises OSError.
+    """Returns the content of ``drbd.json``, the file in a volume's directory that marks the disk image as DRBD's.
+    Returns None if the file is missing, or names another volume than the directory's. A corrupt file gives an
+    object with default values, so that the disk image still counts as DRBD's. Raises OSError if the file cannot be
+    read.
     """
     try:
         record = msgspec.json.decode(paths.drbd_record.read_bytes(), type=DrbdRecord)
@@ -47,8 +55,8 @@ def drbd_record(paths: VolumePaths) -> DrbdRecord | None:
 
 
 def remove_drbd_files(paths: VolumePaths) -> None:
-    """Deletes a volume's DRBD record and metadata, which makes it an ordinary volume. Its DRBD resource must be
-    down.
+    """Deletes DRBD's metadata and the file that marks a volume's disk image as DRBD's, which leaves a volume
+    without DRBD. The volume's DRBD resource must be down.
     """
     if paths.drbd_record.exists() or paths.drbd_metadata.exists():
         remove_durably(paths.drbd_record)
@@ -56,8 +64,9 @@ def remove_drbd_files(paths: VolumePaths) -> None:
 
 
 class Replicas:
-    """The interface through which the store asks about volumes that DRBD has or is about to get. This base class
-    answers for a host without DRBD resources, and ``SynchronousVolumes`` overrides it.
+    """The interface through which ``VolumeStore`` and its users ask about volumes that DRBD replicates or is about
+    to replicate, for example whether they are writable. This base class answers for a host without DRBD resources,
+    and ``SynchronousVolumes`` overrides it.
     """
 
     def is_writable(self, name: str) -> bool:

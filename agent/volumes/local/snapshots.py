@@ -31,8 +31,8 @@ class NoRoomForSnapshots(FailedPrecondition):
 
 
 class Snapshots:
-    """Takes, lists and deletes the btrfs snapshots of a store's volumes. Each snapshot has a name, which is unique
-    within its volume.
+    """Takes, lists and deletes the btrfs snapshots of this host's fixed-size volumes, which ``store`` keeps. Each
+    snapshot has a name, which is unique within its volume.
     """
 
     def __init__(self, store: VolumeStore) -> None:
@@ -79,9 +79,9 @@ class Snapshots:
 
     @asynccontextmanager
     async def held(self, volume: str) -> AsyncIterator[None]:
-        """Marks the volume's snapshots as being read during the block. If they have to be dropped, the block is
-        cancelled first and raises NoRoomForSnapshots, so that it never takes a vanishing snapshot for the volume's
-        data.
+        """Marks the volume's btrfs snapshots as being read during the block. If they have to be deleted meanwhile,
+        for example because the volume is nearly full, the block is cancelled first and raises NoRoomForSnapshots.
+        So a reader never takes a half-deleted snapshot for the volume's data.
         """
         reader = asyncio.timeout(None)
         try:

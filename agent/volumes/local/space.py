@@ -19,11 +19,12 @@ def default_floor_bytes(disk_bytes: int) -> int:
 
 
 def floor_bytes_of(disk_bytes: int, volumes_disk_bytes: int, configured_bytes: int | None) -> int:
-    """Returns how many bytes must stay free on a disk of ``disk_bytes``: the configured minimum, or else the
-    default.
+    """Returns how many bytes must stay free on a disk of ``disk_bytes``: ``configured_bytes``, or else a default
+    that depends on the smaller of the two disk sizes.
 
-    The minimum is meant for the disk of the volumes with a size, which has ``volumes_disk_bytes``. It could leave
-    nothing of a smaller disk, such as the engine's, so there it is at most half of the disk.
+    The minimum is meant for the disk with the image files of fixed-size volumes, whose size is
+    ``volumes_disk_bytes``. It could leave nothing of a smaller disk, such as Docker Engine's, so there it is at
+    most half of the disk.
     """
     default_bytes = default_floor_bytes(min(disk_bytes, volumes_disk_bytes))
     floor_bytes = default_bytes if configured_bytes is None else configured_bytes
@@ -41,8 +42,9 @@ def has_room_for_snapshots(used_bytes: int, size_bytes: int) -> bool:
 
 
 def is_news(space: VolumeSpace, reported: VolumeSpace | None) -> bool:
-    """Returns whether a measurement of the node's volume space differs enough from the reported one to be
-    reported. The managers store each report, so a small change of the free space is not reported.
+    """Returns whether a new measurement of the node's disk space for volumes has to be reported to the managers.
+    That is so if nothing was reported yet, if any field but the free bytes has changed, or if the free bytes have
+    changed by more than both 5% and 64 MiB. The managers store each report, so smaller changes are not reported.
     """
     if reported is None or replace(space, free_bytes=reported.free_bytes) != reported:
         return True

@@ -48,7 +48,9 @@ class VolumeDamaged(FailedPrecondition):
 
 
 class SizedVolume(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of a volume with a size."""
+    """The description of a volume with a fixed size (a file system in an image file), as it is stored in the
+    volume's ``volume.json``.
+    """
 
     name: str
     size_bytes: int
@@ -64,11 +66,11 @@ class SizedVolume(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VolumeStore:
-    """Creates, mounts, grows and removes this host's volumes with a size, each a file system in an image file
-    below ``directory``.
+    """Creates, mounts, grows and removes this host's volumes with a fixed size, each a file system in an image
+    file below ``directory``.
 
-    ``floor_bytes`` is the space that must stay free on the disk, or None for the default. Whoever changes a volume
-    holds its ``lock``.
+    ``floor_bytes`` is the space that must stay free on the disk, or None for the default. Of the methods, only
+    ``rename`` takes a volume's ``lock`` itself; for other changes, that is up to the caller.
     """
 
     def __init__(self, directory: Path, clock: Clock, floor_bytes: int | None = None) -> None:
@@ -83,12 +85,12 @@ class VolumeStore:
 
     @property
     def backups_dir(self) -> Path:
-        """Where the backups on this node are."""
+        """The directory for the backups that are stored on this node's disk."""
         return self.directory / "backups"
 
     def lock(self, name: str) -> asyncio.Lock:
         """Returns the lock that guards changes of the volume. A task that is about to start waits for the lock, so
-        it is not held during transfers.
+        it must not be held while data is transferred, for example to another host.
         """
         return self._locks.setdefault(name, asyncio.Lock())
 
@@ -103,21 +105,23 @@ class VolumeStore:
     # --- reading ---
 
     def names(self) -> list[str]:
-        """Returns the sorted names of all volumes with a size, including damaged and incomplete volumes."""
+        """Returns the sorted names of all fixed-size volumes on this host, including those that are damaged or not
+        ready for tasks.
+        """
         try:
             return sorted(filter(VOLUME_NAME.fullmatch, os.listdir(self.directory / "volumes")))
         except FileNotFoundError:
             return []
 
     def has(self, name: str) -> bool:
-        """Returns whether the store has a directory for this volume, even if the volume is damaged or
-        incomplete.
+        """Returns whether this host has the directory of a fixed-size volume with this name, even if the volume is
+        damaged or not ready for tasks.
         """
         return VOLUME_NAME.fullmatch(name) is not None and self.paths(name).directory.exists()
 
     def get(self, name: str) -> SizedVolume:
-        """Returns the volume's record. Raises NotFound, and VolumeDamaged if the record cannot be read or is
-        invalid.
+        """Returns the volume's description, such as its size and file system, from its ``volume.json``. Raises
+        NotFound if there is no such volume, and VolumeDamaged if the file cannot be read or is invalid.
         """
         if not self.has(name):
             raise NotFound(f"get {excerpt(name)}: no such volume")
@@ -133,8 +137,8 @@ class VolumeStore:
         return replace(volume, name=name)
 
     def is_replicated(self, name: str) -> bool:
-        """Returns whether the volume's image belongs to DRBD. If the DRBD record cannot be read, it returns True
-        to be safe.
+        """Returns whether DRBD replicates the volume, as the file ``drbd.json`` beside its disk image says. If
+        that file cannot be read, it returns True, so that nothing else opens the disk image.
         """
         try:
             return self.has(name) and drbd_record(self.paths(name)) is not None
@@ -161,19 +165,19 @@ class VolumeStore:
         return max(self._disk()[0] - self.floor_bytes(), 0)
 
     def floor_bytes(self) -> int:
-        """Returns how many bytes must stay free on the store's disk."""
+        """Returns how many bytes must stay free on the disk that has the volumes' image files."""
         return self.free_and_floor_bytes(self.directory)[1]
 
     def free_and_floor_bytes(self, directory: Path) -> tuple[int, int]:
         """Returns the free bytes on the disk that has ``directory``, and how many bytes must stay free there. That
-        disk need not be the store's.
+        need not be the disk with the volumes' image files.
         """
         free_bytes, total_bytes = self._disk(directory)
         return free_bytes, floor_bytes_of(total_bytes, self._disk()[1], self._floor_bytes)
 
     def _disk(self, directory: Path | None = None) -> tuple[int, int]:
-        """Returns the free and the total bytes of the disk that has ``directory``, or by default of the store's
-        disk.
+        """Returns the free and the total bytes of the disk that has ``directory``, or by default of the disk that
+        has the volumes' image files.
         """
         path = directory or self.directory
         usage = shutil.disk_usage(next(p for p in (path, *path.parents) if p.exists()))
@@ -190,8 +194,12 @@ class VolumeStore:
         *,
         is_complete: bool = True,
     ) -> VolumePaths:
-        """Creates and mounts an empty volume, and returns its paths. Raises AlreadyExists, and FailedPrecondition
-        if the disk lacks the space or the host lacks the programs.
+        """Creates and mounts an empty fixed-size volume, and returns its paths. With ``is_complete`` false, the
+        volume is marked so that no task mounts it yet.
+
+        Raises AlreadyExists if the name is taken, InvalidArgument for an invalid name or too small a size, and
+        FailedPrecondition if the volume cannot be made, for example because the disk lacks the space or the host
+        lacks mkfs.
         """
         check_size(size_bytes, file_system)
         require_program(FILE_SYSTEMS[file_system].make[0])
@@ -201,7 +209,12 @@ class VolumeStore:
     async def create_standby(
         self, record: DrbdRecord, size_bytes: int, file_system: str, labels: Mapping[str, str]
     ) -> None:
-        """Makes an incomplete volume without a file system, for DRBD to fill. Raises as ``create`` does."""
+        """Creates a volume whose disk image has no file system yet, for DRBD to fill from another host. The volume
+        is marked so that no task mounts it, and ``record`` is written to its ``drbd.json``.
+
+        Raises AlreadyExists if the name is taken, and FailedPrecondition if, for example, the disk lacks the
+        space.
+        """
         volume = self._new(record.name, size_bytes, file_system, labels, is_complete=False)
         await self._make(
             volume, lambda new: asyncio.to_thread(write_durably, new.drbd_record, msgspec.json.encode(record))
@@ -255,8 +268,9 @@ class VolumeStore:
         await run_program("sync", "--file-system", paths.live)
 
     async def mount(self, name: str) -> VolumePaths:
-        """Mounts the volume unless it is mounted, and returns its paths. A volume that DRBD has is only checked
-        for being writable. Raises NotFound, VolumeDamaged and NotPrimary.
+        """Mounts the volume unless it is mounted, and returns its paths. A volume that DRBD replicates is not
+        mounted here: it is only checked for being writable on this host, and NotPrimary is raised if it is not.
+        Raises NotFound for a missing volume, and VolumeDamaged if its files are damaged or cannot be mounted.
         """
         volume, paths = self.get(name), self.paths(name)
         if self.is_replicated(name):
@@ -297,7 +311,9 @@ class VolumeStore:
                 await self._expand(replace(volume, size_bytes=size_bytes))
 
     async def _expand(self, volume: SizedVolume) -> None:
-        """Grows the mounted file system to fill its image file, and stores ``volume`` as the new record."""
+        """Grows the mounted file system to fill its image file, and writes ``volume``, which has the new size, to
+        the volume's ``volume.json``.
+        """
         paths = self.paths(volume.name)
         await loop.refresh_size(paths.image)
         await run_program(*FILE_SYSTEMS[volume.file_system].grow, paths.mount_point)
@@ -340,13 +356,14 @@ class VolumeStore:
             await asyncio.to_thread(_write_record, paths, replace(volume, is_complete=is_complete))
 
     async def mark(self, name: str, **fields: int) -> None:
-        """Changes flags or the size in the volume's record."""
+        """Changes the given fields, such as ``is_complete`` or ``size_bytes``, in the volume's ``volume.json``."""
         with _as_failed_precondition(f"volume {name} cannot be changed"):
             await asyncio.to_thread(_write_record, self.paths(name), replace(self.get(name), **fields))
 
     async def rename(self, name: str, new_name: str, *, is_released: bool = False) -> None:
-        """Renames a volume that no container uses; it stays mounted. Raises AlreadyExists. Raises VolumeInUse for
-        a volume that DRBD has, unless ``is_released`` says that its resource is down.
+        """Renames a fixed-size volume, which no container may be using. A mounted volume stays mounted. Raises
+        AlreadyExists if ``new_name`` is taken. Raises VolumeInUse for a volume that DRBD replicates, unless
+        ``is_released`` says that its DRBD resource is down.
         """
         if name == new_name:
             return
@@ -359,7 +376,7 @@ class VolumeStore:
                 rename_durably(self.paths(name).directory, self.paths(new_name).directory)
 
     def _require_ordinary(self, name: str) -> None:
-        """Raises VolumeInUse if the volume's image belongs to DRBD."""
+        """Raises VolumeInUse if DRBD replicates the volume's disk image."""
         if self.is_replicated(name):
             raise VolumeInUse(f"volume {name} on {os.uname().nodename} is a copy that DRBD keeps up to date")
 
@@ -397,8 +414,8 @@ class VolumeStore:
             self._is_recovered = True
 
     def _temporary(self) -> Path:
-        """Returns an unused path in the store's directory ``tmp``, and creates the store's directories if they are
-        missing.
+        """Returns an unused path in the directory ``tmp``, where volumes are built and deleted. Creates ``tmp``
+        and ``volumes`` below ``self.directory`` if they are missing.
         """
         # Only root may enter: the volumes hold files of any owner and mode.
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)

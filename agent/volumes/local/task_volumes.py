@@ -1,4 +1,6 @@
-"""Makes a task's volumes ready, and tells the engine where those with a size are."""
+"""Makes a task's volumes ready before its container starts, and rewrites the task's mounts so that Docker Engine
+bind-mounts pyswarm's fixed-size volumes (file systems in image files).
+"""
 
 import os
 from collections.abc import AsyncIterator
@@ -54,8 +56,9 @@ class TaskVolumes:
             raise
 
     async def require_paths(self, task: Task) -> None:
-        """Raises FailedPrecondition if the task would start without the data of a host path that the swarm has
-        recorded, or if a link in restored data would redirect one of its mounts.
+        """Checks the host paths that a task mounts. Raises FailedPrecondition if the task would start without the
+        data of a path that the swarm tracks like a volume, for example because its disk is not mounted, or if a
+        symbolic link in restored data would redirect one of the task's mounts.
         """
         for volume in task.volumes:
             if is_path(volume.name):
@@ -66,7 +69,9 @@ class TaskVolumes:
                 await self._host.paths.require_no_received_link(source, is_recorded=source in recorded)
 
     async def mount(self, task: Task) -> None:
-        """Mounts the task's volumes again, as the host may have restarted since its container was created."""
+        """Checks the host paths that a task mounts, and mounts the task's fixed-size volumes again, as the host
+        may have restarted since the task's container was created.
+        """
         await self.require_paths(task)
         for volume in task.volumes:
             if self._store.has(volume.name):
@@ -101,8 +106,10 @@ class TaskVolumes:
         return _with_options(mount, self._host.bind_options(name))
 
     async def _ensure(self, mount: Mount, wanted: TaskVolume, created: list[str]) -> bool:
-        """Creates the volume if it is new and has a size, and returns whether the volume has a size. Raises
-        FailedPrecondition if this host has lost the volume's data, or has the wrong kind of volume.
+        """Returns whether the task's volume is a fixed-size volume (a file system in an image file), and creates
+        it if it is new and ``wanted`` has a size. The name of a created volume is added to ``created``. Raises
+        FailedPrecondition if this host has lost the volume's data, or has an ordinary Docker volume where a
+        fixed-size one is needed.
         """
         name, host = wanted.name, os.uname().nodename
         existing = next(iter(await self._engine.volumes(name)), None)

@@ -1,7 +1,8 @@
 """Tells from the times of its files whether a container has written to a volume that was made for it.
 
-The engine fills such a volume from the image when it creates the container, and keeps the times of modification.
-So nothing has to be stored, and the answer is the same for a container of an earlier release.
+Docker Engine fills such a volume from the container's image when it creates the container, and keeps the files'
+modification times. So nothing has to be stored, and the check also works for a container that an earlier release
+of pyswarm has created.
 """
 
 import os
@@ -14,9 +15,9 @@ def was_written(directory: str, created_s: float, started_s: float, mount_points
     """Returns whether a container has written to the volume in ``directory``, judged by the files' times and by
     when the container was created and started.
 
-    ``mount_points`` are the container's other mounts, relative to ``directory``. They are ignored, because the
-    engine makes them when it starts the container. A volume that is otherwise empty counts as not written, and a
-    volume that cannot be read counts as written.
+    ``mount_points`` are the container's other mounts, relative to ``directory``. They are ignored, because Docker
+    Engine makes them when it starts the container. A volume that is otherwise empty, or whose directory is
+    missing, counts as not written. Any other volume that cannot be read counts as written.
     """
     made_by_engine = {parent for path in mount_points for parent in _parents(path)}
     waiting, is_changed, is_empty = [""], False, True

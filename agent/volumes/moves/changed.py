@@ -1,8 +1,9 @@
-"""Finds the files that have changed during a move, so that its last round need not read the others.
+"""Finds the files that have changed while a volume is moved to another host. A move runs rsync several times, and
+with this list its last run need not read the other files.
 
 rsync verifies each file that it transfers by a checksum, but skips those with the same size and modification time,
-which a write does not always change. So the source lists the files whose inode or change time is not as before
-the first round, and the target makes rsync transfer them again.
+which a write does not always change. So the source host lists the files whose inode or change time is not as
+before the first run, and the target host makes rsync transfer them again.
 """
 
 import asyncio
@@ -34,10 +35,9 @@ _MAX_PATH_BYTES = 64 * 1024
 
 
 class InitialListing:
-    """The inode and change time of each file in a directory before the first round of its move. The listing is
-    kept in a temporary file, as a volume may have millions of files.
-
-    Compared with an empty listing, all files count as changed.
+    """The inodes and change times of a directory's files before rsync first copies them to another host, by which
+    later changes are found. A file that the listing lacks counts as changed. The listing is kept in a temporary
+    file, as a volume may have millions of files.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -49,8 +49,9 @@ class InitialListing:
 
     @classmethod
     async def of(cls, directory: Path) -> Self:
-        """Returns the listing of the directory's files as they are now. The listing is empty on a file system
-        whose change times cannot be relied on.
+        """Returns a listing of the present inodes and change times of the directory's regular files, by which
+        later changes are found. Files that have changed in the last ``RECENT_S`` seconds are left out, and so
+        count as changed. The listing is empty on a file system whose change times cannot be relied on.
         """
         baseline, not_recent = cls(directory), ("!", "-newerct", f"@{time.time() - RECENT_S}")
         if (await output_of(["stat", "--file-system", "--format=%T", directory])).strip() in _FILE_SYSTEMS:
@@ -61,8 +62,8 @@ class InitialListing:
         return baseline
 
     async def send_changed(self, stream: ByteStream) -> None:
-        """Writes to the stream the path of each file that is new or has changed since the listing, and then an
-        empty path. Each path ends with a null byte.
+        """Writes to the stream the path of each regular file that this listing lacks, or whose inode or change
+        time differs from the listed one, and then an empty path. Each path ends with a null byte.
         """
         async with started(["bash", "-o", "pipefail", "-c", _CHANGED, self._path], cwd=self._directory) as program:
             while data := await program.stdout.read(PIECE_BYTES):

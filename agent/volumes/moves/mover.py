@@ -1,9 +1,10 @@
-"""The jobs that move a volume or a path to another host (``manager.volume_data.operations.move``).
+"""Does this host's part in moving a volume or a host path to another host. The leader's part is in
+``manager.volume_data.operations.move``.
 
-No task can mount the copy on the target before it is installed:
+No task can mount the copy on the target host before the move has finished:
 
-- A plain volume's copy is a volume of the engine under another name, whose directory is renamed in the end.
-- An xfs volume's copy is marked as incomplete.
+- An ordinary Docker volume is copied into a Docker volume of another name, whose directory is renamed in the end.
+- The copy of a fixed-size xfs volume is marked as incomplete.
 - A path's copy is in a hidden directory.
 """
 
@@ -44,8 +45,9 @@ _MAX_BASELINES = 32
 
 
 def staging_name(name: str) -> str:
-    """Returns the name of the temporary volume that receives a plain volume's copy. It depends only on the
-    volume's name, so that a later move finds and removes what an interrupted move has left.
+    """Returns the name of the temporary Docker volume that receives the data when the ordinary Docker volume
+    ``name`` is moved to this host. It depends only on ``name``, so that a later move finds and removes what an
+    interrupted move has left.
     """
     return STAGING_PREFIX + hashlib.sha256(name.encode()).hexdigest()[:12]
 
@@ -64,7 +66,9 @@ class Mover:
         self._baselines: dict[str, InitialListing] = {}
 
     def register(self, jobs: Jobs) -> None:
-        """Registers the handlers of the jobs of moves."""
+        """Registers with ``jobs``, which runs the work that the leader orders on this node, the handlers for the
+        steps of moving a volume to another host, both as the source and as the target.
+        """
         jobs.register(actions.MEASURE_MOVE, self._measure)
         jobs.register(actions.SEND_MOVE, self._send)
         jobs.register(actions.REMOVE_MOVED, self._remove)
@@ -94,8 +98,11 @@ class Mover:
         return MovedVolume(name=moved.name, mount_point=moved.mount_point, used_bytes=size_bytes)
 
     async def _source_files(self, moved: MovedVolume, *, tasks_may_run: bool) -> Files:
-        """Returns the files to send for a volume or a path. Raises an error if a container that would disturb the
-        move uses them.
+        """Returns the files to send for a volume or a host path that is moved to another host.
+
+        Raises an error if the files are in use: by a running task unless ``tasks_may_run`` is set, or by a
+        container that is not a task's. For a path, only running containers that can write to it count. A path that
+        contains a network file system is refused too.
         """
         if not is_path(moved.name):
             directory = await self._volumes.directory(moved.name)
@@ -110,8 +117,9 @@ class Mover:
         return files
 
     async def _measured(self, name: str) -> MovedVolume:
-        """Returns a volume's size, file system and usage, and takes the initial listing of its files unless btrfs
-        will send it.
+        """Returns the size, file system and usage of a volume that is about to be moved to another host. Unless
+        the volume has btrfs, and so is sent with ``btrfs send``, it also notes the files' inodes and change times,
+        by which the last run of rsync finds the changed files.
         """
         directory, info = await self._volumes.directory(name), await self._volume_info(name)
         await self._require_unused(info, tasks_may_run=True)
@@ -141,8 +149,8 @@ class Mover:
         raise NotFound(f"get {name}: no such volume")
 
     async def _require_unused(self, info: VolumeInfo, *, tasks_may_run: bool) -> None:
-        """Raises FailedPrecondition if a container that is not a task's has the volume, or if a task runs with it
-        and ``tasks_may_run`` is false.
+        """Raises FailedPrecondition if a container that is not a task's mounts the volume, even a stopped one, or
+        if a running task mounts it and ``tasks_may_run`` is false.
         """
         for container_id in info.used_by:
             with suppress(NoSuchContainer):
@@ -153,7 +161,9 @@ class Mover:
                     )
 
     async def _send(self, job: Job[MoveRound]) -> int:
-        """Sends one round of a move to the target with rsync, and returns the number of bytes sent."""
+        """Runs rsync once to send a volume or a host path to the host that it is moving to, and returns the number
+        of bytes sent. A move calls this several times, the last time while the tasks are stopped.
+        """
         order = job.request
         name = order.volume.name
         # A round that fails loses the listing, because the target may have lost power with a file half written.

@@ -74,12 +74,12 @@ async def send(
     is_last: bool,
     baseline: InitialListing | None = None,
 ) -> None:
-    """Runs one round of rsync over the stream, which makes the receiver's directory the same as ``files``. A
-    single file arrives inside that directory.
+    """Runs rsync once over the stream, which makes the receiver's directory the same as ``files``. A single file
+    arrives inside that directory.
 
-    A round compares sizes and modification times, and leaves files that change meanwhile to the next round. The
-    last round also compares the contents of all files that have changed since ``baseline``, or of all files if
-    there is no baseline.
+    A move of a volume has several such runs. Each compares sizes and modification times, and all but the last
+    leave files that change meanwhile to the next run. The last run also compares the contents of all files that
+    have changed since the file listing ``baseline`` was taken, or of all files if there is no listing.
     """
     directory, name = (files.path.parent, files.path.name) if files.is_file else (files.path, "")
     if is_last and files.is_file:
@@ -119,8 +119,9 @@ async def _options(path: Path, *, is_first: bool) -> list[str]:
 
 
 async def receive(stream: ByteStream, directory: Path, *, is_last: bool) -> None:
-    """Receives one round of rsync from the stream into ``directory``. The sender can change nothing outside that
-    directory.
+    """Receives one run of rsync from the stream into ``directory``. The sender can change nothing outside that
+    directory. With ``is_last``, the stream begins with a list of changed files, which rsync is made to transfer
+    again.
 
     The sender's rsync does not report every file that fails here, so a copy is complete only if both ends succeed.
     """

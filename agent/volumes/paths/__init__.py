@@ -1,3 +1,3 @@
-"""Inspects, fills and renames the host directories and files that the swarm keeps like volumes. A user's own files
-in them are never deleted.
+"""Inspects, fills and renames the host directories and files that the swarm backs up, restores and moves like
+volumes. A user's data in them is never deleted.
 """

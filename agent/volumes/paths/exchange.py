@@ -1,16 +1,18 @@
-"""Gives a mount point other entries, as the directory itself cannot be renamed. All calls block.
+"""Replaces the files and directories in a mount point with other data, as the mount point itself cannot be
+renamed. All calls block.
 
-The work happens in ``EXCHANGE_DIRECTORY``, inside the mount point:
+The work happens in ``EXCHANGE_DIRECTORY`` (``.pyswarm-exchange``), and the former data ends up in
+``KEPT_DIRECTORY`` (``.pyswarm-kept``). Both are inside the mount point:
 
-1. The present entries move into its directory ``old-NAME``.
-2. The directory with the new data becomes its directory ``new``. This rename decides the exchange.
-3. ``old-NAME`` becomes ``NAME`` in ``KEPT_DIRECTORY``.
+1. The present entries move into ``EXCHANGE_DIRECTORY/old-NAME``.
+2. The directory with the new data becomes ``EXCHANGE_DIRECTORY/new``. This rename commits the exchange.
+3. ``old-NAME`` becomes ``KEPT_DIRECTORY/NAME``.
 4. The entries of ``new`` move into the mount point, which gets the owner, mode and ACLs of ``new``.
 5. ``new`` and ``EXCHANGE_DIRECTORY`` are removed, and both are empty by then.
 
 So these directories say how far an interrupted exchange has come, and ``settle`` needs nothing else: it undoes one
-that was not decided, and completes any other. No step deletes or overwrites a file. As in ``staging.py``, no link
-is followed.
+that was not committed, and completes any other. No step deletes or overwrites a file, and no symbolic link is
+followed.
 """
 
 import os
@@ -41,8 +43,8 @@ class Exchange:
         """Replaces the mount point's entries with those of ``source``, a directory on the same file system. If
         ``source`` is None, the mount point is only emptied.
 
-        The former entries are kept in ``KEPT_DIRECTORY`` under ``kept_name``, which may be where ``source`` was.
-        Call ``settle`` first.
+        The former entries are kept inside the mount point, in the directory ``kept_name`` below ``.pyswarm-kept``,
+        which may be where ``source`` was. Call ``settle`` first, which finishes or undoes an interrupted call.
         """
         with opened(self._path) as top:
             outgoing = self._outgoing(top, source, kept_name)
@@ -59,8 +61,9 @@ class Exchange:
         self.settle()
 
     def settle(self) -> None:
-        """Completes an interrupted exchange if it was decided already, and otherwise undoes it. Does nothing if no
-        exchange has begun.
+        """Finishes or undoes an interrupted replacement of the mount point's entries. It is finished if the new
+        data has been renamed into the work directory ``.pyswarm-exchange`` already, and otherwise the old entries
+        are put back. Does nothing if there is no such work directory.
         """
         with opened(self._path) as top:
             if not os.path.lexists(top / EXCHANGE_DIRECTORY):
@@ -80,8 +83,10 @@ class Exchange:
             sync_folder(top)
 
     def _outgoing(self, top: Path, source: Path | None, kept_name: str) -> list[str]:
-        """Returns the names of the mount point's entries that have to make way for the new data. Raises an error
-        now for anything that would block the exchange once it is decided.
+        """Returns the names of the mount point's entries that have to make way for the new data in ``source``.
+        Raises an error now for what would block the replacement when it can no longer be undone: ``kept_name``,
+        the name for the old data, is taken, or ``source`` is not a directory or has an entry whose name pyswarm
+        needs there.
         """
         kept = top / KEPT_DIRECTORY / kept_name
         if os.path.lexists(kept) and not (source is not None and os.path.samestat(kept.lstat(), source.lstat())):
@@ -104,7 +109,9 @@ class Exchange:
         return outgoing
 
     def _keep_old(self, top: Path, work: Path) -> None:
-        """Moves the directory with the former entries into ``KEPT_DIRECTORY``, or removes it if it has no data."""
+        """Moves the directory with the mount point's former entries from the work directory ``work`` into
+        ``.pyswarm-kept`` in the mount point ``top``, or removes it if it has no data.
+        """
         for name in _old_directories(work):
             with opened_in(work, name) as old, os.scandir(old) as entries:
                 has_data = any(map(is_data, entries))

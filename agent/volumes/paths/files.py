@@ -19,11 +19,15 @@ class Files(NamedTuple):
 
     @property
     def excluded(self) -> tuple[Path, ...]:
-        """The directories that belong in no backup or copy."""
+        """The directories that belong in no backup or copy: the mount points of network file systems, and
+        pyswarm's own hidden directories.
+        """
         return (*self.shares, *self.hidden)
 
     def rsync_excludes(self) -> list[str]:
-        """Returns the options with which rsync leaves out the ``excluded`` directories."""
+        """Returns the options with which rsync leaves out the network file systems and pyswarm's own hidden
+        directories below the path.
+        """
         options = []
         for directory in self.excluded:
             relative = str(directory.relative_to(self.path))

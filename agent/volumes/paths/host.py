@@ -1,5 +1,5 @@
-"""Reads, fills and renames the host paths that the swarm keeps like volumes. The host makes its own safety checks
-here, which no order of the leader can skip.
+"""Reads, fills and renames the host directories and files that the swarm backs up, restores and moves like
+volumes. The host makes its own safety checks here, which no request of the leader can skip.
 """
 
 import asyncio
@@ -70,11 +70,12 @@ class _Calls(Generic[T]):
 
 
 class HostPaths:
-    """Inspects, fills and renames the host directories and files that the swarm keeps like volumes.
+    """Inspects, fills and renames the host directories and files that the swarm backs up, restores and moves like
+    volumes.
 
-    ``notes`` is a directory that records which operation has last filled each path, so that a repeated job does
-    not take that data for a user's. ``space`` returns the free bytes of a path's disk, and how many must stay
-    free.
+    ``notes`` is a directory that records which operation, such as a restore or a move, has last filled each path,
+    so that a repeated step does not mistake that data for a user's. ``space`` returns the free bytes of a path's
+    disk, and how many must stay free.
     """
 
     def __init__(
@@ -91,15 +92,19 @@ class HostPaths:
     # --- reading ---
 
     async def inspect(self, paths: Iterable[str]) -> list[PathInfo]:
-        """Returns what this host has at each of the paths, as the answer to the leader's query."""
+        """Returns what this host has at each of the paths, as the answer to the leader's query: for example
+        whether the path is missing, empty or has data, its mount point, and why it may not be backed up or
+        written.
+        """
         return [seen.info for seen in await self._see_all(list(paths), _QUERY_TIMEOUT_S)]
 
     async def _seen(self, path: str) -> Seen:
         return (await self._see_all([path], _TIMEOUT_S))[0]
 
     async def _see_all(self, paths: Sequence[str], timeout_s: float) -> list[Seen]:
-        """Inspects the paths in parallel. For a path whose file system does not answer in time, the result is a
-        guess that refuses any use.
+        """Inspects the host paths in parallel, and returns for each what is there and whether the swarm may copy
+        or write it. A path whose file system does not answer within ``timeout_s`` is reported as having data, and
+        may be neither copied nor written.
         """
         if any(not path.startswith("/") or "\0" in path for path in paths):
             raise InvalidArgument("the order names no absolute path")
@@ -125,8 +130,9 @@ class HostPaths:
         return found
 
     async def files(self, path: str, mount_point: str = "") -> Files:
-        """Returns the files of a path, for a backup or a move. Raises FailedPrecondition if the swarm leaves such
-        a path out, or if its data is missing or no longer on the file system at ``mount_point``.
+        """Returns where the files of a host path are, for a backup or a move. Raises FailedPrecondition if the
+        swarm refuses to copy such a path, for example a system directory or a socket, or if its data is missing or
+        no longer on the file system that is mounted at ``mount_point``.
         """
         seen = await self._seen(path)
         if reason := seen.info.left_out or seen.why_missing(mount_point):
@@ -134,8 +140,9 @@ class HostPaths:
         return seen.files
 
     async def require_for_task(self, volume: TaskVolume) -> None:
-        """Raises FailedPrecondition if a task would start without the path's data. An interrupted exchange of a
-        mount point's entries is completed or undone first.
+        """Raises FailedPrecondition if a task would start without the data of the host path ``volume.name``, for
+        example because its disk is not mounted. If the path is a mount point whose entries a restore was replacing
+        when it was interrupted, that replacement is completed or undone first.
         """
         seen = await self._seen(volume.name)
         if seen.is_half_exchanged:
@@ -149,11 +156,11 @@ class HostPaths:
             )
 
     async def require_no_received_link(self, source: str, *, is_recorded: bool) -> None:
-        """Raises FailedPrecondition if a symbolic link in restored or moved data leads a task's mount ``source``
-        out of that data. Whoever made the data has chosen where the link leads.
+        """Checks whether a task's bind mount ``source`` lies in restored or moved data, and a symbolic link leads
+        it out of that data. Whoever made the data has chosen where such a link leads.
 
-        Such a link is refused if the swarm has recorded ``source``, or if it leads to a path that the swarm leaves
-        out, such as a system directory.
+        Raises FailedPrecondition for such a link if ``is_recorded`` says that the swarm tracks ``source`` like a
+        volume, or if the link leads to a path that the swarm refuses to back up, such as a system directory.
         """
         received = {str(above) for above in Path(source).parents if (self._notes / key_of(str(above))).exists()}
         if received:
@@ -220,13 +227,17 @@ class HostPaths:
             yield data
 
     def is_filled_by(self, path: str, operation_id: str) -> bool:
-        """Returns whether this operation is the last one that has begun to install data at the path."""
+        """Returns whether the restore or move with the ID ``operation_id`` is the last one that has begun to put
+        data at the host path.
+        """
         with suppress(FileNotFoundError):
             return (self._notes / key_of(path)).read_bytes() == operation_id.encode()
         return False
 
     def note_filled(self, path: str, operation_id: str) -> None:
-        """Records durably that this operation has begun to install its data at the path."""
+        """Records durably that the restore or move with the ID ``operation_id`` has begun to put its data at the
+        host path.
+        """
         for directory in (self._notes.parent, self._notes):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_durably(self._notes / key_of(path), operation_id.encode())
@@ -262,9 +273,9 @@ class HostPaths:
         await self.discard(path)
 
     async def exchange_entries(self, path: str, kept: str, operation_id: str, *, is_staged: bool) -> None:
-        """Replaces the entries of the mount point ``path`` with the staged data, or with the entries of ``kept``
-        if ``is_staged`` is false. In both cases, ``kept`` gets the former entries. The caller has checked
-        ``require_writable`` and ``require_unused``.
+        """Replaces the entries of the mount point ``path`` with the data in its hidden staging directory or, if
+        ``is_staged`` is false, with the entries of the directory ``kept``. In both cases, ``kept`` gets the former
+        entries. The caller has checked that the path may be written and that no running container uses it.
         """
         if is_staged:
             await self._seal(path, is_file=False)
@@ -278,7 +289,10 @@ class HostPaths:
             await _uninterrupted(work)
 
     async def settle_exchange(self, path: str) -> None:
-        """Completes or undoes an interrupted exchange of a mount point's entries, if there is one."""
+        """Completes or undoes the replacement of the entries of the mount point ``path``, for example by a
+        restore, if one was interrupted. Raises VolumeInUse if there is such a replacement and a running container
+        uses the path.
+        """
         async with self._exchanging:
             if (await self._seen(path)).is_half_exchanged:
                 await self.require_unused(path, tasks_may_run=False)
@@ -331,11 +345,11 @@ class HostPaths:
         return (await self._seen(path)).info.state is not PathState.MISSING
 
     async def set_aside(self, path: str, suffix: str) -> str:
-        """Renames an outdated copy to ``PATH-SUFFIX``, with a number if that is taken, and returns the new path.
-        Returns an empty string if the path has no data. A mount point keeps its entries under such a name inside
-        itself.
+        """Renames a host path whose data is outdated to ``PATH-SUFFIX``, with a number if that is taken, and
+        returns the new path. Returns an empty string if the path has no data. A mount point cannot be renamed, so
+        its entries move into a directory of such a name below ``.pyswarm-kept`` inside it.
 
-        Raises VolumeInUse while a task runs with the path, or any other container mounts it.
+        Raises VolumeInUse while a running task or any other container, even a stopped one, mounts the path.
         """
         await self.require_writable(path, replaces=True)
         await self.settle_exchange(path)

@@ -30,7 +30,8 @@ _NO_LOGIN = ("nologin", "false")
 
 
 class PathProbe(NamedTuple):
-    """What the file system says about one path, before it is judged. ``real`` is the path with its symbolic links
+    """What the file system says about one host path, such as its mode and whether it has data. ``Inspector.judge``
+    decides from this whether the swarm may copy or write the path. ``real`` is the path with its symbolic links
     resolved.
     """
 
@@ -49,7 +50,10 @@ class PathProbe(NamedTuple):
 
 
 class HostTables(NamedTuple):
-    """The facts about this host that are needed to judge any path: its mounts, fstab and protected directories."""
+    """The facts about this host that are needed to decide whether the swarm may copy or write any path: the
+    mounts, the entries of fstab that are not mounted, the directories of Docker Engine and pyswarm, and the users'
+    home directories.
+    """
 
     mounts: Sequence[MountEntry]
     #: The entries of fstab that are not mounted.
@@ -77,9 +81,9 @@ class Seen(NamedTuple):
         return self.info.mount_point == str(self.files.path)
 
     def why_missing(self, mount_point: str) -> str:
-        """Returns why the path lacks its recorded data, as a phrase that follows "it", or an empty string if
-        nothing is wrong. ``mount_point`` is where the path's file system was mounted when it was recorded, or
-        empty if that is unknown.
+        """Returns why the host path lacks the data that the swarm expects there, as a phrase that follows "it",
+        such as "is missing". Returns an empty string if nothing is wrong. ``mount_point`` is where the path's file
+        system was mounted when the swarm began to track the path, or empty if that is unknown.
         """
         if mount_point not in ("", self.info.mount_point):
             return f"is no longer on the file system at {mount_point}"
@@ -89,8 +93,9 @@ class Seen(NamedTuple):
 
 
 def probe(path: str) -> PathProbe:
-    """Asks the file system about a path, and returns the answers. It blocks for as long as the file system does
-    not respond. ``free_bytes`` is left at 0.
+    """Asks the file system about a path: for example where its symbolic links lead, its mode, and whether it is
+    missing, empty or has data. It blocks for as long as the file system does not respond. The result's
+    ``free_bytes`` is left at 0.
     """
     real = os.path.realpath(path)
     state, mode = _state_and_mode(real)
@@ -110,8 +115,8 @@ def probe(path: str) -> PathProbe:
 @dataclass(frozen=True, kw_only=True)
 class Inspector:
     """Reads the host's mounts and accounts, and judges whether the swarm may read or write at a path. ``own``
-    returns the directories of the engine and of pyswarm. ``rule`` returns why a path is left out, or an empty
-    string.
+    returns the directories of Docker Engine and of pyswarm. ``rule`` gets a path, those directories and the users'
+    home directories, and returns why the swarm refuses to back up and restore the path, or an empty string.
     """
 
     own: Callable[[], Iterable[str]] = tuple
@@ -126,8 +131,8 @@ class Inspector:
         return [mount for mount in read_mounts(self.mountinfo) if mount.type != "autofs"]
 
     def tables(self) -> HostTables:
-        """Returns the host's mounts, the entries of fstab that are not mounted, and the directories of the engine,
-        pyswarm and the users. It may block.
+        """Returns the host's mounts, the entries of fstab that are not mounted, the directories of Docker Engine
+        and of pyswarm, and the home directories of the accounts that can log in. It may block.
         """
         mounts = self.mounts()
         points = {"/", *(mount.point for mount in mounts)}
@@ -171,7 +176,10 @@ class Inspector:
         return Seen(info, files, escaped(gap), found.has_exchange_directory and holder.point == real)
 
     def _why_left_out(self, found: PathProbe, holder: MountEntry, tables: HostTables) -> str:
-        """Returns why the swarm does not keep this path, as a phrase that follows "it", or an empty string."""
+        """Returns why the swarm refuses to back up and restore this path like a volume, as a phrase that follows
+        "it", such as "is a socket". Returns an empty string if the path is allowed. ``holder`` is the mount that
+        has the path.
+        """
         if reason := self.rule(found.path, tables.own, tables.homes):
             return reason
         if found.real != found.path and (reason := self.rule(found.real, tables.own, tables.homes)):
@@ -182,8 +190,8 @@ class Inspector:
 
 
 def guess(path: str, mounts: Sequence[MountEntry]) -> Seen:
-    """Returns the result for a path whose file system does not answer. The path is assumed to have data, and may
-    be neither copied nor written.
+    """Returns the inspection result that is assumed for a path whose file system does not answer: the path has
+    data, and may be neither copied nor written.
     """
     holder = _containing_mount(path, mounts)
     info = PathInfo(
@@ -227,8 +235,9 @@ def _containing_mount(path: str, mounts: Sequence[MountEntry]) -> MountEntry:
 
 
 def _hidden(found: PathProbe, holder: MountEntry, inside: Sequence[MountEntry]) -> tuple[Path, ...]:
-    """Returns the directories in the path that pyswarm may have made for staged, exchanged or replaced data.
-    Backups and copies leave them out.
+    """Returns the hidden directories below the path that pyswarm may have made in a mount point: for incoming
+    data, for a running replacement of the mount point's entries, and for replaced data. Backups and copies leave
+    them out. ``holder`` is the mount that has the path, and ``inside`` are the mounts below the path.
     """
     if not stat.S_ISDIR(found.mode):
         return ()

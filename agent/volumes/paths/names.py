@@ -21,12 +21,16 @@ def key_of(path: str) -> str:
 
 
 def staging_name(path: str) -> str:
-    """Returns the name of the directory in which new data for the path waits."""
+    """Returns the name of the hidden directory in which restored or moved data for a host path waits until it is
+    complete.
+    """
     return STAGING_PREFIX + key_of(path)
 
 
 def is_data(entry: os.DirEntry[str]) -> bool:
-    """Returns whether an entry keeps its directory from counting as empty."""
+    """Returns whether an entry keeps its directory from counting as empty. Every entry does, except an empty
+    ``lost+found`` and pyswarm's hidden directories for incoming and for replaced data.
+    """
     if not entry.is_dir(follow_symlinks=False):
         return True
     if entry.name == LOST_AND_FOUND:

@@ -1,8 +1,8 @@
-"""Puts new data at a path, once all of it has arrived in a hidden directory on the same file system.
+"""Puts new data at a host path, once all of it has arrived in a hidden directory on the same file system.
 
-That directory is all that is ever deleted. The directories on the way may belong to a user or a container, who
-could replace one by a link at any time. So each is opened without following links, and then used by its
-descriptor. All calls block.
+No existing data is deleted or overwritten; only an empty file or directory makes way. The directories on the way
+to the path may belong to a user or a container, who could replace one by a symbolic link at any time. So each is
+opened without following links, and then used by its descriptor. All calls block.
 """
 
 import os

@@ -1,8 +1,9 @@
-"""Swaps the data of a path for restored data, or for data that was replaced earlier.
+"""Replaces the data of a host path with restored data, or with data that an earlier restore has replaced.
 
 - A path is replaced where its symbolic links lead, if they still lead where the swarm has recorded.
-- A directory or file is renamed and then filled, as not every file system of a user can exchange two directories.
-  Between the two steps it is missing, so no task starts.
+- For restored data, a directory or file is first renamed away, and the new data is then moved to its place, as not
+  every file system of a user can exchange two directories. Between the two steps the path is missing, so no task
+  starts.
 - A mount point cannot be renamed, so its entries are exchanged (``exchange.py``).
 - Each step may be repeated, as after a restart of the daemon.
 """
@@ -38,8 +39,9 @@ class PathSwaps:
             return data.stat().st_ino
 
     async def swap(self, swap: Swap, operation_id: str) -> FormerData:
-        """Gives the path the new data, unless an earlier call has done that. Returns whether the former data is
-        kept (``INTACT``) or there was none (``MISSING``).
+        """Replaces the data of a host path with the new data that ``swap`` names, unless an earlier call has done
+        that. Returns ``INTACT`` if the former data is now kept at ``swap.kept``, and ``MISSING`` if there was
+        none.
         """
         if swap.is_staged and swap.location != swap.name:
             # Tasks mount the path by its name, and the links in restored data are not trusted.
@@ -53,8 +55,8 @@ class PathSwaps:
         return FormerData.INTACT if await self._paths.exists(swap.kept) else FormerData.MISSING
 
     async def discard(self, swap: Swap) -> None:
-        """Cleans up after a swap, however far it came: leaves the path with all of its old data or all of the new,
-        and deletes staged data that was not installed.
+        """Cleans up after the replacement of a host path's data, however far it came: leaves the path with all of
+        its old data or all of the new, and deletes restored data that still waits in the hidden staging directory.
         """
         await self._paths.settle_exchange(swap.location)
         await self._paths.discard(swap.location)

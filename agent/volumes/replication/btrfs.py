@@ -36,7 +36,7 @@ _RECEIVER = Confinement(is_isolated=True, drops_mknod=True, capabilities=_CAPABI
 
 
 class ParentMissing(Unavailable):
-    """The receiver lacks the snapshot that the stream builds on."""
+    """Raised if ``btrfs receive`` lacks the parent snapshot that an incremental stream builds on."""
 
 
 async def send(snapshot: Path, parent: Path | None, write: Callable[[bytes], Awaitable[None]]) -> None:

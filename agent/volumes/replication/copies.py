@@ -1,7 +1,9 @@
-"""The receiving side of btrfs replication: keeps a copy of another host's volume, and promotes it.
+"""The receiving side of btrfs replication: keeps a copy of another host's volume, and promotes it, which makes it
+the volume that tasks mount.
 
-Whenever a daemon is killed, the copy's record names a snapshot that is complete and on the disk. A stream without
-a parent snapshot goes into a new file system, as the volume's size may have no room for two copies.
+Whenever a daemon is killed, any snapshot that the copy's record (``replica.json``) names is complete and on the
+disk. A stream without a parent snapshot goes into a new file system, as the volume's size may have no room for two
+copies.
 
 A set is the snapshots of several volumes from one moment. They stay pending until all of them have arrived, so
 that a promotion finds copies of one moment wherever the sender has stopped. Whether a set is complete follows from
@@ -27,8 +29,8 @@ from pyswarm.common.volumes.settings import BTRFS
 
 
 class Copies:
-    """Receives, promotes and deletes this host's copies of other hosts' btrfs volumes. The caller runs one method
-    at a time for each volume.
+    """Receives and deletes this host's copies of other hosts' btrfs volumes, and promotes such a copy to be the
+    volume that tasks mount. The caller runs one method at a time for each volume.
     """
 
     def __init__(self, volumes: HostVolumes, records: Records) -> None:
@@ -42,7 +44,9 @@ class Copies:
         self._receiving: set[str] = set()
 
     async def prepare(self, order: ReplicaOrder) -> None:
-        """Makes sure that this host can take a copy, and reserves its space."""
+        """Checks that this host can receive a copy of the btrfs volume that ``order`` describes. Unless the host
+        has a copy already, creates an empty file system for it, which reserves the disk space.
+        """
         await self._require_acceptable(order)
         if self._newest_accepted(order.uid) is None:
             await self._empty_file_system(order)
@@ -65,8 +69,9 @@ class Copies:
     async def receive(
         self, order: ReplicaOrder, stream: AsyncIterable[bytes], snapshot: str, *, is_incremental: bool
     ) -> None:
-        """Receives a snapshot of the volume from the stream. The former snapshot is deleted once the new one, and
-        all others of its set, are on the disk.
+        """Receives a btrfs snapshot of the volume from the stream. The former snapshot is deleted once the new one
+        is on the disk. If the snapshot was taken at one moment with those of other volumes (``order.set_id``),
+        that waits until all of them are on the disk.
         """
         async with self._settling:
             self._receiving.add(order.uid)
@@ -110,16 +115,17 @@ class Copies:
             await self._accept(copy, received)
 
     async def _accept(self, copy: RecordedFileSystem, received: Received) -> None:
-        """Records a received snapshot as the one that a promotion uses, and deletes the volume's other received
-        snapshots and copies.
+        """Records a received btrfs snapshot as the one from which this host would continue the volume after a
+        failover or a move, and deletes the volume's other received snapshots and copies.
         """
         record = replace(copy.record, received=received, pending=None)
         await self._trim(await self._records.write(copy.key, record))
         await self.drop(record.uid, keep=copy.key)
 
     async def _settle(self, uid: str) -> None:
-        """Accepts the pending snapshots of the volume's latest set, if all of them have arrived. A set is the
-        snapshots of several volumes from one moment.
+        """Checks whether the volume's latest received snapshot belongs to a set, the snapshots of several volumes
+        from one moment, of which all have arrived. If so, and no further stream of these volumes is arriving, each
+        becomes the snapshot from which a failover would continue, and the older snapshots are deleted.
         """
         if (own := self._last_arrived(uid)) is None:
             return
@@ -140,8 +146,12 @@ class Copies:
                 await self._records.write(copy.key, replace(copy.record, pending=None))
 
     async def _copy_to_promote(self, uid: str) -> RecordedFileSystem | None:
-        """Returns the copy that a promotion would use, or None. It first accepts the volume's pending snapshot if
-        its set is complete, and otherwise discards it, so that no snapshot that arrives later completes that set.
+        """Returns the received copy from which this host would continue the volume after a failover or a move, or
+        None.
+
+        The copy may have a pending snapshot, one that waits for the snapshots that other volumes took at the same
+        moment. That snapshot is used if all of those have arrived. Otherwise it is discarded, so that no late
+        arrival can still make it count.
         """
         async with self._settling:
             await self._settle(uid)
@@ -149,9 +159,9 @@ class Copies:
         return self._newest_accepted(uid)
 
     async def promote(self, order: ReplicaOrder) -> int:
-        """Makes the newest copy the volume that tasks mount, and returns its new epoch, which is above the
-        order's. A volume that has such an epoch already keeps its data. Raises NotFound if there is no complete
-        copy.
+        """Makes the newest received copy the volume that tasks mount, and returns the volume's new epoch, which is
+        above ``order.epoch``. The epoch is a number that rises with each failover or recovery. If this host's
+        volume has such an epoch already, it keeps its data. Raises NotFound if there is no complete copy.
         """
         live = self._records.live(order.uid, order.name)
         if live is None or live.epoch <= order.epoch:
@@ -171,7 +181,10 @@ class Copies:
         return live.epoch
 
     async def undo_promotion(self, order: ReplicaOrder) -> None:
-        """Deletes a copy that was promoted from the order's epoch, unless a task has mounted it."""
+        """Deletes a received copy that has been turned into this host's volume, unless a task has mounted it
+        since. It does so only if the volume's epoch, a number that rises with each such promotion, is exactly
+        ``order.epoch + 1``.
+        """
         async with self._store.lock(order.name):
             live = self._records.live(order.uid, order.name)
             if live is not None and live.epoch == order.epoch + 1 and self._store.get(order.name).is_unused:
@@ -193,7 +206,9 @@ class Copies:
         return name
 
     async def drop(self, uid: str, keep: str = "") -> None:
-        """Deletes this host's received copies of a volume, except the copy whose name in the store is ``keep``."""
+        """Deletes this host's received copies of the volume with the swarm-wide ID ``uid``, except the copy whose
+        local name is ``keep``.
+        """
         recorded = [copy.key for copy in self._records.copies(uid)]
         # A daemon may have ended before it wrote the record.
         named = [key for key in self._store.names() if key.startswith(_prefix(uid))]
@@ -202,18 +217,22 @@ class Copies:
                 await self._store.remove(key)
 
     def _newest_accepted(self, uid: str) -> RecordedFileSystem | None:
-        """Returns the volume's copy with the newest accepted snapshot, or None."""
+        """Returns the received copy of the volume that has the newest accepted snapshot, or None. A snapshot is
+        accepted once it has arrived completely, as have the snapshots that other volumes took at the same moment.
+        """
         return next((copy for copy in self._records.copies(uid) if copy.record.received is not None), None)
 
     def _last_arrived(self, uid: str) -> RecordedFileSystem | None:
-        """Returns the volume's copy with the last snapshot that has arrived, even if that is still pending, or
-        None.
+        """Returns the received copy of the volume whose snapshot has arrived last, or None. That snapshot may
+        still be waiting for the snapshots that other volumes took at the same moment.
         """
         pending = (copy for copy in self._records.copies(uid) if copy.record.pending is not None)
         return next(pending, None) or self._newest_accepted(uid)
 
     async def _require_acceptable(self, order: ReplicaOrder) -> None:
-        """Raises an error if this host has newer data than the sender, or has a volume of that name."""
+        """Raises an error if this host may not receive a copy of the volume: its own data of the volume is from a
+        later failover or recovery than the sender's, or it has a volume of that name.
+        """
         own = (self._records.live(order.uid, order.name), self._newest_accepted(order.uid))
         if any(held is not None and held.epoch > order.epoch for held in own):
             raise FailedPrecondition(
@@ -235,8 +254,9 @@ class Copies:
             )
 
     async def _empty_file_system(self, order: ReplicaOrder) -> RecordedFileSystem:
-        """Returns a file system without an accepted snapshot, which can receive a full stream of the volume. If
-        there is none, it is created beside the newest copy.
+        """Returns a btrfs file system on this host that has no usable snapshot of the volume yet, and so can
+        receive a full stream. If there is none, one is created, and all of the volume's received copies but the
+        newest are deleted first.
         """
         for copy in self._records.copies(order.uid):
             if copy.record.received is None:
@@ -270,8 +290,8 @@ class Copies:
         return path
 
     async def _trim(self, copy: RecordedFileSystem) -> Path:
-        """Deletes everything in the copy's directory of received snapshots, except the snapshots that its record
-        names. Returns that directory.
+        """Deletes everything in the copy's directory of received btrfs snapshots, except the snapshots that
+        ``copy.record`` names. Returns that directory.
         """
         directory = await self._directory(copy.key)
         for path in list(directory.iterdir()):
@@ -280,7 +300,9 @@ class Copies:
         return directory
 
     async def _make_writable(self, copy: RecordedFileSystem) -> None:
-        """Replaces the copy's ``live`` subvolume with a writable snapshot of the accepted one."""
+        """Replaces the copy's subvolume ``live``, which containers mount, with a writable snapshot of the received
+        snapshot that ``copy.record.received`` names.
+        """
         snapshot, live = await self._snapshot(copy, copy.record.received), self._store.paths(copy.key).live
         await btrfs.delete(live)
         await run_program("btrfs", "subvolume", "snapshot", snapshot, live)

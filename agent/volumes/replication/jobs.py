@@ -1,8 +1,9 @@
-"""The jobs by which the leader has volumes copied and promoted.
+"""Handles the leader's requests (jobs) to copy btrfs volumes between hosts, and to turn such a copy into the
+volume that tasks mount.
 
-In a round, the receiver writes a line with the snapshot that it has. The sender answers with a line that names the
-new snapshot and its parent, followed by the output of ``btrfs send``. The receiver ends the stream once the new
-snapshot is on its disk.
+In each transfer, the receiver writes a line with the name of the snapshot that it has. The sender answers with a
+line that names the new snapshot and its parent, followed by the output of ``btrfs send``. The receiver ends the
+stream once the new snapshot is on its disk.
 """
 
 import asyncio
@@ -33,8 +34,9 @@ _NAMES = re.compile(rb"[a-z0-9 -]*")
 
 
 class VolumeReplicator:
-    """Runs this host's jobs of btrfs replication: it sends and receives snapshots, promotes copies, and sets
-    outdated volumes aside.
+    """Does this host's part of btrfs replication, as the leader orders it. For example, it sends and receives
+    snapshots, turns a received copy into the volume that tasks mount, and renames volumes that are outdated after
+    a failover.
     """
 
     def __init__(self, engine: Engine, volumes: HostVolumes) -> None:
@@ -49,7 +51,10 @@ class VolumeReplicator:
         self._running: dict[tuple[str, str], tuple[asyncio.Timeout, asyncio.Event]] = {}
 
     def register(self, jobs: Jobs) -> None:
-        """Registers the handlers of the replication jobs, except the one that ``register_sets`` adds."""
+        """Registers with ``jobs``, which runs the work that the leader orders on this node, the handlers for btrfs
+        replication. The handler that snapshots several volumes at one moment is added separately, by
+        ``register_sets``.
+        """
         jobs.register(actions.LIST_REPLICAS, self._list)
         jobs.register(actions.SEND_REPLICA, self._send)
         jobs.register(actions.RECEIVE_REPLICA, self._receive)
@@ -85,8 +90,9 @@ class VolumeReplicator:
 
     @asynccontextmanager
     async def _exclusive(self, order: ReplicaOrder) -> AsyncIterator[None]:
-        """Runs the block as the only job for the order's volume and target. An earlier job is interrupted and
-        raises Unavailable, because a promotion must not wait for a stream from a dead host.
+        """Runs the block as the only replication work for the volume and the target node that ``order`` names. An
+        earlier block for them is interrupted and raises Unavailable, because a failover must not wait for a stream
+        from a dead host.
         """
         key = (order.uid, order.target_id)
         while (earlier := self._running.get(key)) is not None:
@@ -107,8 +113,10 @@ class VolumeReplicator:
             ended.set()
 
     async def _restored(self, name: str = "") -> list[Replica]:
-        """Returns the restored volumes whose epoch is known only from their label, or only the one called
-        ``name``. A volume that has a replication record is left out, because the record is more recent.
+        """Returns descriptions of this host's volumes that have replaced a lost or removed volume, or only of the
+        one called ``name``. Such a volume has a label with its swarm-wide ID and its epoch (a number that rises
+        with each failover or recovery). A volume that has these in its ``replica.json`` too is left out, because
+        that file is more recent.
         """
         found = (restored_replica(volume.name, volume.labels) for volume in await self._volumes.all(name))
         return [

@@ -36,16 +36,20 @@ class Outdated:
         self._source = source
 
     async def set_aside(self, order: ReplicaOrder) -> str:
-        """Renames the volume to ``NAME-unsent`` if its record on this host has an earlier epoch than the order.
-        Returns the new name, or an empty string if nothing was renamed.
+        """Renames the volume to ``NAME-unsent`` if it is outdated, which means that the epoch in its
+        ``replica.json`` is below ``order.epoch``. The epoch is a number that rises with each failover or recovery.
+        The containers of tasks that mount the volume are removed. Returns the new name, or an empty string if
+        nothing was renamed.
         """
         live = self._records.live(order.uid, order.name)
         return await self._rename(order) if live is not None and live.epoch < order.epoch else ""
 
     async def set_aside_by_name(self, order: ReplicaOrder) -> str:
-        """Renames the volume or path with the order's name to ``NAME-unsent``, as the swarm knows that this host's
-        data is outdated. A volume with a replication record is renamed only if that has an earlier epoch. Returns
-        the new name, or an empty string if nothing was renamed.
+        """Renames the volume or host path ``order.name`` to ``NAME-unsent``, as the swarm knows that this host's
+        data is outdated. Returns the new name, or an empty string if nothing was renamed.
+
+        If btrfs replication has stored an epoch for the volume (a number that rises with each failover or
+        recovery), the volume is renamed only if that epoch is below ``order.epoch``.
         """
         if is_path(order.name):
             return await self._volumes.paths.set_aside(order.name, _SUFFIX)
@@ -54,8 +58,10 @@ class Outdated:
         return await self._rename(order) if await self._volumes.all(order.name) else ""
 
     async def disown(self, order: ReplicaOrder) -> None:
-        """Deletes the epoch and the snapshots of a volume that has moved out to Docker Compose. Its data and its
-        name stay, and it is no longer reported as an outdated copy."""
+        """Deletes the replication state (``replica.json``) and the replication snapshots of a volume that Docker
+        Compose has taken back from the swarm. The volume's data and name stay, and it is no longer reported as an
+        outdated copy.
+        """
         if self._records.live(order.uid, order.name) is not None:
             await self._source.forget_all(order.name)
             self._records.delete(order.name)
@@ -86,9 +92,9 @@ class Outdated:
         return new_name
 
     async def _move(self, volume: VolumeInfo, order: ReplicaOrder) -> str:
-        """Moves a plain volume's data into a new volume ``NAME-unsent``, removes the old volume, and returns the
-        new name. The engine cannot rename a volume. A label lets a repeated job find the new volume that an
-        interrupted job has created.
+        """Moves an ordinary Docker volume's data into a new volume ``NAME-unsent``, removes the old volume, and
+        returns the new name. Docker Engine cannot rename a volume. A label lets a repeated call find the new
+        volume that an interrupted call has created.
         """
         mark = f"{order.uid}/{order.epoch}"
         kept = next((v for v in await self._engine.volumes("") if v.labels.get(UNSENT_LABEL) == mark), None)

@@ -1,7 +1,8 @@
-"""The replication records, which say for each of this host's file systems which volume of the swarm it holds, and
-at which epoch.
+"""Reads and writes the replication records (``replica.json``). Each says for one of this host's volume file
+systems which volume of the swarm it holds, and at which epoch, a number that rises with each failover or recovery.
 
-A received copy is an incomplete volume of the store under a name of its own, so that it is in no task's way.
+A received copy is a fixed-size volume that is marked as incomplete and has a name of its own, so that it is in no
+task's way.
 """
 
 import asyncio
@@ -16,7 +17,9 @@ from pyswarm.common.system.durable import remove_durably, write_durably
 
 
 class Received(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of a snapshot that has been received completely."""
+    """Describes a btrfs snapshot that this host has received completely from another host, as it is stored in the
+    copy's ``replica.json``.
+    """
 
     snapshot: str
     epoch: int
@@ -32,8 +35,9 @@ class Received(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReplicaRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of which volume of the swarm a file system holds, with its epoch and its received snapshots. It
-    is stored beside the image file, where no untrusted stream reaches it.
+    """The content of ``replica.json``: which volume of the swarm a btrfs file system holds, the volume's epoch (a
+    number that rises with each failover or recovery), and the snapshots received from another host. The file is
+    beside the disk image, where no untrusted ``btrfs send`` stream reaches it.
     """
 
     uid: str
@@ -47,13 +51,16 @@ class ReplicaRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def snapshots(self) -> list[Received]:
-        """The pending and the accepted snapshot, in that order, as far as they exist."""
+        """The received snapshots, as far as they exist: first the one that still waits for other volumes'
+        snapshots of the same moment, and then the one from which a failover would continue.
+        """
         return [snapshot for snapshot in (self.pending, self.received) if snapshot is not None]
 
 
 class RecordedFileSystem(NamedTuple):
-    """A file system of the volume store with its replication record. ``key`` is its name in the store, and
-    ``is_live`` says whether it is the volume that tasks mount rather than a received copy.
+    """One of this host's fixed-size volumes with its replication state ``record``, which says which volume of the
+    swarm it holds. ``key`` is its local name, and ``is_live`` says whether it is the volume that tasks mount
+    rather than a copy received from another host.
     """
 
     key: str
@@ -62,8 +69,9 @@ class RecordedFileSystem(NamedTuple):
 
     @property
     def epoch(self) -> int:
-        """The epoch of the data: the record's for a live volume, and the accepted snapshot's for a copy. It is 0
-        for a copy without an accepted snapshot.
+        """The epoch of the data, a number that rises with each failover or recovery of the volume. For the volume
+        that tasks mount, it is ``record.epoch``. For a received copy, it is the epoch of the snapshot from which a
+        failover would continue, or 0 without such a snapshot.
         """
         if self.is_live:
             return self.record.epoch
@@ -72,39 +80,44 @@ class RecordedFileSystem(NamedTuple):
 
 
 class Records:
-    """Reads and writes the replication records of the volumes in a store."""
+    """Reads and writes the file ``replica.json`` of each fixed-size volume on this host. That file says which
+    volume of the swarm the file system holds, and which snapshots it has received from another host.
+    """
 
     def __init__(self, store: VolumeStore) -> None:
         self._store = store
 
     def all(self) -> list[RecordedFileSystem]:
-        """Returns all file systems of the store that have a valid replication record."""
+        """Returns all fixed-size volumes and received copies on this host that have a valid replication state
+        (``replica.json``). A volume that has been renamed, and so no longer takes part in replication, is left
+        out.
+        """
         return [held for key in self._store.names() if (held := self._read(key)) is not None]
 
     def live(self, uid: str, name: str) -> RecordedFileSystem | None:
-        """Returns the volume ``name`` with its record, if tasks can mount it and the record has this ``uid``.
-        Otherwise returns None.
+        """Returns the volume ``name`` with its replication state (``replica.json``), if tasks can mount the volume
+        and that state has the swarm-wide ID ``uid``. Otherwise returns None.
         """
         held = self._read(name)
         return held if held is not None and held.is_live and held.record.uid == uid else None
 
     def copies(self, uid: str) -> list[RecordedFileSystem]:
-        """Returns the received copies of a volume, the newest first. Copies without an accepted snapshot come
-        last.
+        """Returns this host's received copies of the volume with the swarm-wide ID ``uid``, the newest first.
+        Copies that have no snapshot yet from which a failover could continue come last.
         """
         found = (held for held in self.all() if held.record.uid == uid and not held.is_live)
         return sorted(found, key=lambda held: -held.record.received.number if held.record.received else 0)
 
     async def write(self, key: str, record: ReplicaRecord) -> RecordedFileSystem:
-        """Stores the replication record of the file system ``key`` durably, and returns the file system with
-        it.
+        """Writes ``record`` durably to ``replica.json``, the replication state of the local volume or copy named
+        ``key``. Returns that volume or copy with the new state.
         """
         await asyncio.to_thread(write_durably, self._path(key), msgspec.json.encode(record) + b"\n")
         return RecordedFileSystem(key, record, self._store.get(key).is_complete)
 
     def delete(self, key: str) -> None:
-        """Deletes the replication record of the file system ``key``, which leaves a volume without a uid and an
-        epoch.
+        """Deletes ``replica.json``, the replication state of the local volume named ``key``. The volume's data
+        stays, but the file no longer ties it to a volume of the swarm.
         """
         remove_durably(self._path(key))
 

@@ -34,8 +34,9 @@ class ReplicationSource:
 
     @asynccontextmanager
     async def snapshot(self, order: ReplicaOrder, parent: str) -> AsyncIterator[tuple[Path, Path | None]]:
-        """Yields the path of a new snapshot to send, and the path of the target's snapshot ``parent``, or None if
-        this host lacks it. For an order of a set, the new snapshot is the one that ``snapshot_set`` has taken.
+        """Takes a btrfs snapshot to send to the target node. Yields its path, and the path of the snapshot
+        ``parent``, which the target has already, or None if this host lacks that one. If ``order.set_id`` is set,
+        no snapshot is taken: the one that ``snapshot_set`` took at one moment with other volumes is used.
 
         If the block ends without an error, the target is taken to have the new snapshot, and the older snapshots
         for that target are deleted.
@@ -57,8 +58,11 @@ class ReplicationSource:
         await self._delete(order, keep=(path.name,))
 
     async def snapshot_set(self, orders: Sequence[ReplicaOrder], pauses: EnginePauses) -> None:
-        """Takes snapshots of several volumes at one moment, which ``snapshot`` hands out later. Tasks are paused
-        only if they have written to more than one of the volumes, or write to a further one meanwhile.
+        """Takes btrfs snapshots of several volumes that show one moment, which ``snapshot`` later hands out for
+        sending.
+
+        The containers that write to the volumes are paused for that, unless all volumes but at most one equal an
+        earlier snapshot for their target node, and stay unchanged while the snapshots are taken.
         """
         for order in orders:
             await self._require_current(order)
@@ -86,15 +90,18 @@ class ReplicationSource:
             ) from exc
 
     async def _unchanged(self, orders: Sequence[ReplicaOrder]) -> list[ReplicaOrder]:
-        """Flushes the volumes, and returns the orders whose volume has not changed since one of its snapshots for
-        the target. The flush also shortens a pause that follows.
+        """Flushes the volumes to their disk, and returns those of ``orders`` whose volume has not changed since
+        one of the btrfs snapshots that it keeps for the order's target node. The flush also shortens the time for
+        which containers may be paused for the next snapshots.
         """
         lives = [await self._volumes.mount(order.name) for order in orders]
         await asyncio.gather(*(run_program("sync", "--file-system", live) for live in lives))
         return [order for order, live in zip(orders, lives, strict=True) if self._equals_a_snapshot(order, live)]
 
     def _equals_a_snapshot(self, order: ReplicaOrder, live: Path) -> bool:
-        """Returns whether the subvolume ``live`` is unchanged since any of its snapshots for the target."""
+        """Returns whether the volume's subvolume ``live`` is unchanged since one of the btrfs snapshots that it
+        keeps for the node ``order.target_id``.
+        """
         last_change = btrfs.last_change(live)
         snapshots = (self._snapshots.path(order.name, name) for name in self._names(order))
         return any(btrfs.last_change(snapshot) == last_change for snapshot in snapshots)
@@ -113,7 +120,9 @@ class ReplicationSource:
         return tuple(sorted({snapshot.split("-")[1] for snapshot in sent}))
 
     async def forget(self, order: ReplicaOrder) -> None:
-        """Deletes the volume's snapshots for the order's target, which no longer gets the volume."""
+        """Deletes the btrfs snapshots that the volume keeps for replication to the node ``order.target_id``, which
+        no longer gets copies of the volume.
+        """
         if self._records.live(order.uid, order.name) is not None:
             await self._delete(order)
 
@@ -123,8 +132,9 @@ class ReplicationSource:
             await self._delete(ReplicaOrder(name=name, target_id=target_id))
 
     async def _require_current(self, order: ReplicaOrder) -> None:
-        """Raises FailedPrecondition if the volume is missing, or has another epoch than the order. At the volume's
-        first round, it records the order's uid and epoch instead of comparing them.
+        """Raises FailedPrecondition if the volume is missing, or if its stored epoch (a number that rises with
+        each failover or recovery) differs from ``order.epoch``. If no epoch is stored for this volume yet, as at
+        its first replication, it stores the ID and the epoch from ``order`` instead.
         """
         store = self._volumes.store
         if not store.has(order.name) or not store.get(order.name).is_complete:
@@ -137,7 +147,9 @@ class ReplicationSource:
             raise FailedPrecondition(f"this host has {age} copy of volume {order.name} than the swarm expects")
 
     def _names(self, order: ReplicaOrder) -> list[str]:
-        """Returns the names of the volume's snapshots for the order's target."""
+        """Returns the names of the btrfs snapshots that the volume keeps for replication to the node
+        ``order.target_id``.
+        """
         prefix = f"{_PREFIX}{order.target_id}-"
         return [snapshot for snapshot in self._snapshots.names(order.name) if snapshot.startswith(prefix)]
 
@@ -148,5 +160,8 @@ class ReplicationSource:
 
 
 def _set_snapshot_name(order: ReplicaOrder) -> str:
-    """Returns the name that the snapshot of the order's set has until it is sent."""
+    """Returns the name that a volume's btrfs snapshot has until it is sent, if it was taken at one moment with
+    those of other volumes. The name contains the target node's ID and ``order.set_id``, which these snapshots
+    share.
+    """
     return f"{_PREFIX}{order.target_id}{_UNSENT}{order.set_id}"

@@ -1,4 +1,6 @@
-"""This node's side of backup stores: repositories for its own restic, and its disk as a store for others."""
+"""This node's side of backup stores, the places where backups are kept (an S3 bucket or a node's disk). It gives
+the node's restic access to the repositories there, and offers the node's own disk as such a place.
+"""
 
 from pyswarm.agent.volumes.stores.repositories import Repositories
 

@@ -1,5 +1,5 @@
-"""Routes the requests of this node's restic to the store that has the repository, and serves other nodes' requests
-for the store on this node's disk.
+"""Routes the requests of this node's restic to the backup store (an S3 bucket or a node's disk) that has the
+repository, and serves other nodes' requests for the backups on this node's disk.
 """
 
 import asyncio
@@ -39,8 +39,10 @@ _NAMED_FILES: tuple[FileType, ...] = ("keys", "index", "locks", "data")
 
 
 async def _read_intact(send: Send, request: StoreRequest, body: bytes) -> bytes:
-    """Sends a request to the store, and returns the answer. Raises DamagedFile if a file that it reads is missing,
-    cut off or corrupt, because restic would retry such a file for up to a quarter of an hour.
+    """Sends one of restic's requests to the storage with the repository, and returns the answer. Raises
+    DamagedFile if a file that it reads is missing, is shorter than requested, or was read whole and has the wrong
+    hash, because restic would retry such a file for up to a quarter of an hour. The repository's config and lock
+    files are not checked.
     """
     if request.verb != "get" or request.type in ("config", "locks"):
         return await send(request, body)
@@ -56,11 +58,11 @@ async def _read_intact(send: Send, request: StoreRequest, body: bytes) -> bytes:
 
 
 class Repositories:
-    """Gives this node's restic access to backup repositories, on its own disk or through a manager, and serves the
-    store on its disk to the leader.
+    """Gives this node's restic access to backup repositories, on its own disk or through a manager, and answers
+    the leader's requests for the backups on this node's disk.
 
-    ``disk`` is that store. ``managers`` gets a volume's ID, and returns the managers' addresses in the order in
-    which to try them, with the leader's last.
+    ``disk`` has those backups. ``managers`` gets a volume's ID, and returns the managers' addresses in the order
+    in which to try them, with the leader's last.
     """
 
     def __init__(
@@ -84,7 +86,7 @@ class Repositories:
         handlers.register(queries.REQUEST_REPOSITORY, self._accept)
 
     async def stop(self) -> None:
-        """Cancels the running requests to the store on this node's disk."""
+        """Cancels the leader's running requests for the backup files on this node's disk."""
         await self._tasks.stop()
 
     def open(self, grant: RepositoryGrant) -> AbstractAsyncContextManager[ServedRepository]:
@@ -138,8 +140,8 @@ class Repositories:
             raise
 
     def _accept(self, asked: DiskRequest) -> None:
-        """Starts serving the leader's request to the store on this node's disk, and returns at once. The file
-        travels on a separate stream.
+        """Starts serving the leader's request for a file of the backups on this node's disk, and returns at once.
+        The file's content travels on a separate stream.
         """
         self._tasks.spawn(self._serve(asked), "request")
 

@@ -4,9 +4,10 @@ KIND VOLUME [RECEIVED]``.
 KIND is ``volume``, ``directory`` or ``file``. The last two are paths of the host, whose files keep their modes.
 For a ``file``, the empty name stands for the file itself.
 
-Without RECEIVED, the program only compares. It reads an ``Expected`` from standard input, after four bytes with
-its length. RECEIVED is a directory with an ``Expected`` and with new files, which are written if the volume is as
-expected. The program prints the ``Differences``, or exits with 1 and one line on standard error.
+Without RECEIVED, the program only compares. It reads the expected digests of the files (``Expected``) from
+standard input, after four bytes with their length. RECEIVED is a directory with such digests and with new files,
+which are written if the present files have these digests. The program prints which files differ (``Differences``),
+or exits with 1 and one line on standard error.
 
 Neither the names nor the volume's links are trusted, so this process first chroots into VOLUME, or into the
 directory above a ``file``.
@@ -80,7 +81,7 @@ def _status(path: bytes) -> os.stat_result | None:
 
 
 def _is_empty(path: bytes) -> bool:
-    """Returns whether a directory's tree has no files but placeholders."""
+    """Returns whether a directory's tree has no files but placeholders such as ``.gitkeep``."""
     return all(PLACEHOLDERS.issuperset(files) for _, _, files in os.walk(path))
 
 
@@ -160,8 +161,9 @@ def _compare_and_write(expected: Expected, received: int | None, *, keeps_modes:
 
 
 def _compare_and_write_file(name: bytes, expected: Expected, received: int | None) -> Differences:
-    """Compares and updates the single file ``name``, and returns its differences under the empty name. The other
-    files in its directory are not the swarm's, and are left alone.
+    """Compares the single file ``name`` with its expected digest. If it matches and ``received``, a directory's
+    descriptor, is given, writes the new version that was sent. In ``expected`` and in the returned differences,
+    the empty name stands for the file. The other files in its directory are left alone.
     """
     if any(expected.digests) or any(expected.sent):
         raise InvalidArgument("the path is a file, and no directory")
@@ -174,8 +176,9 @@ def _compare_and_write_file(name: bytes, expected: Expected, received: int | Non
 
 
 def main(kind: str, volume: str, received: str = "") -> str | None:
-    """Compares the volume's files with the expected ones, writes the received files if they match, and prints the
-    differences. Returns None on success, and otherwise the error message.
+    """Compares the files at the path ``volume`` with the digests that a client expects, and prints the
+    differences. If there are none and the directory ``received`` is given, writes the new files from there.
+    ``kind`` is "volume", "directory" or "file". Returns None on success, and otherwise the error message.
     """
     resource.setrlimit(resource.RLIMIT_AS, (_MAX_MEMORY_BYTES, _MAX_MEMORY_BYTES))
     descriptor = os.open(received, os.O_RDONLY | os.O_DIRECTORY) if received else None

@@ -49,11 +49,15 @@ class SyncJobs:
         return await compare(await self._files(query.volume), query.expected)
 
     async def _files(self, name: str) -> Files:
-        """Returns the files of a volume or a path. Raises FailedPrecondition for a path that is left out."""
+        """Returns where the files of a volume or a host path are. Raises FailedPrecondition for a path that the
+        swarm refuses to handle like a volume, such as a system directory.
+        """
         return await self._volumes.files(name) if is_path(name) else Files(await self._volumes.directory(name))
 
     def _received(self, order: EditOrder) -> Path:
-        """Returns the directory in which the received files for the order's volume wait."""
+        """Returns the directory in which a user's edited files wait until they are written into the volume or host
+        path ``order.volume``.
+        """
         if is_path(order.volume):
             # No volume's name begins with a dot.
             return self._volumes.store.directory / "sync" / f".{key_of(order.volume)}"
@@ -88,8 +92,9 @@ class SyncJobs:
 
 
 async def compare(files: Files, expected: bytes) -> bytes:
-    """Compares the files with a packed ``Expected`` in a child process, and returns the packed ``Differences``.
-    Raises ProgramFailed.
+    """Compares the files with the digests that a client expects, in a child process. ``expected`` is an
+    ``Expected``, and the result a ``Differences`` with the files that differ, both as compressed MessagePack.
+    Raises ProgramFailed if the child process fails.
     """
     async with started([*_PROGRAM, _kind_of(files), files.path], stdin=PIPE) as program:
         await program.write(len(expected).to_bytes(4) + expected)
@@ -97,8 +102,9 @@ async def compare(files: Files, expected: bytes) -> bytes:
 
 
 async def write(files: Files, received: Path) -> bool:
-    """Writes the edited files from ``received``, an unpacked archive, into ``files``, and returns True. Returns
-    False, and writes nothing, if the present files are not as the archive expects. Raises ProgramFailed.
+    """Writes a user's edited files from the directory ``received`` into the volume or host path ``files``, and
+    returns True. ``received`` also has the digests that the present files must have; if any differs, nothing is
+    written and False is returned. Raises ProgramFailed if the child process that does the work fails.
     """
     async with started([*_PROGRAM, _kind_of(files), files.path, received]) as program:
         found = await program.stdout.read()
