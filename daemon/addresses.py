@@ -67,9 +67,10 @@ def leading_to_managers(
     """Narrows ``found``, this host's addresses, down to the address from which the host reaches the managers.
     Pure.
 
-    ``sources`` maps each manager's address to the address from which this host sends to that manager. All of
-    ``found`` is returned if there is no single such source in ``found``, if ``listen_ip`` excludes the source, or
-    if the source is behind NAT.
+    ``sources`` maps each manager's address to its source, the address from which this host sends to that manager.
+    All of ``found`` is returned if the managers have no single source that is in ``found``, if ``listen_ip`` is
+    neither that source nor 0.0.0.0, or if the source is private and a manager's address is public, which means
+    NAT.
     """
     chosen = {source for source in sources.values() if source}
     if len(chosen) != 1 or listen_ip not in (_EVERYWHERE, *chosen):
@@ -92,7 +93,8 @@ def choose_manager_addrs(
 
     Other nodes reach a manager at the port on which it listens. So if only ``advertise_addr`` has a port other
     than the default, the manager listens on that port: Docker's clients always send the default listen address,
-    even if the user gave none. ``alone`` allows a loopback address. Raises InvalidArgument.
+    even if the user gave none. ``alone`` allows a loopback address, for a swarm of one host. Raises
+    InvalidArgument if an address is invalid or ambiguous.
     """
     listen = check_listen_addr(listen_addr, found)
     _, colon, port = advertise_addr.rpartition(":")

@@ -31,10 +31,11 @@ _STOP_TIMEOUT_S = 10.0
 
 class Child:
     """Runs a child process as ``python -m MODULE ARGS --parent-pipe FD``, and restarts it when it exits. The
-    process also inherits ``fds``.
+    process also inherits the file descriptors ``fds``.
 
-    - After ``EXIT_IDLE``, the process is started again only when ``needed`` returns.
-    - After ``EXIT_FATAL``, the process is not restarted, and ``on_fatal`` is called.
+    - After the exit code ``EXIT_IDLE`` (nobody used the process), it is started again only when ``needed``, if
+      given, returns.
+    - After the exit code ``EXIT_FATAL`` (a restart cannot help), it is not restarted, and ``on_fatal`` is called.
     - ``on_failed`` is called with the reason for each failure. ``on_crash_loop`` is called too from the third
       quick failure in a row.
     """
@@ -74,7 +75,9 @@ class Child:
         self._exit_is_expected = False
 
     def start(self) -> None:
-        """Starts the process, and starts it again whenever it ends."""
+        """Starts the child process in the background, and restarts it when it ends, unless its exit code says that
+        a restart cannot help. A process that ended for lack of use is restarted when it is needed.
+        """
         self._stopping = False
         self._owner = TaskGroupOwner(self.name)
         self._owner.spawn(self._supervise(), "supervise")
@@ -88,8 +91,8 @@ class Child:
         await self._owner.stop()
 
     def restart(self, timeout_s: float = _STOP_TIMEOUT_S) -> None:
-        """Begins to end the process, with a kill after ``timeout_s``. The supervisor then starts it again with
-        current arguments.
+        """Sends the child process a signal to end, and kills it after ``timeout_s``, without waiting for either.
+        The process is then started again with current arguments. Does nothing if it does not run.
         """
         if self._process is not None and self._process.runs:
             self._exit_is_expected = True
@@ -105,8 +108,8 @@ class Child:
             await self._released.wait()
 
     async def _ask_to_release(self, process: ChildProcess, released: asyncio.Event, timeout_s: float) -> None:
-        """Signals the process to make way for its successor, and kills it if it has not done so after
-        ``timeout_s``.
+        """Signals the process to release what its replacement needs, such as its ports, and kills it if
+        ``released`` is not set after ``timeout_s``.
         """
         process.send_signal(REPLACE_SIGNAL)
         try:
@@ -164,8 +167,8 @@ class Child:
         return self._last_failure() if ended else ""
 
     def _last_failure(self) -> str:
-        """Returns the reason that the process wrote to its failure file before it ended, or else a hint to read
-        its log.
+        """Returns the reason for its failure that the child process wrote to a file before it ended, or else a
+        hint to read its log.
         """
         try:
             text = self._failure_file.read_text().strip() if self._failure_file is not None else ""
@@ -174,8 +177,8 @@ class Child:
         return text or "its log says why"
 
     async def _run_once(self) -> int | None:
-        """Starts the process, and waits until it has ended or has made way for its successor. Returns its exit
-        code, 0 if it is still finishing connections, or None if it could not be started.
+        """Starts the child process, and waits until it has ended or has reported that a new process can start in
+        its place. Returns its exit code in the first case, 0 in the second, and None if it could not be started.
         """
         try:
             process, pipe = await self._start_process()
@@ -204,8 +207,8 @@ class Child:
         self._draining.remove(process)
 
     async def _start_process(self) -> tuple[ChildProcess, socket.socket]:
-        """Starts the process. Returns the process and the daemon's end of the socket pair, which must stay open
-        until the process has ended. Raises OSError.
+        """Starts the child process. Returns the process and the daemon's end of a socket pair, which must stay
+        open until the process has ended: the child exits when that end is closed. Raises OSError.
         """
         if self._failure_file is not None:
             self._failure_file.unlink(missing_ok=True)

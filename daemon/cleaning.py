@@ -21,10 +21,11 @@ _LOCK_LIMIT_S = 1.0
 
 
 async def clean(folders: Folders, engine_url: str, *, force: bool) -> None:
-    """Removes all that pyswarm made here except images and volumes, and restores the host's settings.
+    """Removes what pyswarm made on this host, except images, volumes and backups, and restores the host's network
+    settings.
 
     Raises FailedPrecondition while a daemon runs, and on a manager without ``force``, as its state may be the only
-    copy. If the engine does not answer, removes everything else and raises Unavailable.
+    copy. If the engine is installed but does not answer, removes everything else and raises Unavailable.
     """
     folders.create()
     lock = await _stopped_daemons_lock(folders)
@@ -50,7 +51,9 @@ async def clean(folders: Folders, engine_url: str, *, force: bool) -> None:
 
 
 async def _stopped_daemons_lock(folders: Folders) -> int:
-    """Takes the daemon's lock, and returns its file descriptor. Raises FailedPrecondition if a daemon runs."""
+    """Takes the lock file that a running ``pyswarmd`` holds, and returns its file descriptor. Raises
+    FailedPrecondition if a daemon runs.
+    """
     try:
         return await take_lock(folders.data / "lock", "pyswarmd", _LOCK_LIMIT_S)
     except Unavailable as exc:

@@ -1,5 +1,5 @@
-"""Serves the gRPC service NodeControl on the daemon's Unix socket. The gateway is its client, and only root can
-connect.
+"""Serves the gRPC service NodeControl, with requests such as ``swarm init`` and ``swarm join``, on the daemon's
+Unix socket. Its client is the gateway, the process that serves Docker's API, and only root can connect.
 """
 
 from collections.abc import AsyncIterator, Callable, Coroutine
@@ -17,11 +17,12 @@ from pyswarm.proto.v1 import node_pb2, node_pb2_grpc
 
 
 class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
-    """Serves the NodeControl calls by passing them to ``node``, translating between the messages of ``node.proto``
-    and the types of ``common.nodes.control``.
+    """Serves the gRPC calls that the gateway (the process that serves Docker's API) makes to the daemon, by
+    passing them to ``node``. It translates between the messages of ``node.proto`` and the types of
+    ``common.nodes.control``.
 
-    Changes of the membership run as tasks of ``changes``. gRPC cancels a call when its caller is gone, and a
-    gateway that ends must not leave a node half joined.
+    Changes of the swarm membership, such as joining, run as asyncio tasks that ``changes`` owns. gRPC cancels a
+    call when its caller is gone, and a gateway that ends must not leave a node half joined.
     """
 
     def __init__(self, node: NodeControl, changes: TaskGroupOwner) -> None:
@@ -33,7 +34,9 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
             return await call()
 
     async def _change(self, context: Any, change: Coroutine[Any, Any, Any], name: str) -> Any:
-        """Runs a change of the membership to its end, even if the call is cancelled, and returns its result."""
+        """Runs a change of this node's swarm membership, such as joining or leaving, to its end, even if the gRPC
+        call is cancelled, and returns its result.
+        """
         return await self._guarded(context, lambda: self._changes.to_the_end(change, name))
 
     async def Info(self, request: node_pb2.NodeInfoRequest, context: Any) -> Any:
@@ -128,7 +131,9 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._change(context, call(), "unlock")
 
     async def NetworkMap(self, request: node_pb2.NetworkMapRequest, context: Any) -> Any:
-        """Returns the addresses in use on an overlay network, and what each address belongs to."""
+        """Returns this host's view of an overlay network, for decoding a packet capture: its device and port, the
+        addresses in use, and the name and host behind each address.
+        """
 
         async def call() -> node_pb2.NetworkMapReply:
             found = await self._node.network_map(request.ref)
@@ -148,7 +153,9 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
         return await self._guarded(context, call)
 
     async def CheckImageRemoval(self, request: node_pb2.ImageRemovalRequest, context: Any) -> Any:
-        """Returns whether services need an image, which must then not be removed from this host."""
+        """Checks whether an image may be removed from this host. The reply names a service that needs this copy of
+        the image, if any, and says whether a service needs one of the image's untagged parents.
+        """
 
         async def call() -> node_pb2.ImageRemovalReply:
             check = await self._node.check_image_removal(request.ref)
@@ -186,8 +193,8 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
 
 
 async def serve_node_control(node: NodeControl, socket_path: Path, changes: TaskGroupOwner) -> grpc.aio.Server:
-    """Starts and returns a gRPC server for NodeControl on the Unix socket ``socket_path``, which only root can
-    open.
+    """Starts and returns the gRPC server for requests to ``node``, such as ``swarm join``, on the Unix socket
+    ``socket_path``, which only root can open.
     """
     socket_path.unlink(missing_ok=True)
     server = grpc.aio.server()

@@ -1,4 +1,4 @@
-"""Runs the gateway with socket activation, as systemd would.
+"""Runs the gateway, the process that serves Docker's API, with socket activation, as systemd would.
 
 The daemon holds the API's listening sockets. A gateway that nobody uses ends, which frees a fifth of a manager's
 memory and a quarter of a worker's. Connections then wait in the sockets while the daemon starts the next one.
@@ -24,8 +24,8 @@ MANAGER_IDLE_S = 600.0
 
 
 class Gateway:
-    """Owns the API's socket, and supervises the gateway process that serves this socket and the socket for
-    ``containers``.
+    """Owns the Unix socket of the Docker API, and supervises the gateway, the process that serves that API. The
+    gateway also serves ``containers``, the listening socket that is mounted into containers.
     """
 
     def __init__(
@@ -53,11 +53,13 @@ class Gateway:
         )
 
     def start(self) -> None:
-        """Starts the gateway process, which is from then on restarted when needed."""
+        """Starts the gateway, the process that serves Docker's API. From then on it is restarted after a crash,
+        and after an idle exit once a client connects.
+        """
         self._child.start()
 
     async def stop(self) -> None:
-        """Removes the API's socket, and ends the gateway."""
+        """Removes the Unix socket of the Docker API, and ends the gateway, the process that serves it."""
         # The socket goes first, so that no further client waits for a gateway that will not come.
         self._folders.api_socket.unlink(missing_ok=True)
         await self._child.stop()
@@ -74,8 +76,8 @@ class Gateway:
         )
 
     def _refuse_waiting_clients(self, reason: str) -> None:
-        """Answers all waiting clients with status 503 and ``reason``. It is called while the gateway keeps
-        crashing.
+        """Answers the clients that wait on the API's listening sockets with status 503 and ``reason``. It is
+        called while the gateway, the process that serves the API, keeps crashing.
         """
         message = f"the gateway of pyswarmd on this host does not start: {reason}"
         response = raw_error(HTTPStatus.SERVICE_UNAVAILABLE, message)

@@ -15,10 +15,11 @@ _ANYWHERE = InitOptions().listen_addr
 class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The settings from this host's configuration that apply in whichever swarm the host is.
 
-    ``mtu`` limits the packets of containers on cluster networks; with 0, only the interface between hosts limits
+    ``mtu`` limits the packets of containers on overlay networks; with 0, only the interface between hosts limits
     them. ``dns`` are the name servers for names outside the cluster; if empty, the host's own are used.
-    ``transport`` is ``auto``, ``vxlan`` or ``udp``. ``serves_service_metrics`` adds the metrics of services and
-    nodes to the metrics port.
+    ``transport`` says what carries overlay packets: ``vxlan`` (the kernel), ``udp`` (a forwarder in userspace), or
+    ``auto`` (the forwarder only if the kernel lacks VXLAN). ``serves_service_metrics`` adds the metrics of
+    services and nodes to the metrics port.
     """
 
     engine_timeout_s: float = ENGINE_TIMEOUT_S

@@ -1,5 +1,6 @@
-"""The main program of ``pyswarmd``, which runs once per host. It contains the agent and the overlay, and starts
-the gateway, the manager and etcd.
+"""The main program of ``pyswarmd``, which runs once per host. It contains the agent, which runs the host's tasks,
+and the overlay networking. As child processes it starts the gateway, which serves Docker's API, and on a manager
+node the manager and etcd.
 """
 
 import asyncio
@@ -38,7 +39,9 @@ _READY_POLL_S = 0.05
 
 
 def main(argv: Sequence[str] | None = None) -> None:
-    """Runs ``pyswarmd``. The exit code is 0 after SIGTERM or SIGINT, and 1 with one line when it cannot run."""
+    """Runs ``pyswarmd``: the daemon, or the one-off action ``--clean`` or ``--remove-saved-rules``. The exit code
+    is 0 after SIGTERM or SIGINT, 1 with a message of one line when it cannot run, and 2 for wrong options.
+    """
     options = parse_args(sys.argv[1:] if argv is None else argv)
     configure_logging("daemon", options.log_level)
     forbid_core_dumps()
@@ -127,7 +130,9 @@ async def run(options: DaemonOptions) -> None:
 
 
 def _change_failed(change: str, error: BaseException) -> None:
-    """Logs that a change of the membership failed, as the client that asked for it may be gone by now."""
+    """Logs that a change of this node's swarm membership, such as a join, failed, as the client that asked for it
+    may be gone by now.
+    """
     log.warning("the membership was not changed", change=change, reason=str(error))
 
 

@@ -22,7 +22,9 @@ class ManagerLock:
         self.keys = UnlockKeys()
 
     def keyring(self) -> Keyring:
-        """Returns the keyring of the data keys in the manager's folder. The keyring is not loaded yet."""
+        """Returns the keyring with the keys that encrypt this manager's files. The keyring is not loaded from disk
+        yet.
+        """
         return Keyring(self._folders.raft, Disk(), self.keys)
 
     @property
@@ -38,14 +40,15 @@ class ManagerLock:
         return False
 
     def close(self) -> None:
-        """Switches this host to its worker's certificate, if the swarm locks its managers. Call it before anything
-        else is started; ``open`` switches back.
+        """If the swarm has autolock, switches this host to the spare certificate with the role worker that a
+        manager uses until it is unlocked. Call it before anything else is started; ``open`` switches back.
         """
         self._identity.lock()
 
     def open(self) -> bool:
-        """Switches this host back to its manager's certificate. Returns False, and changes nothing, if the unlock
-        key is still needed.
+        """Decrypts this host's certificate with the role manager, which autolock keeps encrypted, and switches the
+        host to it. Returns False, and changes nothing, if the unlock key is still needed, and otherwise True, also
+        without autolock. Raises FailedPrecondition if the certificate cannot be read.
         """
         if self.is_closed:
             return False

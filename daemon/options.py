@@ -114,7 +114,7 @@ class DaemonOptions(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def tls(self) -> TLSFiles | None:
         """The CA, certificate and key files for the API over TCP. None if they are not configured, in which case
-        the API admits the swarm's users.
+        the API admits clients with a user's certificate that the swarm itself has issued.
         """
         return TLSFiles(self.tlscacert, self.tlscert, self.tlskey) if self.tlscacert else None
 
@@ -318,8 +318,8 @@ def options_of(argv: Sequence[str]) -> DaemonOptions:
     """Returns the options from the command line ``argv`` and the configuration file; the command line takes
     precedence.
 
-    Raises InvalidArgument for an error in the file, or for options that contradict each other. A malformed command
-    line ends the process.
+    Raises InvalidArgument for an error in the file, or for options that contradict each other or cannot be used. A
+    malformed command line ends the process.
     """
     given = {name: value for name, value in vars(_parser().parse_args(argv)).items() if value is not None}
     path = given.pop("config", None)

@@ -39,8 +39,9 @@ def present_addr(
 
 
 def addr_now(joined: str, managers: Sequence[str]) -> str:
-    """Returns the address at which other hosts now reach this host, which joined with the address ``joined``. It
-    is a single lookup, for when no ``OwnAddress`` is running.
+    """Returns the address at which other hosts now reach this host: ``joined``, the address with which it joined
+    the swarm, if the host still has it, or else the address from which it reaches ``managers``. Falls back to
+    ``joined`` if none is found.
     """
     try:
         return present_addr(joined, joined, managers, own_addrs(), source_towards)

@@ -45,7 +45,8 @@ class Membership(msgspec.Struct, frozen=True, kw_only=True):
 
     def at(self, addr: str) -> "Membership":
         """Returns a copy of the membership with ``addr`` as the advertised address. The listen address and this
-        node's entry in ``managers`` change too if they had the old address.
+        node's entry in ``managers`` change too if they had the old address. A separate address for containers'
+        traffic is cleared if it equals ``addr``.
         """
         host, _, port = self.listen_addr.rpartition(":")
         listen = f"{addr}:{port}" if host == self.advertise_addr else self.listen_addr
@@ -81,7 +82,9 @@ class Folders:
 
     @property
     def bootstrap(self) -> Path:
-        """The file with the first objects of a new cluster, which is kept until the store holds them."""
+        """The file in which ``swarm init`` passes a new swarm's cluster object and first node to the manager. It
+        is kept until both are in the Raft log.
+        """
         return self.manager / "bootstrap.msgpack"
 
     @property
@@ -91,8 +94,8 @@ class Folders:
 
     @property
     def rescue_order(self) -> Path:
-        """The file that orders this manager to become the swarm's only manager. It exists until the order is
-        carried out.
+        """The file by which ``--force-new-cluster`` or a restore tells this manager to become the swarm's only
+        manager. It exists until that is done.
         """
         return self.manager / "force-new-cluster"
 
@@ -103,7 +106,7 @@ class Folders:
 
     @property
     def etcd(self) -> Path:
-        """The folder with etcd's data, which is derived from the store."""
+        """The folder with etcd's data, which the leader derives from the swarm's state in Raft."""
         return self.data / "etcd"
 
     @property
@@ -123,12 +126,14 @@ class Folders:
 
     @property
     def former_nodes(self) -> Path:
-        """The file with the proofs of which nodes this host has been. It stays when the host leaves a swarm."""
+        """The file with the signed statements that prove which nodes this host has been, so that it gets its
+        volumes back when it joins again. The file stays when the host leaves a swarm.
+        """
         return self.data / "former-nodes.msgpack"
 
     @property
     def api_socket(self) -> Path:
-        """The Unix socket on which the gateway serves Docker's API."""
+        """The Unix socket on which pyswarm serves Docker's API on this host."""
         return self.run / "docker.sock"
 
     @property
@@ -143,7 +148,7 @@ class Folders:
 
     @property
     def node_socket(self) -> Path:
-        """The Unix socket on which the gateway reaches the daemon."""
+        """The Unix socket on which the gateway, the process that serves Docker's API, reaches the daemon."""
         return self.run / "node.sock"
 
     def forget_membership(self) -> None:
@@ -167,11 +172,13 @@ class Folders:
 
 
 def load_membership(folders: Folders) -> Membership | None:
-    """Returns the membership on disk, or None. Raises FailedPrecondition when the file is damaged."""
+    """Returns the node's stored swarm membership (its ID, role and addresses), or None if the host is in no swarm.
+    Raises FailedPrecondition when the file is damaged.
+    """
     remedy = f"restore it from a backup, or remove the directory {folders.data} and join the swarm again"
     return read_struct(folders.membership, Membership, remedy)
 
 
 def save_membership(folders: Folders, membership: Membership) -> None:
-    """Replaces the membership on disk atomically."""
+    """Atomically replaces the file with the node's swarm membership: its ID, role and addresses."""
     write_durably(folders.membership, msgspec.msgpack.encode(membership))

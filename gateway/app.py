@@ -113,7 +113,9 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def make_app(backend: Backend) -> web.Application:
-    """Creates the aiohttp application for Docker's API, whose handlers use ``backend``."""
+    """Creates the aiohttp application for Docker's API. Its handlers reach the daemon, the manager and the Docker
+    Engine through ``backend``.
+    """
     app = web.Application(middlewares=[_errors], client_max_size=_MAX_BODY_BYTES)
     app[BACKEND] = backend
     app[user_containers.EXECS] = {}
@@ -173,7 +175,8 @@ async def _stop(app: web.Application) -> None:
 
 class _Router:
     """Authenticates each request and passes it to the handler of its path, ignoring the API version prefix. A
-    request without a handler goes to the engine.
+    request without a handler goes to the Docker Engine if its path is one of the engine's, and otherwise gets a
+    404.
     """
 
     def __init__(self) -> None:
@@ -198,7 +201,8 @@ class _Router:
             return await self._routed(request, backend)
 
     async def _as_user(self, request: web.Request, backend: Backend) -> web.StreamResponse:
-        """Answers a request of one of the swarm's users. Audits a refusal, and aborts the request if the user
+        """Answers a request that comes with the certificate of one of the swarm's users. If the certificate is
+        revoked or the user's role is too low, adds the refusal to the audit trail. Aborts the request if the user
         loses rights while it runs.
         """
         try:
@@ -216,8 +220,8 @@ class _Router:
             raise
 
     async def _routed(self, request: web.Request, backend: Backend) -> web.StreamResponse:
-        """Checks the request's API version and the caller's role, and calls the path's handler or forwards the
-        request to the engine.
+        """Checks the request's API version and the caller's role, and calls the path's handler. Without a handler,
+        forwards the request to the Docker Engine, or answers 404 if the path is none of the engine's.
         """
         asked, path = versions.split(request.rel_url.raw_path)
         offered = request[OFFERED] = (await backend.spoken(current=path in _NEGOTIATING)).offered

@@ -1,5 +1,5 @@
-"""What all request handlers share: the ``Backend``, the type ``Route``, and helpers for JSON responses and query
-parameters.
+"""What all request handlers share: the ``Backend``, through which they reach the daemon, the manager and the
+Docker Engine, the type ``Route``, and helpers for JSON responses and query parameters.
 """
 
 import asyncio
@@ -40,7 +40,9 @@ class Route(NamedTuple):
 
 
 class Backend:
-    """Gives handlers access to the daemon, the manager and the engine."""
+    """Gives the API's request handlers access to this host's ``pyswarmd``, its manager process and its Docker
+    Engine.
+    """
 
     def __init__(
         self, access: ClusterAccess, engine: EngineProxy, tasks: TaskGroupOwner, clock: Clock | None = None
@@ -99,8 +101,8 @@ class Backend:
             self._access.forget()
 
     async def spoken(self, *, current: bool = False) -> ApiVersions:
-        """Returns the range of Docker API versions that this host's engine supports. With ``current``, a cached
-        range is refreshed if it is some seconds old.
+        """Returns the range of Docker API versions that this host's engine supports, or an assumed range (only
+        1.41) if that is not known. With ``current``, a cached range is refreshed if it is some seconds old.
         """
         if not self._engine_url:
             try:

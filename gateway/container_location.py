@@ -1,4 +1,6 @@
-"""Finds the engine that has a task's container. Tasks are looked up in the caller's view of the swarm."""
+"""Finds the Docker Engine that has a task's container. Only the tasks that the requesting user may see are
+found.
+"""
 
 from typing import NamedTuple
 
@@ -40,8 +42,8 @@ async def engine_of(backend: Backend, info: NodeInfo, node_id: str) -> str:
 
 
 async def has_execs_elsewhere(backend: Backend) -> bool:
-    """Returns whether another node may still have an exec instance that only this gateway can find, such as a
-    detached instance.
+    """Returns whether a ``docker exec`` instance that this gateway has created on another node may still exist,
+    such as a detached instance. Only this gateway process remembers which node has it.
 
     Forgets the instances that it finds to be gone. Engines forget an instance some minutes after its end.
     """

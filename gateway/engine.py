@@ -87,8 +87,8 @@ class EngineProxy:
         self._asked_until_s.pop(engine, None)
 
     async def spoken(self, engine: str, *, current: bool = False) -> ApiVersions:
-        """Returns the range of API versions that the engine supports, or ``versions.UNKNOWN`` if the engine has
-        not told it.
+        """Returns the range of API versions that the engine supports, or an assumed range (only 1.41) if the
+        engine has not told it.
 
         The range is cached. With ``current``, the engine is asked again if the cached range is some seconds old.
         """
@@ -133,8 +133,8 @@ class EngineProxy:
         return f"/v{versions.shown((await self.spoken(engine)).nearest(wanted))}"
 
     async def get_json(self, engine: str, path: str, api: Api = COMMON_API) -> Any:
-        """Sends ``GET path`` to the engine, and returns the decoded JSON. Raises the same errors as
-        ``ask_json``.
+        """Sends ``GET path`` to the engine, and returns the decoded JSON. Raises Unavailable if the engine does
+        not answer, and EngineErrorResponse if it answers with an error.
         """
         return await self.ask_json(engine, "GET", path, api=api)
 
@@ -173,7 +173,8 @@ class EngineProxy:
 
     async def lines(self, engine: str, path: str, api: Api = COMMON_API) -> AsyncGenerator[bytes, None]:
         """Sends ``GET path`` to the engine, and yields the lines of its streamed response as they arrive. Raises
-        the same errors as ``ask_json``.
+        Unavailable if the engine does not answer or a line is too long, and EngineErrorResponse if it answers with
+        an error.
         """
         url = URL(f"http://engine{await self._prefix(engine, api)}{path}", encoded=True)
         rest = b""
@@ -207,7 +208,7 @@ class EngineProxy:
         engine does not answer.
 
         - ``body`` is the request's body, if it was already read.
-        - ``limit`` ends the response early by raising TimeoutError.
+        - ``limit`` is a context manager that ends the response early by raising TimeoutError.
         - ``path`` replaces the request's path and query.
         - With ``try_other_nodes``, a 404 is raised as EngineErrorResponse, so that the caller can look for the
           object elsewhere.
@@ -271,7 +272,9 @@ async def _forward_raw_stream(
 async def _stream_response(
     request: web.Request, reply: aiohttp.ClientResponse, limit: AbstractAsyncContextManager[None] | None
 ) -> web.StreamResponse:
-    """Streams the engine's ``reply`` to the client, until the reply ends or ``limit`` raises TimeoutError."""
+    """Streams the engine's ``reply`` to the client, until the reply ends or the context manager ``limit`` raises
+    TimeoutError. If the reply breaks off, the client's connection is aborted.
+    """
     response = _response_with_headers_of(reply, request.method)
     await response.prepare(request)
     try:

@@ -10,8 +10,8 @@ from pyswarm.gateway.versions import COMMON_API, Api
 
 
 def cluster_network_id(local: dict[str, Any]) -> str:
-    """Returns the ID of the cluster network for which the engine's network ``local`` is the bridge, or an empty
-    text if it is no such bridge.
+    """Returns the ID of the swarm's overlay network for which ``local``, the JSON of a network in this host's
+    engine, is the local bridge. Returns an empty text if it is no such bridge.
     """
     return cluster_network_of(local.get("Labels") or {})
 

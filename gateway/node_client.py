@@ -130,7 +130,7 @@ class NodeClient:
         return str(reply.addr)
 
     async def leave(self, force: bool) -> tuple[str, ...]:
-        """Leaves the cluster and forgets it; returns warnings for the user."""
+        """Makes this node leave the swarm and delete its swarm data; returns warnings for the user."""
         try:
             reply = await self._stub.Leave(node_pb2.LeaveRequest(force=force), timeout=CHANGE_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
@@ -145,7 +145,9 @@ class NodeClient:
             raise _translated(exc) from exc
 
     async def network_map(self, ref: str) -> NetworkMap:
-        """Returns the names and hosts behind the addresses of a network, as far as this host knows them."""
+        """Returns the addresses in use on the overlay network ``ref``, with the name and host behind each, as far
+        as this host knows them.
+        """
         try:
             reply = await self._stub.NetworkMap(node_pb2.NetworkMapRequest(ref=ref), timeout=INFO_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:
@@ -165,7 +167,9 @@ class NodeClient:
         return pruned
 
     async def check_image_removal(self, ref: str) -> RemovalCheck:
-        """Returns whether services need the image ``ref``, which must then not be removed from this host."""
+        """Checks whether the image ``ref`` may be removed from this host. The result names a service that needs
+        this copy of the image, if any, and says whether a service needs one of the image's untagged parents.
+        """
         try:
             reply = await self._stub.CheckImageRemoval(
                 node_pb2.ImageRemovalRequest(ref=ref), timeout=IMAGES_TIMEOUT_S
@@ -175,7 +179,9 @@ class NodeClient:
         return RemovalCheck(needed_by=reply.needed_by, keeps_parents=reply.keeps_parents)
 
     async def attach(self, options: AttachOptions) -> ContainerAttachment:
-        """Reserves an attachment to a cluster network for a container on this host."""
+        """Reserves an address on an overlay network for a standalone container on this host. Returns the address,
+        the engine's name for the network, and the ID with which to release the reservation.
+        """
         request = node_pb2.AttachNetworkRequest(
             network=options.network,
             addr=options.addr,
@@ -199,7 +205,9 @@ class NodeClient:
         )
 
     async def detach(self, place_id: str) -> None:
-        """Releases a network attachment."""
+        """Releases the address that was reserved for a standalone container on an overlay network. ``place_id`` is
+        the ID of the reservation.
+        """
         try:
             await self._stub.Detach(node_pb2.DetachNetworkRequest(place_id=place_id), timeout=INFO_TIMEOUT_S)
         except grpc.aio.AioRpcError as exc:

@@ -16,7 +16,7 @@ async def ask_leader(addrs: Iterable[str], ask: Callable[[str], Awaitable[T]], f
     another as the leader, the leader is tried next.
 
     An error of the type ``final`` is raised at once, as the next manager would raise the same. If every attempt
-    fails, the last error is raised.
+    fails, the last error is raised. Errors of gRPC are converted to PyswarmError.
     """
     failure: PyswarmError = Unavailable("no manager is known to ask")
     for addr in addrs:

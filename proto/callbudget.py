@@ -113,8 +113,8 @@ class CallBudgetInterceptor(_Interceptor):
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[Any]],
         handler_call_details: grpc.HandlerCallDetails,
     ) -> Any:
-        """Returns the method's handler with the rate limit in front of it. Methods that only managers may call are
-        not limited.
+        """Returns the gRPC method's handler with the calling node's rate limit in front of it. Only methods that
+        workers may call are limited.
         """
         handler = await continuation(handler_call_details)
         method = handler_call_details.method
@@ -129,8 +129,9 @@ class CallBudgetInterceptor(_Interceptor):
             await abort_with(context, exc)
 
     async def _take_turn(self, node_id: str, is_heartbeat: bool, cost: float) -> None:
-        """Waits until the node's budget allows a call. If the wait would be too long, raises Unavailable after
-        ``MAX_WAIT_S``.
+        """Waits until the node's rate limit allows a call that costs ``cost`` seconds of processor time.
+        Heartbeats have a limit of their own. If the wait would exceed ``MAX_WAIT_S``, raises Unavailable after
+        that time.
         """
         budget = self._budgets.get((node_id, is_heartbeat)) or CallBudget()
         remember(self._budgets, (node_id, is_heartbeat), budget, _MAX_BUDGETS)

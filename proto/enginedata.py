@@ -55,7 +55,7 @@ async def write_to(sock: socket.socket, message: pb.EngineData) -> None:
 
 
 def port_path(container: str, port: int) -> str:
-    """Returns the HTTP path that asks a node's agent for a connection to a port of a container (see
-    ``PORT_REQUEST``).
+    """Returns the HTTP path, ``/pyswarm/ports/CONTAINER/PORT``, that asks a node's agent for a connection to a
+    port inside a container.
     """
     return f"/pyswarm/ports/{container}/{port}"

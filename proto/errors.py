@@ -92,7 +92,9 @@ async def abort_with(context: "grpc.aio.ServicerContext[Any, Any]", exc: BaseExc
 
 @asynccontextmanager
 async def errors_to_caller(context: "grpc.aio.ServicerContext[Any, Any]") -> AsyncIterator[None]:
-    """Catches any exception of the block, and ends the gRPC call with it as the error."""
+    """Catches any exception of the block, and ends the gRPC call with it as the error. For an exception other than
+    a PyswarmError, the caller gets only an internal error.
+    """
     try:
         yield
     except Exception as exc:  # noqa: BLE001 - the boundary: every failure becomes an answer
@@ -130,8 +132,8 @@ def error_from_rpc(exc: grpc.aio.AioRpcError, addr: str = "") -> PyswarmError:
 
 
 class UnsentCallError(grpc.aio.AioRpcError):
-    """The error for a call that was never sent, because its shared stream (``proto.multiplex``) broke first. It is
-    safe to retry.
+    """The error for a call that was never sent, because the gRPC stream that it was to share with other calls
+    (``proto.multiplex``) broke first. It is safe to retry.
     """
 
     def __init__(self, details: str) -> None:

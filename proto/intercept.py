@@ -1,4 +1,4 @@
-"""Runs a check before a gRPC method of any kind."""
+"""Wraps the handler of a gRPC method, unary or streaming, so that a check that may refuse the call runs first."""
 
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -15,8 +15,9 @@ Admit = Callable[[Any, Any], Awaitable[Check | None]]
 
 
 def behind(admit: Admit, handler: Any) -> Any:
-    """Returns a gRPC method handler that awaits ``admit`` before it runs ``handler``. If ``admit`` returns a
-    check, that check is awaited before each message that the handler yields.
+    """Returns a gRPC method handler that awaits ``admit(request, context)``, which may abort the call, before it
+    runs ``handler``. If ``admit`` returns a function, that function is awaited before each message that the
+    handler yields, and may abort the call too.
     """
     inner = handler.unary_unary or handler.unary_stream or handler.stream_unary or handler.stream_stream
 

@@ -1,8 +1,8 @@
-"""The table of the jobs that the leader gives to nodes, as steps of operations on volumes
-(``agent.volumes.jobs``).
+"""The table of the jobs that the leader gives to nodes. Here a job is the work that one node does for one step of
+a long operation on volumes, such as a backup or a move (``agent.volumes.jobs``).
 
-Nodes of other releases know a job by its name and its encoding, so neither may change. Requests and results are
-encoded like the bodies of queries (``proto.queries``).
+Nodes with other releases of pyswarm know a job by its name and its encoding, so neither may change. A request or
+result of the type ``None`` is empty, ``bytes`` are sent as they are, and all others are MessagePack.
 """
 
 from dataclasses import dataclass
@@ -35,8 +35,9 @@ MovedVolumes = tuple[MovedVolume, ...]
 
 @dataclass(frozen=True)
 class JobKind(Generic[Request, Result]):
-    """Declares one kind of job that the leader can give to a node: its name on the wire, and the types of its
-    request and result. The type checker checks the job's senders and its handler against these types.
+    """Declares one kind of work that the leader can give to a node as a step of an operation on volumes, such as a
+    backup: its name on the wire, and the types of its request and result. The type checker checks the job's
+    senders and its handler against these types.
     """
 
     name: str

@@ -5,7 +5,9 @@ from pyswarm.proto.v1 import logs_pb2 as pb
 
 
 def position_of(task_id: str, cursor: Cursor) -> pb.LogPosition:
-    """Converts a cursor in a task's log to its protobuf message."""
+    """Converts a cursor, the position up to which a task's stdout and stderr were read, to its protobuf
+    message.
+    """
     return pb.LogPosition(
         task_id=task_id,
         stdout_time=cursor.stdout.time,
@@ -16,7 +18,9 @@ def position_of(task_id: str, cursor: Cursor) -> pb.LogPosition:
 
 
 def cursor_of(position: pb.LogPosition) -> Cursor:
-    """Converts a protobuf log position to a cursor. An empty message stands for the beginning of the log."""
+    """Converts a protobuf message to a cursor, the position up to which a task's stdout and stderr were read. An
+    empty message stands for the beginning of the log.
+    """
     return Cursor(
         StreamMark(position.stdout_time, position.stdout_count),
         StreamMark(position.stderr_time, position.stderr_count),

@@ -1,7 +1,9 @@
-"""The table of the queries that the leader sends to nodes.
+"""The table of the queries: the requests, such as to list volumes or images, that the leader sends to a node and
+that the node answers directly.
 
-Nodes of other releases know a query by its name and its encoding, so neither may change. A request or reply of the
-type ``None`` is an empty body, one of the type ``bytes`` is sent as it is, and all others are MessagePack.
+Nodes with other releases of pyswarm know a query by its name and its encoding, so neither may change. A request or
+reply of the type ``None`` is an empty body, one of the type ``bytes`` is sent as it is, and all others are
+MessagePack.
 """
 
 from dataclasses import dataclass
@@ -46,8 +48,9 @@ _EMPTY = type(None)
 
 @dataclass(frozen=True)
 class Query(Generic[Request, Reply]):
-    """Declares one kind of query that the leader can send to a node: its name on the wire, and the types of its
-    request and reply. The type checker checks the query's senders and its handler against these types.
+    """Declares one kind of request that the leader can send to a node for a direct answer, such as listing its
+    volumes: its name on the wire, and the types of its request and reply. The type checker checks the query's
+    senders and its handler against these types.
     """
 
     name: str
@@ -56,8 +59,8 @@ class Query(Generic[Request, Reply]):
 
 
 def encode_body(value: _Body, of: type[_Body]) -> bytes:
-    """Encodes a query's request or reply of the type ``of``: None as empty bytes, bytes unchanged, and anything
-    else as MessagePack.
+    """Encodes a request from the leader to a node, or the node's reply, of the type ``of``: None as empty bytes,
+    bytes unchanged, and anything else as MessagePack.
     """
     if of is _EMPTY:
         return b""
@@ -65,8 +68,9 @@ def encode_body(value: _Body, of: type[_Body]) -> bytes:
 
 
 def decode_body(body: bytes, of: type[_Body]) -> _Body:
-    """Decodes a query's request or reply as the type ``of``, reversing ``encode_body``. Raises one of the
-    exceptions in ``UNREADABLE_DATA``.
+    """Decodes a request from the leader to a node, or the node's reply, as the type ``of``: the type None yields
+    None, ``bytes`` the body itself, and anything else is read as MessagePack. Raises one of the exceptions in
+    ``UNREADABLE_DATA`` for a malformed body.
     """
     if of is _EMPTY:
         return cast(_Body, None)

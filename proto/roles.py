@@ -1,16 +1,16 @@
-"""The table of which nodes may call which gRPC methods on the cluster's port, and the interceptor that enforces
+"""The table of which nodes may call which gRPC methods on a manager's main port, and the interceptor that enforces
 it.
 
 - The caller must have a certificate of this cluster, and must not have been removed from it. An open stream ends
-  at its next message once its caller is removed.
+  at its next message once its caller is removed; in a stream of multiplexed calls, each further call is refused.
 - A method that is not in ``ROLES`` is refused.
-- Both the role in the caller's certificate and its role in the store must allow the method. A demoted manager
-  keeps its certificate for a while, but not its rights.
-- A caller that this manager's store does not know may use only Raft's methods and the methods that are open to
-  workers. The latter check for themselves which nodes they serve.
-- While this manager may have missed a removal, because it is replaying its log or hears no leader, it serves only
-  its own host. Raft and the services that only the leader provides are exempt, and etcd's methods need only the
-  replayed log.
+- Both the role in the caller's certificate and its role in the swarm's state must allow the method. A demoted
+  manager keeps its certificate for a while, but not its rights.
+- A caller that is not in this manager's copy of the state may use only Raft's methods and the methods that are
+  open to workers. The latter check for themselves which nodes they serve.
+- While this manager may have missed a node's removal, because it is replaying its Raft log or hears no leader, it
+  serves only its own host. Raft and the services that only the leader provides are exempt, and etcd's methods need
+  only the replayed log.
 
 The rights of users are checked elsewhere: in ``gateway/auth/rights.py``, and by the roles in
 ``proto/control/calls.py``.
@@ -91,8 +91,8 @@ _POLL_S = 0.05
 
 
 class LogProgress(Protocol):
-    """Tells how up to date a manager's store is, and so whether the manager may have missed the removal of a
-    node.
+    """Tells how up to date a manager's copy of the swarm's state is, and so whether the manager may have missed
+    the removal of a node.
     """
 
     @property
@@ -101,8 +101,8 @@ class LogProgress(Protocol):
 
     @property
     def has_replayed(self) -> bool:
-        """Whether the manager has replayed its Raft log since its start. Until then, its store is that of the last
-        snapshot.
+        """Whether the manager has replayed its Raft log since its start. Until then, it has only the swarm's state
+        of the last snapshot.
         """
 
     @property
@@ -156,8 +156,9 @@ class RoleInterceptor(_Interceptor):
         self._clock = clock or SystemClock()
 
     def check(self, method: str, peer: PeerIdentity, metadata: Mapping[str, str]) -> None:
-        """Raises an error unless ``peer`` may call ``method`` now: PermissionDenied, the error of ``guard``, or
-        Unavailable while this manager cannot tell whether the peer is a member.
+        """Raises an error unless ``peer`` may call ``method`` now: PermissionDenied, the error of the
+        constructor's callback ``guard``, or Unavailable while this manager cannot tell whether the peer is a
+        member of the swarm.
 
         It is also used for each call within a multiplexed stream (``proto.multiplex``).
         """
@@ -175,8 +176,8 @@ class RoleInterceptor(_Interceptor):
             raise Unavailable(f"{UNKNOWN_CALLER} {peer.node_id} to be a member until it has heard from a leader")
 
     def _may_be_removed(self, method: str, peer: PeerIdentity) -> bool:
-        """Returns whether a call must be refused for now, because this manager's store may lack the removal of the
-        calling node.
+        """Returns whether a call must be refused for now, because this manager's copy of the swarm's state may be
+        too old to show that the calling node was removed.
         """
         progress = self._progress
         if progress is None or peer.node_id == progress.node_id or method.startswith(_ALWAYS_OPEN):

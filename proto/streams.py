@@ -118,8 +118,9 @@ class ByteStream:
             self._pieces.put_nowait(b"")
 
     async def pump(self, frames: AsyncIterator[Frame]) -> None:
-        """Receives the other end's ``frames`` and queues their data for ``read``, until they end. Aborts the
-        stream if the other end reports a failure, or if the frames end before the data is complete.
+        """Receives the other end's messages, ``frames``, and queues their data for ``read``, until they end.
+        Aborts the stream if the other end reports a failure, or if the frames end before one has marked the end of
+        the data.
         """
         is_complete = False
         try:
@@ -154,8 +155,11 @@ def connect_peer(identity: TLSIdentity, end: StreamEnd) -> AbstractAsyncContextM
 def connect_manager(
     identity: TLSIdentity, addr: str, service: str, request: bytes = b""
 ) -> AbstractAsyncContextManager[ByteStream]:
-    """Returns a context manager that opens a byte stream to the named ``service`` of the manager at ``addr``.
-    Leaving the block works as with ``connect_peer``.
+    """Returns a context manager that opens a two-way byte stream to the manager at ``addr``. ``service`` names the
+    manager's handler for the stream (not a swarm service), and ``request`` is passed to that handler.
+
+    An exception that leaves the block is sent to the manager. Otherwise, leaving waits until the manager has
+    finished too, and raises its error.
     """
     return _connect(identity, addr, pb.GivenData(service=service, request=request))
 

@@ -1,4 +1,6 @@
-"""The agent's client for its calls to the leader about volumes with a synchronous standby."""
+"""The agent's client for its calls to the leader about synchronously replicated volumes, whose every write DRBD
+copies to a standby on a second node.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -23,10 +25,11 @@ _CONNECTING = (grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTIN
 
 
 class SynchronousClient:
-    """Sends an agent's reports and fencing requests about synchronously replicated volumes to the leader.
+    """Sends an agent's calls about volumes that DRBD replicates to a standby node to the leader: reports of their
+    state, and requests to go on writing without the standby.
 
-    ``managers`` returns the managers' addresses, the likely leader first. Each call tries every manager once, and
-    raises PyswarmError if no leader has answered.
+    ``managers`` returns the managers' addresses, the likely leader first. Each call tries the managers in turn,
+    and raises PyswarmError if none returns the leader's answer.
     """
 
     def __init__(self, identity: Callable[[], TLSIdentity], managers: Callable[[], Sequence[str]]) -> None:
@@ -38,8 +41,8 @@ class SynchronousClient:
         await self._call("Report", pb.ReportRequest(reports=msgspec.msgpack.encode(reports)))
 
     async def fence(self, request: FenceRequest) -> FenceAnswer:
-        """Asks the leader to record that a synchronous volume's standby may lack writes. Returns the answer, which
-        says whether this node may go on with its copy of the volume.
+        """Asks the leader to record that the standby copy of a volume, which DRBD keeps on another node, may lack
+        writes. Returns the answer, which says whether this node may go on with its own copy of the volume.
         """
         reply = await self._call("Fence", pb.FenceCall(request=msgspec.msgpack.encode(request)))
         try:

@@ -1,5 +1,5 @@
 """Issues a certificate for a manager that has no other manager to ask: the first manager of a swarm, or the only
-manager of a swarm that is restored or rescued with ``--force-new-cluster``.
+manager of a swarm that is restored from a backup or recovered with ``--force-new-cluster``.
 """
 
 from datetime import datetime
@@ -19,8 +19,8 @@ from pyswarm.manager.cluster.membership.bootstrap import BootstrapFile
 
 
 async def manager_identity(cluster: Cluster, node_id: str, addr: str) -> TLSIdentity:
-    """Returns a new key and manager's certificate for a node, signed with the root key in ``cluster`` or by an
-    external CA.
+    """Returns a new private key and a certificate with the role manager for the node ``node_id`` at ``addr``. The
+    certificate is signed with the root CA's key in ``cluster``, or by an external CA.
 
     Raises Unavailable when an external CA does not sign. Such a CA may require a client certificate of the swarm,
     and none is presented here.
@@ -31,10 +31,12 @@ async def manager_identity(cluster: Cluster, node_id: str, addr: str) -> TLSIden
 
 
 async def with_external_root(first: BootstrapFile, now: datetime) -> tuple[TLSIdentity, BootstrapFile]:
-    """Switches a new swarm from its own root certificate to the root of its first external CA. Returns the first
-    manager's identity, signed by that CA, and the changed bootstrap data.
+    """Switches a new swarm from its own root certificate to the root of its first external CA. ``first`` holds the
+    new swarm's cluster object and first node. Returns that node's key and certificate, signed by the external CA,
+    and a copy of ``first`` with the new root and new join tokens.
 
-    Raises InvalidArgument, and Unavailable when the CA does not sign.
+    Raises InvalidArgument if the CA's root certificate is missing or unusable, and Unavailable when the CA does
+    not sign.
     """
     given = first.cluster.spec.ca.external_cas[0]
     if not given.ca_cert:

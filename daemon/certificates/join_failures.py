@@ -1,5 +1,5 @@
-"""Explains to the user why a request to a manager's join port failed. A firewall is suggested as the cause only if
-the error fits a firewall.
+"""Explains to the user why a request to a manager's join port, the HTTPS port at which hosts get their
+certificates, failed. A firewall is suggested as the cause only if the error fits a firewall.
 """
 
 import asyncio
@@ -21,8 +21,8 @@ _VALIDITY_ERRORS = {9: "is not valid yet", 10: "has expired"}
 
 
 async def explain_failure(failure: Exception, who: str, endpoint: str) -> PyswarmError:
-    """Turns the exception of a failed request to ``endpoint``, a manager's join port, into an error that names the
-    likely cause. ``who`` is how the message refers to the manager.
+    """Turns the exception of a failed request to ``endpoint``, the ``ip:port`` at which a manager lets hosts join,
+    into an error that names the likely cause. ``who`` is how the message refers to the manager.
     """
     if isinstance(failure, aiohttp.ClientConnectorCertificateError):
         return PermissionDenied(f"{who} {_why_unverified(failure.certificate_error)}")

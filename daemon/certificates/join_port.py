@@ -39,9 +39,10 @@ MAX_REPLY_BYTES = 1024 * 1024
 
 
 def join_endpoint(remote_addr: str) -> str:
-    """Returns ``ip:2378``, where nodes join, for the ``ip:2377`` or ``ip`` that a user gives.
+    """Returns the ``host:port`` at which nodes join, for the manager's address that a user gives. Its port is the
+    given port plus one: ``ip:2377`` and ``ip`` both yield ``ip:2378``.
 
-    Raises InvalidArgument.
+    Raises InvalidArgument for a malformed address.
     """
     host, colon, port = remote_addr.rpartition(":")
     is_bracketed = host.startswith("[") and host.endswith("]")
@@ -55,8 +56,8 @@ def join_endpoint(remote_addr: str) -> str:
 
 
 class JoinPort:
-    """A client for the join port of one manager. ``shown`` is the manager's address as users know it, for
-    messages.
+    """A client for one manager's join port, the HTTPS port at which hosts without a valid certificate ask for one.
+    ``shown`` is the manager's address as users know it, for messages.
     """
 
     def __init__(self, session: aiohttp.ClientSession, remote_addr: str) -> None:
@@ -66,15 +67,18 @@ class JoinPort:
 
     @staticmethod
     def session() -> aiohttp.ClientSession:
-        """Returns a new HTTP session with the timeouts for requests to a join port."""
+        """Returns a new HTTP session with the timeouts for requests to a manager's join port, at which hosts ask
+        for certificates.
+        """
         limits = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S, sock_connect=CONNECT_TIMEOUT_S)
         return aiohttp.ClientSession(timeout=limits, trust_env=False)
 
     async def root(self) -> RootReply:
         """Fetches the swarm's root certificates from the manager.
 
-        The manager is not verified yet, so nothing secret is sent, and the reply proves nothing by itself. Any
-        other response raises Unavailable, even a refusal, because it could come from anybody.
+        The manager is not verified yet, so nothing secret is sent, and the reply proves nothing by itself. A
+        response without readable root certificates raises Unavailable, even if it is a refusal, because it could
+        come from anybody.
         """
         unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         unverified.check_hostname = False
@@ -100,10 +104,11 @@ class JoinPort:
     ) -> T:
         """Posts ``request`` to ``path`` on the leader, and returns the reply decoded as the type ``answer``.
 
-        The connections are verified against ``roots``. The method follows a manager's redirection to the leader,
-        and retries for up to ``LEADER_WAIT_S`` while no leader is available. A refusal is raised as its error.
-        ``feature`` names what the user asked for, for the error when a manager of an earlier release does not
-        serve ``path``.
+        The connections are verified against the root certificates ``roots``. The method follows a manager's
+        redirection to the leader, and retries for up to ``LEADER_WAIT_S`` while no leader is available. If the
+        manager refuses, the PyswarmError that it names is raised. ``feature`` names what the user asked for, such
+        as ``--data-path-addr``, for the error when a manager with an older release of pyswarm does not serve
+        ``path``.
         """
         context = client_context(roots)
         body, endpoint = msgspec.json.encode(request), self._endpoint
@@ -160,8 +165,9 @@ class JoinPort:
 
 
 def trusted_roots(reply: RootReply, known: Iterable[x509.Certificate]) -> tuple[x509.Certificate, ...]:
-    """Returns the root certificates in a manager's reply that are among the ``known`` roots, or are proven
-    successors of a known root.
+    """Returns the root certificates in a manager's reply that are among the ``known`` roots, or have provably
+    replaced a known root. The proof is a chain of certificates in the reply, in which each old root has signed the
+    next root's key.
 
     Raises PermissionDenied when there is no such root.
     """
@@ -173,8 +179,8 @@ def trusted_roots(reply: RootReply, known: Iterable[x509.Certificate]) -> tuple[
 
 
 def cluster_in(reply: RootReply) -> str:
-    """Returns the ID of the manager's cluster. A manager of the first release does not send the ID, so it is then
-    read from the subject of the root certificate.
+    """Returns the cluster ID from a manager's reply with its root certificates. A manager of pyswarm 0.1 does not
+    send the ID, so it is then read from the subject of the root certificate.
     """
     names = roots_in(reply.root_ca_pem.encode())[0].subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)
     return reply.cluster_id or (str(names[0].value) if names else "")

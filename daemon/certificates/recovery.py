@@ -1,8 +1,9 @@
 """Gets a new certificate for a node whose certificate the managers no longer accept.
 
-That happens to a node that was offline while the swarm's root was replaced or until its certificate expired, and
-to a node whose certificate was issued while the clocks were ahead. The node asks on the managers' join port, and
-proves its identity with its old key. ``manager/ca/returning.py`` decides when the managers agree.
+That happens to a node that was offline while the swarm's root certificate was replaced or until its own
+certificate expired, and to a node whose certificate was issued while the clocks were ahead. The node asks on the
+managers' HTTPS port for joining, and proves its identity with its old private key. ``manager/ca/returning.py``
+decides when the managers agree.
 """
 
 import base64
@@ -46,15 +47,16 @@ def is_accepted(identity: TLSIdentity, roots: Sequence[x509.Certificate], now_s:
 
 
 async def recover_identity(identity: TLSIdentity, managers: Sequence[str], now_s: float) -> TLSIdentity | None:
-    """Asks the managers for a new certificate, with the old key as proof, and returns the new identity. Returns
-    None if the managers still accept the present certificate, or offer only a certificate that is not valid yet
-    either.
+    """Asks the managers in turn for a new certificate, with the old private key as proof, and returns the new key
+    and certificate. Returns None if no manager issues one and some manager still accepts the present certificate,
+    or offers only a certificate that is not valid yet either.
 
     A manager that accepts the certificate does not end the search: a manager that was offline, such as the manager
-    on this host, names outdated roots.
+    on this host, names outdated root certificates.
 
-    Raises NodeRemoved, or FailedPrecondition when an operator has to decide; only verified managers can refuse in
-    these ways. If no manager could be used, raises PermissionDenied or Unavailable.
+    A verified manager's refusal with NodeRemoved, or with FailedPrecondition when an operator has to decide, is
+    raised at once. If no manager could be used, the error of one attempt is raised, preferably a PermissionDenied,
+    and otherwise the last, such as Unavailable.
     """
     failure: PyswarmError = Unavailable("no manager of the swarm is known")
     accepted = False
@@ -89,7 +91,7 @@ async def recover_identity(identity: TLSIdentity, managers: Sequence[str], now_s
 
 async def is_root_of_own_swarm(identity: TLSIdentity, digest: str, managers: Sequence[str]) -> bool:
     """Returns whether the root certificate with ``digest`` belongs to this node's swarm: the node trusts that
-    root, or one of ``managers`` proves that it succeeds a trusted root.
+    root, or one of ``managers`` proves that it has replaced a trusted root.
     """
     own = roots_in(identity.ca_pem)
     if digest in map(digest_of, own):
@@ -163,8 +165,9 @@ class CertificateRecovery:
         self.refusal = ""
 
     async def run(self) -> None:
-        """Periodically checks whether the certificate needs recovery, and attempts it. Runs until it is cancelled,
-        or until the managers say that the node was removed.
+        """Periodically checks whether this node has no session with the leader or a certificate that is not valid
+        yet, and then asks the managers for a new certificate if it needs one. Runs until it is cancelled, or until
+        the managers say that the node was removed.
         """
         wait_s = FIRST_ATTEMPT_S
         while True:
@@ -191,7 +194,7 @@ class CertificateRecovery:
 
     async def ask(self, managers: Sequence[str]) -> None:
         """Gets a new certificate from these managers and starts to use it, if they do not accept the present
-        certificate. Raises the same errors as ``recover_identity``.
+        certificate. Raises a PyswarmError if the managers refuse, such as NodeRemoved, or if none can be reached.
         """
         identity = await recover_identity(self._load(), managers, self._clock.now())
         if identity is not None and await self._take(identity):

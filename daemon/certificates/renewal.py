@@ -77,8 +77,9 @@ class CertificateRenewal:
         on_renewed: Callable[[TLSIdentity], None],
         is_worker: bool = False,
     ) -> None:
-        """``is_worker`` is true if the node's role is worker, and false on a locked manager that only acts as a
-        worker.
+        """Prepares the renewal of the certificate in ``folders``. ``managers`` returns the addresses to ask, and
+        ``on_renewed`` is called with each new identity. ``is_worker`` is true if the node's role is worker, and
+        false on a manager, even if that manager waits for the unlock key and meanwhile acts as a worker.
         """
         self._folders = folders
         self._managers = managers
@@ -145,8 +146,9 @@ class CertificateRenewal:
             self._following = False
 
     async def _succeeds(self, work: Awaitable[bool]) -> bool:
-        """Awaits ``work`` and returns its result. Logs FailedPrecondition and returns False, because reading the
-        certificate may fail only for the moment, when no file descriptor is free.
+        """Awaits ``work`` and returns its result. If ``work`` raises FailedPrecondition, logs that error and
+        returns False, because reading the certificate may fail only for the moment, when no file descriptor is
+        free.
         """
         try:
             return await work
@@ -166,8 +168,8 @@ class CertificateRenewal:
             return await self._take(replace(identity, ca_pem=roots))
 
     async def _ensure_issuer(self, roots: bytes) -> bool:
-        """Renews the certificate unless the first of ``roots`` has issued it. Returns whether the node has a
-        certificate of that root now.
+        """Renews this node's certificate unless the first of the root certificates ``roots`` has issued it.
+        Returns whether the node has a certificate of that root now.
         """
         identity = TLSIdentity.load(self._folders.certs)
         return is_issued_by_first_root(identity.cert_pem, roots) or await self._renew(roots=roots)
@@ -197,6 +199,9 @@ class CertificateRenewal:
     async def _renew_when_due(self) -> bool:
         """Waits until the renewal is due, and renews the certificate. Returns True once the certificate was
         renewed, or replaced for another reason. Raises FailedPrecondition if the certificate cannot be read.
+
+        A worker that still has the temporary certificate of a locked manager, after an interrupted demotion,
+        renews at once.
         """
         identity = TLSIdentity.load(self._folders.certs)
         if identity.peer.is_locked and self._is_worker:
@@ -228,8 +233,8 @@ class CertificateRenewal:
 
     async def _renew(self, role: str = "", addr: str = "", roots: bytes = b"") -> bool:
         """Asks the managers in turn for a new certificate, stores it, and returns whether that worked. Where these
-        arguments are given, the certificate must have ``role``, name ``addr``, and come from the first of
-        ``roots``.
+        arguments are given, the certificate must have ``role``, name ``addr``, and be issued by the first of the
+        root certificates ``roots``.
         """
         async with self._changing:
             return await self._ask(TLSIdentity.load(self._folders.certs), role, addr, roots)

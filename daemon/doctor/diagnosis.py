@@ -167,7 +167,7 @@ def _wireguard(facts: DoctorFacts) -> Iterator[HostProblem]:
 
 def _replication(facts: DoctorFacts) -> Iterator[HostProblem]:
     """Yields warnings about what keeps this host from replicating volumes with DRBD. Yields nothing unless the
-    swarm has synchronous volumes.
+    swarm has synchronous volumes, whose every write DRBD copies to a second host.
     """
     if not facts.replicates:
         return

@@ -34,7 +34,7 @@ class ManagerFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     ``error`` says why the manager does not answer, and ``is_refused`` means that its host answered that nothing
     listens on the port. ``clock_ahead_s`` is how far the manager's clock is ahead of this host's. ``room_bytes``
-    is the path MTU to the manager if that is too small, and otherwise 0.
+    is the path MTU to the manager if that is too small for containers' packets, and otherwise 0.
     """
 
     addr: str
@@ -58,8 +58,8 @@ class EngineFacts(msgspec.Struct, frozen=True, kw_only=True):
 class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Everything that ``pyswarm doctor`` has found out about a host, as the input of the diagnosis.
 
-    ``role``, ``advertise_addr`` and ``data_path_addr`` come from the membership on disk, and are empty on a host
-    in no swarm. ``node_error`` is the error that the daemon itself reports.
+    ``role``, ``advertise_addr`` and ``data_path_addr`` come from the node's membership file, and are empty on a
+    host in no swarm. ``node_error`` is the error that the daemon itself reports.
     """
 
     hostname: str = "h1"

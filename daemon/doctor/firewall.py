@@ -42,8 +42,9 @@ def _covers(rule: str, port: RequiredPort) -> bool:
 
 
 def blocked_containers(facts: DoctorFacts) -> Iterator[BlockedTraffic]:
-    """Yields a finding for each way in which the host's firewall blocks containers' traffic. A check is skipped
-    while the daemon or the engine is down, as they add the rules for that traffic once they run.
+    """Yields a finding for each way in which the host's firewall blocks containers' traffic. Traffic to the host
+    itself is checked only while the daemon runs in a swarm, and forwarded traffic only while the engine works, as
+    these two add the rules for that traffic once they run.
     """
     if facts.is_filter_unreadable:
         yield UNREADABLE_FILTER
@@ -54,8 +55,9 @@ def blocked_containers(facts: DoctorFacts) -> Iterator[BlockedTraffic]:
 
 
 def fails_at_boot(facts: DoctorFacts) -> bool:
-    """Returns whether nft will reject the host's saved ruleset at boot. It does if the ruleset has a routed
-    network's table, whose devices do not exist yet, and the kernel is older than 6.16.
+    """Returns whether nft will reject the host's saved ruleset at boot. It does if the kernel is older than 6.16
+    and the ruleset has pyswarm's table for a routed network (an overlay network whose packets are routed, not
+    tunnelled). That table names devices that do not exist yet at boot.
     """
     release = tuple(int(number) for number in re.findall(r"\d+", facts.kernel_release)[:2])
     return facts.saves_routed_table and release < _KERNEL_WITH_LATE_DEVICES

@@ -169,7 +169,9 @@ def _options_and_error(daemon_pid: int, config: str) -> tuple[DaemonOptions, str
 
 
 def _membership_and_error(folders: Folders) -> tuple[Membership | None, str]:
-    """Returns the membership on disk, or None, and the error if the membership's file is damaged."""
+    """Returns the node's stored swarm membership, or None, and an error text, which is empty unless the
+    membership's file is damaged.
+    """
     try:
         return load_membership(folders), ""
     except FailedPrecondition as exc:
@@ -188,7 +190,9 @@ def _missing_volume_packages() -> tuple[str, ...]:
 
 
 def _saves_routed_table() -> bool:
-    """Returns whether the nftables ruleset that is loaded at boot has the table of a routed network."""
+    """Returns whether the nftables ruleset that is loaded at boot has one of pyswarm's tables for a routed
+    network, an overlay network whose packets are routed and not tunnelled.
+    """
     with suppress(OSError):
         return f"\ntable netdev {TABLE_PREFIX}".encode() in b"\n" + Path(SAVED_RULESET).read_bytes()
     return False
@@ -214,7 +218,9 @@ def _pid(path: Path) -> int:
 
 
 def _arguments(pid: int) -> list[str]:
-    """Returns the arguments of a running daemon."""
+    """Returns the command-line arguments of the running daemon ``pid``, or an empty list if they cannot be
+    read.
+    """
     with suppress(OSError):
         argv = Path(f"/proc/{pid}/cmdline").read_bytes().decode(errors="replace").split("\0")[:-1]
         return daemon_arguments(argv)
@@ -286,8 +292,9 @@ async def _failed_lookups(containers: Sequence[ContainerInfo]) -> tuple[str, ...
 
 
 def _diverting_device(containers: Sequence[ContainerInfo]) -> str:
-    """Returns the device, such as a VPN's, to which this host wrongly routes the packets for its containers. The
-    result is empty if the route to the first container with an egress address is right.
+    """Returns the device, such as a VPN's, to which this host wrongly routes the packets for its containers, or an
+    empty text. Only one route is checked: that to the first container with an address on the bridge for outgoing
+    traffic.
     """
     addrs = [container.egress_addr for container in containers if container.egress_addr]
     device = route_device(addrs[0]) if addrs else ""
@@ -297,8 +304,8 @@ def _diverting_device(containers: Sequence[ContainerInfo]) -> str:
 def _addr_and_error(
     options: DaemonOptions, membership: Membership | None, managers: Sequence[str]
 ) -> tuple[str, str]:
-    """Returns this host's data-path address and an error text, one of which is empty. For a host in no swarm, the
-    address is what the host would advertise.
+    """Returns this host's address for containers' traffic and an error text, one of which is empty. For a host in
+    no swarm, the address is what the host would advertise.
     """
     if membership is not None:
         return membership.effective_data_path_addr, ""
@@ -332,7 +339,9 @@ async def _narrow_peers(peers: Sequence[str], packet_bytes: int) -> dict[str, in
 
 
 async def _pool_error(options: DaemonOptions) -> str:
-    """Returns why the configured address pools cannot be used on this host, or an empty text."""
+    """Returns why the configured address pools for overlay networks cannot be used on this host, or an empty
+    text.
+    """
     try:
         check_pools(options.default_addr_pool, options.default_addr_pool_mask_length, await routes_now())
     except PyswarmError as exc:
@@ -341,7 +350,9 @@ async def _pool_error(options: DaemonOptions) -> str:
 
 
 def _taken_ports(manager_port: int) -> Iterator[tuple[str, str]]:
-    """Yields each port that this host needs and something else holds, and what it is needed for."""
+    """Yields each port, such as ``2377/tcp``, that is already in use although this host would need it as a manager
+    or for VXLAN, together with the port's purpose.
+    """
     # The devices of an earlier membership are removed or reused when the host joins a swarm.
     own_device = any(Path("/sys/class/net").glob("psw*"))
     needed = [("tcp", number, purpose) for number, purpose in preflight.manager_ports(manager_port)]

@@ -54,7 +54,7 @@ async def _clock_ahead_s(endpoint: str) -> float:
 def narrow_path_bytes(addr: str, packet_bytes: int) -> int:
     """Returns the path MTU to ``addr`` if it is less than ``packet_bytes``.
 
-    Otherwise returns 0, also when the host answers no ping at all. Blocks.
+    Otherwise returns 0, also when the host answers no ping at all. Blocks while it pings the host.
     """
     host = socket.gethostbyname(addr)
     path_mtu = path_mtus([host], "", packet_bytes).get(host, packet_bytes)

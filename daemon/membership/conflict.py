@@ -55,8 +55,8 @@ class Conflict:
         self.error = ""
 
     async def is_known(self, membership: Membership) -> bool:
-        """Returns whether this host is known to be a duplicate without asking the leader: it was refused before,
-        or it is a clone of a manager that still answers.
+        """Returns whether this host is known, without asking the leader, to have the same node ID as another host:
+        the leader has refused it before, or it is a clone of a manager that still answers.
         """
         with suppress(FileNotFoundError):
             if self._folders.refused.read_bytes() == membership.node_id.encode():
@@ -94,8 +94,8 @@ class Conflict:
             log.warning("cannot record the refusal, so a restart asks again", reason=exc.strerror)
 
     def start(self, membership: Membership) -> None:
-        """Begins to stop the node's tasks and to report this host to the leader, in the background. The node's
-        usual components must not be running.
+        """Begins, in the background, to stop the node's tasks and to tell the leader periodically that this host
+        was refused as a duplicate of another node. The node's agent and manager must not be running.
         """
         self._owner.spawn(self._stop_tasks(membership), "stop-tasks")
         self._owner.spawn(self._report(membership), "report")
@@ -109,10 +109,11 @@ class Conflict:
             raise FailedPrecondition(self.error)
 
     async def reset(self, membership: Membership) -> str:
-        """Removes the node's containers and networks from this host, and returns a warning or an empty text.
+        """Removes the node's containers and networks from a host that was refused as a duplicate of another node.
+        Returns a warning or an empty text.
 
-        It neither notifies the managers nor signs a proof of the node's identity, as both would happen in the
-        other host's name.
+        Unlike a normal ``swarm leave``, it neither notifies the managers nor signs a proof that this host was the
+        node, as both would happen in the other host's name.
         """
         await self.stop()
         synchronous, warning = self._synchronous(membership), ""
@@ -147,7 +148,9 @@ class Conflict:
         return SynchronousVolumes(membership.node_id, self._engine, volumes, nobody, self._clock)
 
     async def _report(self, membership: Membership) -> None:
-        """Tells the leader every ``REPORT_INTERVAL_S`` that this host was refused, until it is cancelled."""
+        """Tells the leader every ``REPORT_INTERVAL_S`` that this host was refused as a duplicate of another node.
+        Runs until it is cancelled.
+        """
         identity = TLSIdentity.load(self._folders.certs)
 
         async def report(addr: str) -> None:

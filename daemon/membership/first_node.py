@@ -46,8 +46,9 @@ async def prepare_first_node(
     lock: ManagerLock,
     clock: Clock,
 ) -> tuple[Membership, TLSIdentity]:
-    """Checks the options and this host, removes the leftovers of an earlier swarm, and writes a new swarm's
-    bootstrap file. Returns the first manager's membership and TLS identity.
+    """Prepares ``swarm init``: checks the options and this host, removes the containers and networks of an earlier
+    swarm, and writes the file with the new swarm's cluster object and first node, from which the manager starts.
+    Returns the first manager's membership (its ID, role and addresses) and TLS identity.
     """
     check_root()
     own_etcd = not check_etcd_endpoints(options.etcd_endpoints)

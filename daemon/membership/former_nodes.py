@@ -1,5 +1,6 @@
-"""Stores the signed proofs of which nodes this host has been (``common.security.node_proof``). They outlast
-``swarm leave``, so that a host that joins again gets its volumes back.
+"""Stores the proofs of which nodes this host has been: statements that it signs with a node's key when it leaves a
+swarm (``common.security.node_proof``). A host that joins again is a new node, and gets its volumes back with these
+proofs.
 """
 
 from datetime import datetime
@@ -32,8 +33,8 @@ def save_proof(folders: Folders, now: datetime) -> str:
 
 
 def proofs_for(folders: Folders, cluster_id: str) -> list[NodeProof]:
-    """Returns the stored proofs of which nodes this host was in one swarm. The managers of another swarm must not
-    learn them.
+    """Returns the signed statements, stored at each ``swarm leave``, that prove which nodes this host was in the
+    swarm ``cluster_id``. The managers of another swarm must not learn them.
     """
     return [proof for proof in _load(folders) if proof.cluster_id == cluster_id]
 

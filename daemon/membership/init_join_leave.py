@@ -84,8 +84,9 @@ _ALREADY_MEMBER = (
 
 
 class NodeService:
-    """Carries out ``swarm init``, ``join``, ``leave`` and the gateway's other requests to this node. It implements
-    ``common.nodes.control.NodeControl``, and makes one change of membership at a time.
+    """Carries out ``swarm init``, ``join``, ``leave`` and the other requests to this node that come from the
+    gateway, the process that serves Docker's API. It implements ``common.nodes.control.NodeControl``, and makes
+    one change of the swarm membership at a time.
     """
 
     def __init__(
@@ -143,7 +144,9 @@ class NodeService:
             await asyncio.to_thread(remove_leftover_files, self._folders.run)
 
     def _on_conflict(self) -> None:
-        """Handles the leader's refusal of this host as a duplicate of another node."""
+        """Records that the leader has refused this host because another host has the same node ID, and begins to
+        stop the node's components and tasks in the background.
+        """
         # The refusal is recorded at once, so that a leave that runs before the stand-down does not tell the
         # managers.
         if (membership := self._current.membership) is not None:
@@ -151,7 +154,9 @@ class NodeService:
             self._owner.spawn(self._stand_down(), "stand-down")
 
     async def _stand_down(self) -> None:
-        """Stops the node's components on a refused host, and lets ``Conflict`` take over."""
+        """Stops the node's components on a host that the leader has refused as a duplicate of another node. Then
+        begins to stop the host's tasks and to report the refusal to the leader.
+        """
         async with self._changing:
             if self._conflict.error and (membership := self._current.membership) is not None:
                 await self._roles.stop()
@@ -238,7 +243,9 @@ class NodeService:
         return await removal.prune_if_any_is_needed(wanted) if removal is not None else None
 
     async def check_image_removal(self, ref: str) -> RemovalCheck:
-        """Returns whether services need the image ``ref``, which must then not be removed from this host."""
+        """Checks whether the image ``ref`` may be removed from this host. The result names a service that needs
+        this copy of the image, if any, and says whether a service needs one of the image's untagged parents.
+        """
         removal = self._image_removal()
         return await removal.check(ref) if removal is not None else RemovalCheck()
 
@@ -287,8 +294,9 @@ class NodeService:
     async def restore(self, backup: bytes, options: InitOptions) -> str:
         """Restores a swarm from a backup, with this node as its only manager. Returns the node's ID.
 
-        Of the options, only the addresses, ``hosts_lost`` and ``force_new_cluster`` are used. The last restores
-        the swarm even if one of its managers still answers.
+        Of the options, only the addresses, ``hosts_lost`` and ``force_new_cluster`` are used. ``hosts_lost`` says
+        that the swarm's workers are lost too. ``force_new_cluster`` restores the swarm even if one of its managers
+        still answers.
         """
         async with self._changing:
             self._refuse_member()
@@ -311,8 +319,9 @@ class NodeService:
     async def join(self, options: JoinOptions) -> NodeInfo:
         """Joins the cluster that the token belongs to, and returns the node's new state.
 
-        If this node is already in that cluster but has no session, it only looks for the managers at the given
-        addresses. After all managers have changed their addresses, the node has no other way to find them.
+        If this node is already in that cluster but has no session with the leader, it only looks for the managers
+        at the given addresses. After all managers have changed their addresses, the node has no other way to find
+        them.
         """
         async with self._changing:
             if await has_lost_managers(self._current, self._folders, options):
@@ -389,7 +398,9 @@ class NodeService:
             return addr
 
     async def leave(self, force: bool) -> tuple[str, ...]:
-        """Leaves the cluster: ends its tasks here and forgets it. Returns warnings for the user."""
+        """Leaves the swarm: removes this node's containers, certificates and swarm data. Returns warnings for the
+        user. A manager normally needs ``force``.
+        """
         async with self._changing:
             membership = self._current.present
             if membership is None:
@@ -463,7 +474,9 @@ class NodeService:
         return warning
 
     async def _check_promotion(self) -> None:
-        """Raises FailedPrecondition when this node cannot become a manager."""
+        """Raises FailedPrecondition when this node cannot become a manager, because a program is missing or a port
+        is in use.
+        """
         if self._current.membership is not None:
             await self._check_manager(port_of(self._current.membership.listen_addr))
 
@@ -484,7 +497,9 @@ class NodeService:
             raise
 
     def _refuse_blocked(self) -> None:
-        """Raises an error if this host was refused as another node's duplicate, or if its manager is locked."""
+        """Raises an error if this host was refused because another host has the same node ID, or if its manager
+        waits for the unlock key.
+        """
         self._conflict.require_none()
         if self._current.is_locked:
             raise SwarmLocked
@@ -494,11 +509,12 @@ class NodeService:
             raise WrongMembership(self._conflict.error or _ALREADY_MEMBER)
 
     async def _start_membership(self, membership: Membership, identity: TLSIdentity, *, bootstrap: bool) -> None:
-        """Stores a new membership and identity, starts the node's components, and waits until they are ready.
-        After a failure, the membership is undone.
+        """Stores a new swarm membership and TLS identity, starts the node's components, and waits until they are
+        ready. If they fail to start or to become ready, the membership is deleted again. ``bootstrap`` means that
+        this node starts or restores the swarm, and does not join it.
 
-        The exception is a timeout without ``bootstrap``, that is after joining: Unavailable is raised, but the
-        node stays a member and keeps trying.
+        The exception is a timeout after joining: Unavailable is raised, but the node stays a member and keeps
+        trying.
         """
         limit_s = BOOTSTRAP_TIMEOUT_S if bootstrap else READY_TIMEOUT_S
         identity.save(self._folders.certs)
@@ -531,7 +547,9 @@ class NodeService:
             raise
 
     async def _halt_and_forget(self) -> None:
-        """Stops the node's components and deletes its membership. Containers keep running."""
+        """Stops the node's components, and deletes its swarm membership, certificates and swarm data. Containers
+        keep running.
+        """
         await self._current.halt()
         self._current.forget()
         self._conflict.error = ""

@@ -57,11 +57,12 @@ def check_init_data_path_port(port: int) -> None:
 def check_pools(
     pools: Sequence[str], subnet_size: int, routes: Sequence[HostRoute] = ()
 ) -> tuple[tuple[str, ...], int]:
-    """Checks and returns the address pools for overlay networks, and the prefix length of each network.
+    """Checks the address pools for overlay networks, and returns them together with the prefix length of the
+    subnets that are cut from them.
 
     Empty ``pools`` and a ``subnet_size`` of 0 mean the defaults. A pool may partly overlap with this host's
-    ``routes``. Raises InvalidArgument if a route covers a whole pool, if pools overlap, or if a pool or the size
-    is invalid.
+    ``routes``. Raises InvalidArgument if a route covers a whole pool, if pools overlap, if a pool is smaller than
+    one subnet, or if a pool or the size is invalid.
     """
     size = subnet_size or DEFAULT_SUBNET_SIZE
     if not 0 < size <= MAX_SUBNET_SIZE:

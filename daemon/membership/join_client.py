@@ -2,7 +2,7 @@
 
 - The managers are tried in the given order. An unavailable manager is skipped, and any other error ends the
   attempt.
-- Only the root certificate whose digest is in the token is trusted, and its proven successors.
+- Only the root certificate whose digest is in the token is trusted, and roots that have provably replaced it.
 - The token is sent only over a connection that was verified against these roots.
 - The node's private key is created on this host, and never leaves it.
 - Without ``--advertise-addr``, a host with several addresses advertises the address from which it reaches the
@@ -43,7 +43,9 @@ class JoinResult:
 
 
 def manager_endpoint(remote_addr: str) -> str:
-    """Returns ``ip:2377`` for the address that a user gives, with or without a port. Raises InvalidArgument."""
+    """Returns ``host:port`` for the manager's address that a user gives; the port defaults to 2377. Raises
+    InvalidArgument for a malformed address.
+    """
     host, _, port = join_endpoint(remote_addr).rpartition(":")
     return f"{host}:{int(port) - 1}"
 
@@ -52,7 +54,8 @@ async def choose_joining_addrs(options: JoinOptions) -> tuple[str, str]:
     """Returns the address that a joining host advertises, and its ``ip:port`` to listen on.
 
     Without ``--advertise-addr``, a host with several addresses takes the address that leads to the managers.
-    Raises InvalidArgument, Unavailable.
+    Raises InvalidArgument if an address is invalid or none can be chosen, and Unavailable if the choice fails and
+    no manager answers.
     """
     found = host_addresses()
     if not options.advertise_addr:
@@ -77,12 +80,15 @@ async def join_cluster(
     check_data_path_port: Callable[[int], None] = lambda _port: None,
 ) -> JoinResult:
     """Joins a cluster by asking the managers at ``remote_addrs`` in turn for a certificate. Returns the first
-    reply, and the node's new identity.
+    reply, and the node's new key and certificate.
 
     The root certificate is fetched first and compared with the digest in the token; the token itself is sent only
-    over a connection verified against that root. ``check_data_path_port`` is called with the swarm's VXLAN port
-    before the token is sent, so this host has not joined if it raises. Raises InvalidArgument, PermissionDenied or
-    Unavailable.
+    over a connection verified against that root, or a root that has provably replaced it. ``check_data_path_port``
+    is called with the swarm's VXLAN port before the token is sent, so this host has not joined if it raises.
+
+    Raises a PyswarmError, for example InvalidArgument for a malformed token or address, PermissionDenied for
+    another swarm's token, FailedPrecondition if the manager's release is too old for ``data_path_addr``, or
+    Unavailable if no manager answers.
     """
     digest = token_digest(token)
     for remote in remote_addrs:
@@ -121,7 +127,8 @@ async def join_cluster(
 
 
 async def _ask_managers_in_turn(remote_addrs: Sequence[str], ask: Callable[[JoinPort], Awaitable[T]]) -> T:
-    """Calls ``ask`` with the join port of each manager in turn, and returns the first result.
+    """Calls ``ask`` with a client for each manager's HTTPS port for joining, one after another, and returns the
+    first result.
 
     A manager for which ``ask`` raises Unavailable is skipped. If all are skipped, the last failure is raised.
     """

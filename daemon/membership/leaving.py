@@ -86,7 +86,7 @@ async def managers_reached(identity: TLSIdentity, membership: Membership) -> Rea
     leader. Returns None when no manager answers.
 
     All managers are asked to forward the query, as this node's own manager may be failing. Without a leader, the
-    result is the local view of the first manager that answers.
+    managers are asked for their own state, and the first of them in the list that answers counts.
     """
     for stale in (False, True):
         asked = (
@@ -109,8 +109,11 @@ def _endpoints(membership: Membership) -> list[tuple[str, str]]:
 async def _count_managers(
     identity: TLSIdentity, node_id: str, addr: str, expect: str, stale: bool
 ) -> ReachedManagers | None:
-    """Counts the managers in the list of nodes that the manager at ``addr`` returns. Returns None if the call
-    fails.
+    """Asks the manager at ``addr`` for the list of nodes. Returns how many managers other than ``node_id`` are
+    reachable, and how many managers there are with ``node_id``. Returns None if the call fails.
+
+    ``expect`` is the node ID or role that the manager's certificate must have. With ``stale``, the manager answers
+    without asking the leader.
     """
     request = control_pb2.ListRequest(kind="node", stale=stale)
     nodes: list[Node] = []

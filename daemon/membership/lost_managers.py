@@ -28,7 +28,8 @@ async def has_lost_managers(current: RunningMembership, folders: Folders, option
 
 async def find_managers(current: RunningMembership, remote_addrs: Sequence[str], timeout_s: float) -> None:
     """Adds ``remote_addrs`` to the addresses at which this node looks for managers, and waits until it has a
-    session again. Raises Unavailable after ``timeout_s``.
+    session with the leader again. Raises Unavailable after ``timeout_s``, and the managers' error if they refuse
+    the node.
     """
     managers = [manager_endpoint(addr) for addr in remote_addrs]
     try:

@@ -1,5 +1,5 @@
-"""The components that a node runs while it belongs to a cluster: the agent, the overlay, the etcd watcher and, on
-a manager, etcd itself.
+"""The components that a node runs while it belongs to a cluster: the agent, which runs its tasks, the overlay
+networking, the watcher that reads the overlay's addresses from etcd and, on a manager, etcd itself.
 """
 
 from collections.abc import Callable, Sequence
@@ -31,8 +31,9 @@ log = get_logger("member")
 
 
 class MemberServices:
-    """Creates, connects and runs a node's agent, overlay and etcd watcher, and etcd on a manager. Containers keep
-    running when these components stop.
+    """Creates, connects and runs a node's components: the agent, which runs its tasks, the overlay networking, the
+    watcher that reads the overlay's addresses from etcd and, on a manager, etcd itself. Containers keep running
+    when these components stop.
     """
 
     def __init__(
@@ -131,15 +132,17 @@ class MemberServices:
         return ".".join(map(str, release)) if release else ""
 
     async def start(self) -> None:
-        """Starts the overlay, the etcd watcher and the agent. The overlay comes first, so that containers that
-        already run stay reachable.
+        """Starts the overlay networking, the watcher that reads the overlay's addresses from etcd, and the agent,
+        which runs the node's tasks. The overlay comes first, so that containers that already run stay reachable.
         """
         await self.overlay.start()
         self._watcher.start()
         await self.agent.start()
 
     async def stop(self) -> None:
-        """Stops the agent and etcd. The overlay goes on answering DNS queries until the caller stops it."""
+        """Stops the node's agent, its watch of etcd, and etcd itself. The overlay networking goes on answering
+        containers' DNS queries until the caller stops it.
+        """
         await self.agent.stop()
         await self._watcher.stop()
         await self._etcd.stop()
@@ -168,8 +171,8 @@ class MemberServices:
         await self._watcher.stop()
 
     def _session(self, message: dispatcher_pb2.SessionMessage) -> None:
-        """Applies a session message from the leader: this node's role and address, the root certificates, the
-        managers, and the etcd configuration.
+        """Applies a message that the leader has sent to this node's agent, with this node's role and address, the
+        root certificates, the managers' addresses, and the etcd configuration.
         """
         node = msgspec.msgpack.decode(message.node, type=Node)
         self._on_role(node.spec.role.value)

@@ -85,8 +85,8 @@ def new_cluster(
     host: NodeDescription,
     options: InitOptions,
 ) -> tuple[Membership, TLSIdentity, BootstrapFile]:
-    """Creates a new cluster's IDs, root CA and join tokens in memory. Returns the first node's membership, its TLS
-    identity, and the first objects for the manager's store.
+    """Creates a new cluster's IDs, root CA and join tokens in memory. Returns the first node's membership (its ID,
+    role and addresses), its TLS identity, and the cluster object and node object with which the manager starts.
 
     Writes nothing.
     """

@@ -23,14 +23,18 @@ async def clean_host(engine: DockerEngine, run: Path) -> None:
 
 
 async def describe_host(clock: Clock, addr: str, mtu: int) -> NodeDescription:
-    """Returns the host's name, and the facts about it that are known before its agent runs."""
+    """Returns a node description with this host's name and the facts that are read from the host itself, such as
+    its listening ports, routes, MTU and public addresses. It serves until the node's agent describes the host.
+    """
     facts = HostFacts(clock, addr, tuple, lambda: None, mtu)
     await facts.refresh()
     return facts.added_to(NodeDescription(hostname=socket.gethostname()))
 
 
 async def restore_host_settings(run: Path) -> None:
-    """Undoes what the overlay changed on this host. A failure is only logged, as the node has left by then."""
+    """Undoes pyswarm's changes to the network settings and firewall of a host that has left the swarm, and ends
+    its leftover relay and proxy processes. An OverlayError is only logged, as the node has left by then.
+    """
     try:
         # These still run if the agent could not be started.
         await remove_leftover_relays(run)

@@ -30,7 +30,8 @@ def _is_from_the_future(identity: TLSIdentity, now_s: float) -> bool:
 
 
 def is_safe_to_replace(identity: TLSIdentity, now_s: float) -> bool:
-    """Returns whether the node's certificate is not valid yet, and becomes valid within one certificate lifetime.
+    """Returns whether the node's certificate is not valid yet although its root certificate is, and becomes valid
+    within one certificate lifetime.
 
     Such a certificate was probably issued while the clock was ahead. If the gap is larger, the clock may be behind
     instead, and a replacement would have expired once the clock is corrected.
@@ -40,8 +41,8 @@ def is_safe_to_replace(identity: TLSIdentity, now_s: float) -> bool:
 
 
 async def replace_invalid(folders: Folders, membership: Membership, unlock_keys: UnlockKeys, clock: Clock) -> None:
-    """Issues and stores a new certificate for this manager if the present certificate has expired or is not valid
-    yet, as after the whole swarm was off for a long time.
+    """Issues and stores a new certificate for this manager if the present certificate has expired, as after the
+    whole swarm was off for a long time, or is not valid yet although its root certificate is.
 
     Call it only on an operator's request, as for ``--force-new-cluster``.
     """
@@ -65,8 +66,9 @@ class FutureCertificate:
         self._clock = clock
 
     async def replace_before_start(self) -> None:
-        """Replaces this manager's certificate on disk if it is not valid yet and safe to replace. Call it before
-        the manager process starts. Does nothing on a worker.
+        """Replaces this manager's certificate on disk if it is not valid yet, its root certificate is valid
+        already, and the gap is at most one certificate lifetime. Call it before the manager process starts. Does
+        nothing on a worker.
         """
         if (membership := self._membership_if_affected()) and (identity := await self._replacement(membership)):
             with suppress(OSError):  # ``watch`` tries again, and says why that fails
@@ -74,7 +76,8 @@ class FutureCertificate:
 
     async def watch(self, manager: Child, take: Callable[[TLSIdentity], Awaitable[bool]]) -> None:
         """Periodically checks whether this manager's certificate is not valid yet, as after the clock was set
-        back. If so, stops the ``manager`` process, issues a new certificate, and starts the process again.
+        back. If so, and if ``is_safe_to_replace`` finds the gap small enough, stops the ``manager`` process,
+        issues a new certificate, and starts the process again.
 
         ``take`` stores and uses the new identity. Runs until it is cancelled.
         """
@@ -89,8 +92,8 @@ class FutureCertificate:
                     await self._clock.sleep(RETRY_S)
 
     def _membership_if_affected(self) -> Membership | None:
-        """Returns the membership if this node is a manager whose certificate should be replaced, and otherwise
-        None.
+        """Returns this node's membership (its ID, role and addresses) if the node is a manager whose certificate
+        is not valid yet and can safely be replaced, and otherwise None.
         """
         membership = self._membership()
         if membership is not None and membership.role == "manager":

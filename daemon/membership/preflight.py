@@ -35,7 +35,9 @@ class CheckableEngine(Protocol):
 
 
 def missing_programs(*, manager: bool, own_etcd: bool = True) -> Iterator[tuple[str, str]]:
-    """Yields the name and Debian package of each required program that is not installed."""
+    """Yields the name and Debian package of each required program that is not installed. ``etcd`` and ``setpriv``
+    are required only on a ``manager`` that runs its ``own_etcd``.
+    """
     for program, package, managers_only in _PROGRAMS:
         if managers_only and not (manager and own_etcd):
             continue
@@ -70,9 +72,9 @@ def check_local_address(addr: str, option: str) -> None:
 
 
 def local_data_path_addr(wanted: str, advertised: str) -> str:
-    """Returns the data-path address that ``wanted``, an address or an interface, names. The result is empty if
-    ``wanted`` is empty or names the ``advertised`` address. Raises InvalidArgument if this host does not have the
-    address.
+    """Returns the IP address for containers' traffic that ``wanted``, an address or an interface, names. The
+    result is empty if ``wanted`` is empty or names the ``advertised`` address. Raises InvalidArgument if
+    ``wanted`` is invalid, or this host does not have the address.
     """
     if addr := choose_data_path_addr(wanted, advertised, host_addresses()):
         check_local_address(addr, "--data-path-addr")
@@ -87,7 +89,7 @@ def manager_ports(port: int, *, own_etcd: bool = True) -> tuple[tuple[int, str],
 async def check_manager_ports(engine: CheckableEngine, port: int, *, own_etcd: bool = True) -> None:
     """Raises FailedPrecondition if a TCP port is in use that a manager with the main port ``port`` needs.
 
-    If the engine is in Docker's own swarm, which then holds the port, the error says that instead.
+    If the engine is in Docker's own swarm, which then holds the port, an error that says so is raised instead.
     """
     try:
         for number, purpose in manager_ports(port, own_etcd=own_etcd):
@@ -99,12 +101,16 @@ async def check_manager_ports(engine: CheckableEngine, port: int, *, own_etcd: b
 
 
 def check_data_path_port(port: int) -> None:
-    """Raises FailedPrecondition when the overlay's port is in use, also by devices of an earlier membership."""
+    """Raises FailedPrecondition when ``port``, the UDP port for VXLAN, is in use, even if only by devices that an
+    earlier swarm membership left on this host.
+    """
     check_free("udp", port, "VXLAN")
 
 
 def check_encryption(transport: str, data_path_port: int) -> None:
-    """Raises FailedPrecondition unless this host can run the tunnel of an encrypted swarm."""
+    """Raises FailedPrecondition unless this host can run the WireGuard tunnel of an encrypted swarm: that needs
+    the kernel's VXLAN, WireGuard, and the free UDP port ``data_path_port + 1``.
+    """
     if uses_forwarder(transport):
         raise FailedPrecondition("--encrypted needs the kernel's VXLAN, and this host uses the UDP forwarder")
     if reason := why_unavailable():
@@ -113,7 +119,9 @@ def check_encryption(transport: str, data_path_port: int) -> None:
 
 
 def check_free(protocol: Literal["tcp", "udp"], port: int, purpose: str) -> None:
-    """Raises FailedPrecondition when the port is in use."""
+    """Raises FailedPrecondition when the port is in use, or cannot be bound for another reason. ``purpose`` tells
+    the user what pyswarm needs the port for.
+    """
     kind = socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM
     with socket.socket(socket.AF_INET, kind) as probe:
         if kind is socket.SOCK_STREAM:

@@ -61,8 +61,9 @@ async def force_new_cluster(
 
 
 async def _give_up(current: RunningMembership, membership: Membership, folders: Folders) -> None:
-    """Withdraws the order to force a new cluster, and restarts the node with its former ``membership``. It is
-    called if the attempt failed before the manager began to carry it out, as the swarm may still be healthy.
+    """Deletes the file that tells this manager to force a new cluster, and restarts the node with its former
+    ``membership``. It is called if ``--force-new-cluster`` failed before the manager began to carry it out, as the
+    swarm may still be healthy.
     """
     await current.halt()
     with contextlib.suppress(OSError):
@@ -75,8 +76,9 @@ async def _give_up(current: RunningMembership, membership: Membership, folders: 
 async def _until_rescued(
     current: RunningMembership, membership: Membership, rescued: Membership, timeout_s: float
 ) -> None:
-    """Waits until the manager answers and the agent has a session, and renews the certificate if the address has
-    changed. Raises Unavailable after ``timeout_s``.
+    """Waits, after ``--force-new-cluster``, until the manager answers and the agent has a session with it. Renews
+    the certificate if the address in ``rescued``, the new membership, differs from that in ``membership``. Raises
+    Unavailable after ``timeout_s``, or when the manager cannot run.
     """
     try:
         async with asyncio.timeout(timeout_s):

@@ -86,7 +86,9 @@ class FormerNode(NamedTuple):
 
 
 class SwarmRestore:
-    """Makes this host the only manager of a swarm that was lost. ``begin`` stores a membership and runs it."""
+    """Makes this host the only manager of a swarm that was lost, from a backup or from a manager's data directory.
+    The callback ``begin`` stores the node's new membership and TLS identity, and starts the node.
+    """
 
     def __init__(
         self,
@@ -159,8 +161,8 @@ class SwarmRestore:
 
 
 def state_of(backup: SwarmBackupFile, clock: Clock) -> tuple[View, Cluster]:
-    """Loads a backup, and returns a view of its objects and its cluster object. Raises InvalidArgument if the
-    backup holds no swarm, or data that this release cannot read.
+    """Loads a backup of a swarm, and returns read access to all of its objects, and its cluster object. Raises
+    InvalidArgument if the backup holds no swarm, or data that only a newer release of pyswarm can read.
     """
     store = Store(clock)
     try:
@@ -176,10 +178,12 @@ def state_of(backup: SwarmBackupFile, clock: Clock) -> tuple[View, Cluster]:
 
 
 def restored_data_path_addr(wanted: str, advertised: str, view: View, former: Node | None) -> str:
-    """Returns the data-path address that the user gave, or else the ``former`` node's data-path address if this
-    host still has it. An empty result means the advertised address.
+    """Returns the address for containers' traffic on a host that restores a swarm: ``wanted`` if the user gave it,
+    or else the address of ``former``, the node that this host was, if the host still has it. An empty result means
+    the advertised address.
 
-    Raises InvalidArgument or FailedPrecondition.
+    Raises InvalidArgument if ``wanted`` is no address of this host, and FailedPrecondition if another node's
+    release does not support a separate address.
     """
     if not wanted and former is not None and any(own.addr == former.data_path_addr for own in host_addresses()):
         return local_data_path_addr(former.data_path_addr, advertised)
@@ -200,8 +204,10 @@ def managers_elsewhere(view: View, own_addrs: Collection[str]) -> dict[str, str]
 
 
 async def refuse_second_swarm(managers: Mapping[str, str]) -> None:
-    """Raises FailedPrecondition if one of these managers answers. Otherwise two swarms would run the same
-    services, with the same certificates."""
+    """Raises FailedPrecondition if one of the ``managers`` (hostnames by ``ip:port``) of a swarm that is to be
+    restored still accepts connections. Otherwise two swarms would run the same services, with the same
+    certificates.
+    """
     answers = await asyncio.gather(*(tcp_probe(addr, _PROBE_TIMEOUT_S) for addr in managers))
     for (addr, hostname), answer in zip(managers.items(), answers, strict=True):
         if answer is TcpProbeResult.CONNECTED:
@@ -231,8 +237,9 @@ def node_of_name(view: View, hostname: str, volumes: Collection[str]) -> Node | 
     Exactly one node must have the hostname, and one of these rules must hold:
 
     - The node had volumes, and all of them are among ``volumes``.
-    - The node was a manager without volumes, standbys or backups. On a new host, the swarm would rely on copies
-      that are not there; a host that does have such copies is asked for them as a new node.
+    - The node was a manager without volumes, and held neither replicas nor backups of other volumes. Otherwise the
+      swarm would rely on copies that are not on a new host; a host that does have such copies is asked for them as
+      a new node.
 
     A worker without volumes is never chosen, as it may still run elsewhere under the same hostname.
     """
@@ -251,8 +258,9 @@ def node_of_name(view: View, hostname: str, volumes: Collection[str]) -> Node | 
 async def restored_node(
     cluster: Cluster, known: Node | None, addr: str, listen: str, host: NodeDescription
 ) -> tuple[Membership, TLSIdentity, RescueOrder]:
-    """Returns the membership and TLS identity of a restored swarm's only manager, and the order that makes it the
-    only manager. The manager keeps the ID of the ``known`` node, or else is a new node. Writes nothing.
+    """Returns the membership (ID, role and addresses) and TLS identity of a restored swarm's only manager, and the
+    request that tells the manager process to make itself the only manager. The manager keeps the ID of the
+    ``known`` node, or else is a new node. Writes nothing.
     """
     node_id = known.id if known is not None else new_id()
     membership = Membership(
@@ -280,7 +288,7 @@ def write_manager(
     folders: Folders, backup: SwarmBackupFile, membership: Membership, order: RescueOrder, keys: Keyring
 ) -> None:
     """Writes a manager's data directory from a backup: a Raft log with the backup's state, encrypted with
-    ``keys``, and the ``order`` to become the only manager.
+    ``keys``, and a file with ``order``, the request that the manager make itself the swarm's only manager.
 
     Raises FailedPrecondition if writing fails.
     """

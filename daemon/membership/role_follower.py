@@ -42,7 +42,9 @@ class CurrentMembership(Protocol):
 
     @property
     def present(self) -> Membership | None:
-        """The membership, with the host's current address as its advertised address."""
+        """This node's ID, role and addresses, with the host's current address in place of the stored advertised
+        address; None if the node is in no swarm.
+        """
         ...
 
     @property
@@ -85,8 +87,8 @@ class RoleFollower:
     Each step that can fail either comes before anything is stopped, or is repeated by the next attempt, so that a
     node is never left with nothing running.
 
-    ``changing`` is held while the membership changes. ``on_failure`` is called with unexpected errors.
-    ``check_manager`` raises FailedPrecondition when a manager cannot run here.
+    The lock ``changing`` is held while the node's swarm membership changes. ``on_failure`` is called with
+    unexpected errors. ``check_manager`` raises an error when a manager cannot run here.
     """
 
     def __init__(
@@ -145,14 +147,14 @@ class RoleFollower:
             self._refused_renewals = 0
 
     async def _pause(self, seconds: float) -> None:
-        """Sleeps for ``seconds``, but returns early if the wanted role changes."""
+        """Sleeps for ``seconds``, but returns early if the leader names another role for this node."""
         wanted, until = self._wanted, self._clock.monotonic() + seconds
         while self._wanted == wanted and (left := until - self._clock.monotonic()) > 0:
             await self._clock.sleep(min(left, ROLE_RETRY_S))
 
     async def _try_to_take_role(self) -> bool:
-        """Makes one attempt to get the node running in the wanted role. Returns False if another attempt is
-        needed.
+        """Makes one attempt to get the node running in the role that the leader named last. Returns False if
+        another attempt is needed.
         """
         async with self._changing:
             membership, role = self._current.membership, self._wanted

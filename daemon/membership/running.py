@@ -96,8 +96,8 @@ class RunningMembership:
 
     @property
     def present(self) -> Membership | None:
-        """The membership, with the host's current address as its advertised address; None if the node is in no
-        swarm.
+        """This node's ID, role and addresses, with the host's current address in place of the stored advertised
+        address; None if the node is in no swarm.
         """
         membership, address = self._membership, self._address
         return membership.at(address.addr) if membership is not None and address is not None else membership
@@ -109,7 +109,9 @@ class RunningMembership:
 
     @property
     def trouble(self) -> str:
-        """Why the manager process does not run though it should; otherwise empty."""
+        """Why the manager process does not run though it should; otherwise empty. It is also empty while the
+        manager fails to join the Raft group, which ``role_error`` reports.
+        """
         return self._manager.trouble if self._manager is not None and not self._join_error else ""
 
     @property
@@ -148,12 +150,14 @@ class RunningMembership:
 
     @property
     def disk_error(self) -> str:
-        """Why this node cannot record its tasks; otherwise empty."""
+        """Why this node cannot write its task database, and so starts no tasks; otherwise empty."""
         return self._member.agent.disk_error if self._member is not None else ""
 
     @property
     def nat_warning(self) -> str:
-        """Why other nodes cannot reach this node's containers; otherwise empty."""
+        """The leader's warning that NAT keeps other nodes from reaching this node's containers; otherwise
+        empty.
+        """
         return self._member.agent.nat_warning if self._member is not None else ""
 
     @property
@@ -428,8 +432,8 @@ class RunningMembership:
             await self._member.move(self._membership.at(addr))
 
     def _manager_failed(self, reason: str) -> None:
-        """Reports the failure of a manager process that has not joined the Raft group yet, as this node's role
-        error. The leader notices the failures of the group's members by itself.
+        """Reports ``reason`` as why this node "cannot become a manager yet", if the failed manager process has not
+        joined the Raft group so far. The leader notices the failures of the group's members by itself.
         """
         membership = self._membership
         if membership is None or (self.error and membership.manager_addr in membership.managers):
@@ -439,10 +443,11 @@ class RunningMembership:
             self._report_role_error()
 
     async def _clear_join_error(self) -> None:
-        """Waits until this node's manager has joined the Raft group, and then clears the error about its joining.
+        """Waits until this node's manager has joined the Raft group, and then clears the error that says why it
+        had not joined.
 
-        It waits for a file that the manager writes. The list of managers cannot tell, as it includes a manager
-        that joins with a token from the start.
+        It waits for a file that the manager writes. The list of managers cannot tell: a node that joins with the
+        manager token is in that list before it is in the Raft group.
         """
         while not self._folders.counted_in.exists():  # noqa: ASYNC110 - the manager process writes it
             await asyncio.sleep(POLL_S)
@@ -461,7 +466,9 @@ class RunningMembership:
             log.warning("cannot save the list of managers", reason=exc.strerror)
 
     def _renewed(self, identity: TLSIdentity) -> None:
-        """Passes a new certificate or new roots on to the node's components, and restarts those that need it."""
+        """Passes a new certificate or new root certificates on to the node's components. Restarts the manager
+        process, if the certificate is a manager's, and etcd, if the roots have changed.
+        """
         self._newest_identity, before = identity, self._newest_identity
         if self._member is not None and set(root_ids(before.ca_pem)) != set(root_ids(identity.ca_pem)):
             self._member.renew_trust()
@@ -471,11 +478,13 @@ class RunningMembership:
             self._member.set_identity(identity)
 
     async def _renew_manager(self, manager: Child) -> None:
-        """Restarts the manager process after a renewal, and then gives the agent the new certificate. The
-        manager's listeners keep the certificate and the roots with which they were started.
+        """Restarts the manager process after the node's certificate was renewed, and then gives the agent the new
+        certificate. The restart is needed because the manager's listeners keep the certificate and the roots with
+        which they were started.
 
-        The agent switches only when the manager works again or after a timeout, because the leader then considers
-        this host done. During a rotation of the root certificate, it restarts another manager next.
+        The agent switches only when the manager works again or after a timeout. During a rotation of the root
+        certificate, the leader takes the agent's new certificate as the sign that this host is done, and has the
+        next manager restart.
         """
         await manager.replace()
         with suppress(TimeoutError, Unavailable):

@@ -35,8 +35,8 @@ class Callers:
     async def let_in(
         self, server: web.Server, origin: Origin
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """Opens an in-process connection to ``server``, the API, whose requests are attributed to ``origin``.
-        Returns the client's end of the connection.
+        """Opens an in-process connection to ``server``, the API's HTTP server. Requests on it count as sent by
+        ``origin``, the identity of a TLS client. Returns the client's end of the connection.
         """
         client_end, server_end = socket.socketpair()
         for end in (client_end, server_end):
@@ -47,8 +47,8 @@ class Callers:
 
 
 def _local(transport: asyncio.BaseTransport) -> Origin:
-    """Returns the origin of a connection on a Unix socket, from its peer credentials. Raises PermissionDenied for
-    a socket without a name.
+    """Returns who is connected on a Unix socket, from its peer credentials, together with the socket's path.
+    Raises PermissionDenied for a socket without a path.
     """
     path = transport.get_extra_info("sockname")
     if not path:

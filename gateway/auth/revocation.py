@@ -28,8 +28,8 @@ MAX_UNCHECKED_S = 60.0
 
 
 def lost_rights(before: User, now: User) -> bool:
-    """Returns whether the user record ``before`` allowed anything that the record ``now`` does not: a higher role,
-    other stacks, or further permissions.
+    """Returns whether a user has lost any right between the states ``before`` and ``now``: a lower role, access to
+    fewer stacks, or fewer permissions. A user who is an admin ``now`` has lost none.
     """
     if now.role == "admin":
         return False
@@ -48,7 +48,7 @@ class _OpenRequest(NamedTuple):
 class Revocations:
     """Aborts a user's open requests when the user is removed, gets a new certificate or loses rights.
 
-    ``caller`` asks the manager for the current record of the user who sent the present request.
+    ``caller`` asks the manager for the current rights of the user who sent the present request.
     """
 
     def __init__(self, caller: Callable[[], Awaitable[User]], tasks: TaskGroupOwner, clock: Clock) -> None:
@@ -78,7 +78,8 @@ class Revocations:
 
     async def _watch(self, certificate: str, requests: dict[object, _OpenRequest]) -> None:
         """Polls the rights of a certificate's user while the user has open requests, and aborts each request that
-        began with rights that are gone.
+        began with rights that are gone. Aborts all of them if the certificate is revoked, this node is no longer a
+        manager, or the rights cannot be checked for ``MAX_UNCHECKED_S``.
         """
         checked_at_s = self._clock.monotonic()
         try:

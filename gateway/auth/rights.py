@@ -1,6 +1,7 @@
-"""Checks that a user's role suffices for a request to the gateway.
+"""Checks that a user's role suffices for a request to the gateway, the process that serves Docker's API.
 
-- Callers on this host's Unix sockets, and clients of the administrator's own CA, may do everything.
+- Callers on this host's Unix sockets, and TLS clients with a certificate of the CA in ``--tlscacert``, may do
+  everything.
 - Each route names the lowest role that may call it: viewer, operator or admin.
 - Only admins may use a host's Docker Engine, because that is like being root on the host.
 - As an exception, operators may have the engine look up an image in a registry.
@@ -39,16 +40,17 @@ def require_role(request: web.Request, least: str) -> None:
 
 
 def may_use_engine(request: web.Request) -> bool:
-    """Returns whether the caller may use this host's Docker Engine. Only admins and callers with all rights may,
-    as that is like being root on the host.
+    """Returns whether the caller may use this host's Docker Engine, which is like being root on the host. Only
+    admins may, and callers that are not one of the swarm's users, such as those on the Unix socket.
     """
     user = request.get(USER)
     return user is None or user.role == "admin"
 
 
 def require_engine_rights(request: web.Request) -> None:
-    """Raises RoleRefused unless the caller may have this request forwarded to the Docker Engine. Admins may send
-    any request, and operators only the lookup of an image in a registry.
+    """Raises RoleRefused unless the caller may have this request forwarded to the Docker Engine. Admins, and
+    callers that are not one of the swarm's users, may send any request. Operators may only GET a path that ends in
+    ``/distribution/IMAGE/json``, the lookup of an image in a registry.
     """
     user = request.get(USER)
     if user is None or may_use_engine(request):

@@ -164,7 +164,7 @@ class TLSListener:
                 return
 
     async def _listen(self) -> str:
-        """Starts to listen; returns why that failed, or an empty string."""
+        """Starts to listen on the API's TCP port; returns why that failed, or an empty string."""
         try:
             self._server = await asyncio.start_server(self._enter, self._host, self._port, reuse_address=True)
             for sock in self._server.sockets:  # Accepted connections inherit these options.

@@ -21,7 +21,7 @@ async def on_engine_networks(
     """Calls ``send`` to store a service spec, and returns its result.
 
     If that raises NotFound, network IDs of this host's engine in the spec are replaced with the names or IDs that
-    the cluster knows, and ``send`` is called again.
+    the cluster knows. If that changes the spec, ``send`` is called again.
     """
     try:
         return await send(spec)

@@ -36,8 +36,8 @@ class ShownCertificates:
         return _tls_info((self._root,), self._issuer) if self._root else {}
 
     def of_node(self, node: Node) -> Json:
-        """Returns a node's ``TLSInfo``: the roots that it trusts, and the issuer of its certificate. A node of the
-        first release does not report them, and is shown with the swarm's values.
+        """Returns a node's ``TLSInfo``: the root certificates that it trusts, and the issuer of its certificate. A
+        node that has not reported them, as with pyswarm 0.1, is shown with the swarm's values.
         """
         credentials = credentials_of(node.description)
         if credentials is None:

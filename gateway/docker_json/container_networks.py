@@ -22,8 +22,9 @@ _NETWORK_ID = re.compile(rb'(?<="NetworkID":")[0-9a-f]{64}(?=")')
 
 
 async def with_cluster_ids(backend: Backend, engine: str, body: bytes) -> bytes:
-    """Returns ``body``, an engine's JSON about one or more containers, with each bridge's network ID replaced by
-    the ID of the cluster network that the bridge stands for.
+    """Returns ``body``, an engine's JSON about one or more containers, with the IDs of overlay networks in its
+    ``NetworkID`` fields. The engine knows each overlay network only as a local bridge network with another ID,
+    which is replaced.
     """
     ids = backend.network_ids.get(engine, {})
     if any(found.decode() not in ids for found in _NETWORK_ID.findall(body)):
@@ -32,9 +33,9 @@ async def with_cluster_ids(backend: Backend, engine: str, body: bytes) -> bytes:
 
 
 async def with_engine_ids(backend: Backend, engine: str, filters: str) -> str:
-    """Returns the JSON ``filters`` of a container list, with each cluster network's ID in the filter ``network``
-    replaced by the ID of its bridge in the engine. Malformed filters are returned unchanged, for the engine to
-    reject.
+    """Returns the JSON ``filters`` of a container list, with each overlay network's ID in the filter ``network``
+    replaced by the ID of the local bridge network that stands for it in the engine. Malformed filters are returned
+    unchanged, for the engine to reject.
     """
     try:
         raw: Any = msgspec.json.decode(filters)
@@ -55,8 +56,8 @@ async def with_engine_ids(backend: Backend, engine: str, filters: str) -> str:
 
 
 async def _read_ids(backend: Backend, engine: str) -> dict[str, str]:
-    """Fetches and caches an engine's network IDs, each with the ID of the cluster network that it stands for.
-    Returns the cached IDs if the engine fails.
+    """Fetches, caches and returns a map from each of an engine's network IDs to the ID of the overlay network for
+    which that network is the local bridge, or to an empty text. Returns the cached map if the engine fails.
     """
     try:
         listed = await backend.engine.get_json(engine, "/networks")

@@ -86,10 +86,11 @@ def _nested_in(values: list[Any]) -> list[Any]:
 
 
 def convert(value: Any, target: type[T], what: str, harmless: Harmless | None = None) -> T:
-    """Builds an instance of ``target`` from decoded JSON. Raises InvalidArgument for a wrong type, or for an
-    unknown field that is not empty or ``harmless``.
+    """Builds an instance of ``target`` from decoded JSON. Raises InvalidArgument for an invalid value, or for an
+    unknown field that is not empty.
 
-    ``what`` names the object in error messages, such as ``service spec``.
+    ``harmless`` maps the paths of unknown fields to tests of whether a value may be ignored, which replace the
+    test for emptiness. ``what`` names the object in error messages, such as ``service spec``.
     """
     cleaned = _clean(value, _type_info(cast(Hashable, target)), "", harmless or {}, what)
     try:
@@ -106,7 +107,7 @@ def _type_info(target: Any) -> inspect.Type:
 def _clean(value: Any, info: inspect.Type, path: str, harmless: Harmless, what: str) -> Any:
     """Returns a JSON value prepared for conversion to the type ``info``: with the type's own spelling of field
     names, and without null or unknown fields. Raises InvalidArgument for an unknown field that would have an
-    effect.
+    effect, for an integer beyond 64 bits, and for another value where an object belongs.
     """
     if value is None:
         return None
@@ -134,8 +135,9 @@ def _clean(value: Any, info: inspect.Type, path: str, harmless: Harmless, what: 
 
 
 def _refuse(value: Any, path: str, harmless: Harmless) -> None:
-    """Raises InvalidArgument if the value of an unknown field is neither empty nor harmless. The message names the
-    innermost such field.
+    """Raises InvalidArgument unless the value of the unknown field at ``path`` may be ignored: it is null, passes
+    the field's test in ``harmless``, or is empty if the field has no test. The members of an object are checked
+    one by one, so the message names the innermost such field.
     """
     if value is None or harmless.get(path, is_empty)(value):
         return

@@ -30,7 +30,9 @@ def note_lookup(request: web.Request, image: str) -> None:
 
 
 def names_image(request: web.Request, raw: Any, given: ServiceSpec, present: ServiceSpec | None) -> bool:
-    """Returns whether a service update asks for the newest build of its image.
+    """Returns whether a service update asks for the newest build of its image. The query's ``resolveImage``
+    decides if it is there. Otherwise the answer is inferred from what the client has done, such as looking the
+    image up just before.
 
     ``given`` is the spec that was parsed from the JSON ``raw``. ``present`` is the service's stored spec, and may
     be None if the client is pyswarm's own.

@@ -67,9 +67,9 @@ class CompletedSpec(NamedTuple):
 def known_api(user_agent: str, asked: Api) -> Api:
     """Returns the version of Docker's API whose fields a client knows.
 
-    Docker's client uses the engine's version if that is older than its own, but still sends all of its fields. So
-    for Docker's client, the release in ``user_agent`` decides. For other clients, the result is ``asked``, the
-    request's version.
+    Docker's client uses the engine's API version if that is older than its own, but still sends all of its fields.
+    So for Docker's client, the client's release in ``user_agent`` decides. For other clients, the result is
+    ``asked``, the request's API version.
     """
     found = _DOCKER_CLIENT.match(user_agent)
     if found is None:
@@ -78,8 +78,9 @@ def known_api(user_agent: str, asked: Api) -> Api:
 
 
 def completed_spec(raw: Any, present: ServiceSpec, client_api: Api) -> CompletedSpec:
-    """Parses the spec of a service update from a client that knows the fields of ``client_api``, and adds the
-    options of the ``present`` spec that this client does not know. Raises InvalidArgument.
+    """Parses the spec of a service update from a client that knows the fields of the API version ``client_api``,
+    and adds the options of ``present``, the stored spec, that this client does not know. Returns the spec and
+    warnings for the user. Raises InvalidArgument.
     """
     given = service_spec(raw, present)  # from here on, the parts of ``raw`` are known to have the right types
     raw = deepcopy(raw)
@@ -144,8 +145,9 @@ def _copy_missing(path: Sequence[str], stored: Json, sent: Json) -> None:
 
 
 def _with_port_addresses(spec: ServiceSpec, raw: Any, present: ServiceSpec) -> CompletedSpec:
-    """Returns the spec in which each port that was sent without ``HostIP`` has the host address of the ``present``
-    port that it matches or replaces, with a warning for each replaced port.
+    """Returns the spec in which each port that was sent without ``HostIP`` has the host address of the port in
+    ``present``, the stored spec, that it matches or replaces. The result has a warning for each changed port that
+    has inherited an address.
     """
     if spec.endpoint_spec is None or present.endpoint_spec is None:
         return CompletedSpec(spec, [])
@@ -180,8 +182,8 @@ def _with_port_addresses(spec: ServiceSpec, raw: Any, present: ServiceSpec) -> C
 
 
 def _with_port_families(completed: CompletedSpec, present: ServiceSpec) -> CompletedSpec:
-    """Returns the completed spec with the labels of the ``present`` spec that limit ports to one IP version, where
-    the update lacks them. Adds a warning for each such label.
+    """Returns the spec of a service update with those labels of ``present``, the stored spec, that limit ports to
+    IPv4 or IPv6, where the update lacks them. Adds a warning for each such label.
     """
     labels, warnings = dict(completed.spec.labels), list(completed.warnings)
     for label, ports in kept_families(present, completed.spec).items():
@@ -193,9 +195,9 @@ def _with_port_families(completed: CompletedSpec, present: ServiceSpec) -> Compl
 
 
 def _inherited_address(port: PortConfig, removed: Iterable[PortConfig], service_name: str) -> str:
-    """Returns the host address of the ``removed`` port that ``port`` replaces, or an empty text if it replaces no
-    port with an address. Raises InvalidArgument if the port cannot have that address, or if there are several
-    addresses.
+    """Returns the host address to which the ``removed`` port that ``port`` replaces was bound, or an empty text if
+    it replaces no such port. A port replaces those with the same target port or published port. Raises
+    InvalidArgument if their publish mode differs from that of ``port``, or if they have several addresses.
     """
     replaced = [old for old in removed if old.host_ip and _share_a_number(old, port)]
     if not replaced:

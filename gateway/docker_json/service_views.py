@@ -39,8 +39,8 @@ def _task_template(spec: ServiceSpec) -> Json:
 
 
 def _container(spec: ContainerSpec, plain_view: Json) -> Json:
-    """Returns a container's spec as JSON, based on ``plain_view``. It adds the defaults that Docker shows too, as
-    tools compare them with what they have sent.
+    """Returns a container's spec as Docker's JSON, given ``plain_view``, the JSON of its fields that differ from
+    their defaults. It adds the defaults that Docker shows too, as tools compare them with what they have sent.
     """
     view = {"Image": "", **plain_view, **_references(spec), "Isolation": "default"}
     if spec.ulimits:
@@ -58,10 +58,11 @@ def _references(spec: ContainerSpec) -> Json:
 
 
 def _reference(kind: str, file: FileTarget, version: str, name: str) -> Json:
-    """Returns the JSON of a container's reference to a secret or config.
+    """Returns the JSON of a container's reference to a secret or config. ``version`` is the ID of the version of
+    its content that the container gets.
 
-    A reference that follows new versions shows the ID of the secret or config itself, and a version after the
-    first under ``Pyswarm``.
+    If ``name`` pins a version, as in ``tok@2``, or the version is the first, that ID is shown. Otherwise the JSON
+    has the ID of the secret or config itself, and the version's number under the key ``Pyswarm``.
     """
     view = {"File": _file_target(file), f"{kind}ID": version, f"{kind}Name": name}
     if split_name(name)[1] or number_of(version) == 1:
@@ -204,8 +205,8 @@ def service(obj: Service, status: Json | None = None, defaults: bool = False) ->
 
 
 def _schedule(obj: Service) -> Json:
-    """Returns the JSON of a scheduled job's state: whether it is running, and its next run. A stopped job has no
-    next run, and the result is empty for a service without a schedule.
+    """Returns the JSON of the state of a job service that runs on a schedule: whether it is running, and its next
+    run. A stopped job has no next run, and the result is empty for a service without a schedule.
     """
     if obj.schedule is None:
         return {}
@@ -282,8 +283,8 @@ def task(obj: Task, networks: Mapping[str, Network]) -> Json:
 
 
 def _explanation(obj: Task) -> Json:
-    """Returns the JSON of a task's fields that Docker does not have: its name, why it exists or was stopped, what
-    it waits for, and its history.
+    """Returns the JSON of a task's fields that Docker does not have: its name, the version of its service's spec,
+    why it exists or was stopped, what it waits for, and its history.
     """
     view: Json = {"Name": obj.name, "SpecVersion": obj.spec_version}
     for name, text in (

@@ -46,8 +46,8 @@ def service_spec(raw: Any, present: ServiceSpec | None = None) -> ServiceSpec:
     """Parses a service spec from Docker's JSON, in which absent fields have Docker's meaning. Raises
     InvalidArgument for what is invalid or not supported.
 
-    Docker's clients drop what is under ``Pyswarm`` when they send a spec back. So where that key is absent, the
-    value in the ``present`` spec is kept.
+    The key ``Pyswarm`` holds the options that Docker does not have, and Docker's clients drop it when they send a
+    spec back. So where that key is absent, its value is kept from ``present``, the stored spec.
     """
     if not isinstance(raw, dict):
         raise InvalidArgument("invalid service spec: it must be an object")
@@ -81,8 +81,8 @@ def has_key(raw: Any, name: str) -> bool:
 
 
 def needs_present(raw: Any) -> bool:
-    """Returns whether a service spec in JSON lacks a ``Pyswarm`` key, so that ``service_spec`` needs the stored
-    spec to keep those options.
+    """Returns whether a service spec in JSON, or its task template, lacks the key ``Pyswarm``, which holds the
+    options that Docker does not have. The service's stored spec is then needed to keep those options.
     """
     return not has_key(raw, EXTRAS) or not has_key(member(raw, "TaskTemplate"), EXTRAS)
 
@@ -215,7 +215,8 @@ def network_spec(raw: Any) -> NetworkSpec:
 def node_spec(raw: Any, present: NodeSpec | None = None) -> NodeSpec:
     """Parses the spec of a node from Docker's JSON. As in Docker, the role and the availability are required.
 
-    If the JSON has no key ``Pyswarm``, the values of pyswarm's own fields are kept from the ``present`` spec.
+    If the JSON has no key ``Pyswarm``, which holds the fields that Docker does not have, their values are kept
+    from ``present``, the stored spec.
     """
     spec = convert(raw, NodeSpec, "node spec")
     if present is not None and not has_key(raw, EXTRAS):
@@ -282,8 +283,9 @@ class SwarmSpec(Object, frozen=True):
 
 
 def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
-    """Parses a cluster's settings from Docker's JSON. Docker's settings get their defaults if they are zero or
-    absent. pyswarm's own settings keep their ``present`` values if they are absent.
+    """Parses a cluster's settings from Docker's JSON. Docker's settings get their defaults if they are absent, and
+    most also if they are zero. pyswarm's own settings, under the key ``Pyswarm``, keep their values in ``present``
+    if they are absent. The exception is an empty ``Pyswarm``, which resets the policy of what services may use.
     """
     given = convert(raw, SwarmSpec, "swarm spec")
     spec = to_cluster_spec(given)
@@ -309,8 +311,9 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
 def first_cluster_spec(raw: Any, given: SwarmSpec) -> ClusterSpec:
     """Returns the settings of a new cluster from ``given``, which was parsed from the JSON ``raw``.
 
-    Unless the request says otherwise, the policy is the default for new swarms, and ports are published over IPv6
-    too. Raises InvalidArgument for the user's own signing certificate, which can only be set later.
+    Unless the request says otherwise, the permissions that services may use, such as bind mounts, are the default
+    for new swarms, and ports are published over IPv6 too. Raises InvalidArgument for the user's own signing
+    certificate, which can only be set later.
     """
     if given.ca_config.signing_ca_cert or given.ca_config.signing_ca_key:
         raise InvalidArgument(
@@ -365,8 +368,9 @@ def _driver_or_none(driver: Driver | None) -> Driver | None:
 
 
 def given_settings(given: SwarmSpec) -> tuple[str, ...]:
-    """Returns the names of the settings that a client has set in a swarm spec. Each setting is named by its CLI
-    option, or by its field in the API if it has no option.
+    """Returns the names of the settings that a client has set in a swarm spec, so that ``--force-new-cluster`` can
+    refuse them. Each setting is named by its CLI option, or by its field in the API if it has no option. A few,
+    such as Raft's tick counts, are not checked.
     """
     https = given.pyswarm.https or HttpsSettings()
     settings = {

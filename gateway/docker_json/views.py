@@ -96,7 +96,8 @@ def _network_options(obj: Network) -> dict[str, str]:
     """Returns a network's driver options as the user gave them, plus its VXLAN ID. The given values are not
     normalized, as tools would take that for a change.
 
-    A network that is encrypted only because the swarm is gets the option ``encrypted`` too.
+    A network that is encrypted only because the whole swarm encrypts its traffic gets the option ``encrypted``
+    too.
     """
     options = {VXLAN_OPTION: str(obj.vni)} if obj.vni else {}
     options |= obj.spec.options
@@ -182,8 +183,9 @@ def config(obj: Config, history: FileHistory = _NO_HISTORY) -> Json:
 
 
 def _versions(obj: Secret | Config, history: FileHistory) -> Json:
-    """Returns the ``Pyswarm`` field of a secret or config, with its version number and the versions that are kept.
-    The result is empty if the content never changed, so that the JSON is then as in Docker.
+    """Returns the key ``Pyswarm`` of a secret's or config's JSON, with the number of its content's current version
+    and the versions that are kept. The result is empty if the content never changed, so that the JSON is then as
+    in Docker.
     """
     if obj.number < 2:
         return {}
@@ -221,7 +223,9 @@ def _plugins(plugins: Iterable[PluginDescription]) -> Json:
 
 
 def node(obj: Node, tls_info: Json) -> Json:
-    """Returns a node as Docker's JSON. ``tls_info`` comes from ``gateway.docker_json.certificates``."""
+    """Returns a node as Docker's JSON. ``tls_info`` is the value for its field ``TLSInfo``: the root certificates
+    that it trusts, and its certificate's issuer.
+    """
     description = obj.description
     view: Json = {
         **head(obj),

@@ -43,7 +43,9 @@ class _Recovery(msgspec.Struct, rename="pascal"):
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Lists the backup stores with their state, the default store first."""
+    """Lists the backup stores, the S3 buckets in which the swarm keeps backups, with their state. The default
+    store comes first.
+    """
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_BACKUP_STORES, pb.Empty())
     statuses = [msgspec.msgpack.decode(data, type=BackupStoreStatus) for data in reply.objects]
@@ -64,8 +66,8 @@ async def listing(request: web.Request) -> web.Response:
 
 
 async def add(request: web.Request) -> web.Response:
-    """Adds a backup store, or changes the URL or credentials of an existing store. Responds with the recovery
-    key.
+    """Adds a backup store, an S3 bucket for the swarm's backups, or changes the URL or credentials of an existing
+    store. Responds with the recovery key, which decrypts the backups.
     """
     given = convert(decode_json(await request.read()), _NewStore, "store")
     control = await request.app[BACKEND].control()
@@ -74,7 +76,7 @@ async def add(request: web.Request) -> web.Response:
 
 
 async def remove(request: web.Request) -> web.Response:
-    """Removes a backup store from the swarm's configuration."""
+    """Removes a backup store, an S3 bucket for the swarm's backups, from the swarm's configuration."""
     control = await request.app[BACKEND].control()
     asked = pb.RemoveRequest(ref=request.match_info["name"], force=flag(request, "force"))
     await control.call(calls.REMOVE_BACKUP_STORE, asked)
@@ -82,7 +84,7 @@ async def remove(request: web.Request) -> web.Response:
 
 
 async def recovery_key(request: web.Request) -> web.Response:
-    """Returns the swarm's recovery key, which decrypts its backups in the stores."""
+    """Returns the swarm's recovery key, which decrypts its backups."""
     control = await request.app[BACKEND].control()
     return json_response({"RecoveryKey": (await control.call(calls.READ_RECOVERY_KEY, pb.Empty())).key})
 

@@ -1,7 +1,8 @@
 """The endpoints with which ``compose up`` sends the edits in a project's directory to the volume that holds its
 copy.
 
-A volume's baseline is the list of files that were last sent to it. Request bodies are packed lists of files.
+A volume's baseline is the list of files that were last sent to it. Request bodies are such lists in a binary
+encoding.
 """
 
 import msgspec
@@ -25,7 +26,9 @@ async def _asked(request: web.Request) -> pb.BaselineRequest:
 
 
 async def inspect(request: web.Request) -> web.Response:
-    """Returns the baseline of the named volume: the record of the files that were last sent to it."""
+    """Returns the baseline of the named volume: the list of the files that ``compose up`` last sent to it from a
+    project's directory.
+    """
     reply = await (await request.app[BACKEND].control()).call(calls.GET_BASELINE, await _asked(request))
     return json_response(msgspec.to_builtins(msgspec.msgpack.decode(reply.object, type=BaselineInfo)))
 
@@ -37,16 +40,17 @@ async def compare(request: web.Request) -> web.Response:
 
 
 async def record(request: web.Request) -> web.Response:
-    """Replaces a volume's baseline, the record of the files that were sent to it, with the request's body. The
-    query's ``version`` must be that of the present baseline.
+    """Replaces a volume's baseline, the list of the files that ``compose up`` last sent to it, with the request's
+    body. The query's ``version`` must be that of the present baseline.
     """
     await (await request.app[BACKEND].control()).call(calls.RECORD_VOLUME, await _asked(request))
     return web.Response(status=204)
 
 
 async def sync(request: web.Request) -> web.Response:
-    """Starts an operation that applies edited files to a volume and replaces its baseline. Returns the operation,
-    to which the client then uploads the files as an archive.
+    """Starts a background operation that writes the files edited in a project's directory to their volume, and
+    replaces the volume's baseline, the list of the files last sent to it. Returns the operation, to which the
+    client then uploads the files as an archive.
     """
     reply = await (await request.app[BACKEND].control()).call(calls.SYNC_VOLUME, await _asked(request))
     operation = msgspec.msgpack.decode(reply.operation, type=Operation)

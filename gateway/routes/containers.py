@@ -37,7 +37,9 @@ _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 async def listing(request: web.Request) -> web.StreamResponse:
-    """Lists the containers of this host, with the cluster's IDs for their networks."""
+    """Lists the containers of this host. Their overlay networks are shown with the swarm's network IDs, and not
+    with those of the engine's local bridges.
+    """
     backend = request.app[BACKEND]
     engine, path = (await backend.node.info()).engine, ""
     given = request.query.get("filters", "")

@@ -14,7 +14,7 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 async def why(request: web.Request) -> web.Response:
-    """Explains why tasks of a service do not run. The query's ``task`` selects one task by the number of its slot
+    """Explains why tasks of a service do not run. The query's ``task`` selects one task by its replica's number
     or, for a global service, by its node.
     """
     control = await request.app[BACKEND].control()
@@ -37,8 +37,8 @@ async def network_paths(request: web.Request) -> web.Response:
 
 
 async def network_map(request: web.Request) -> web.Response:
-    """Returns the names and hosts behind the addresses of a network, as far as this host's overlay knows them. It
-    also works on a worker.
+    """Returns the addresses in use on an overlay network, with the name and host behind each, as far as this host
+    knows them. It also works on a worker.
     """
     return json_response(await request.app[BACKEND].node.network_map(request.match_info["ref"]))
 
@@ -67,14 +67,14 @@ async def whoami(request: web.Request) -> web.Response:
 
 
 async def list_domains(request: web.Request) -> web.Response:
-    """Lists the domains with their state."""
+    """Lists the domains, the DNS names under which the swarm serves services over HTTPS, with their state."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_DOMAINS, pb.ListDomainsRequest(stale=flag(request, "stale")))
     return json_response([msgspec.msgpack.decode(data, type=DomainStatus) for data in reply.objects])
 
 
 async def domains_ca(request: web.Request) -> web.Response:
-    """Returns the root certificate of the swarm's own CA for domains."""
+    """Returns the root certificate of the swarm's own CA for the HTTPS certificates of services' domains."""
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.GET_DOMAIN_CA, pb.Empty())
     return json_response({"Certificate": reply.certificate.decode()})
@@ -88,8 +88,8 @@ async def renew_domain(request: web.Request) -> web.Response:
 
 
 async def release_domain(request: web.Request) -> web.Response:
-    """Releases a closed path of a domain: a protected path that has lost its service, and answers 403 until it is
-    released.
+    """Releases a closed URL path of a domain. A path is closed if it was protected, for example by a login, and
+    its service no longer serves it. The HTTPS proxy answers 403 there until the path is released.
     """
     control = await request.app[BACKEND].control()
     await control.call(calls.RELEASE_DOMAIN, pb.ReleaseDomainRequest(name=request.query.get("name", "")))

@@ -1,7 +1,8 @@
-"""The endpoints that ``compose up --move-in`` needs: a list of the containers and networks on the hosts that do
-not belong to the swarm, and an admin's access to any node's engine.
+"""The endpoints that ``compose up --move-in`` needs in order to take a project over from Docker Compose: a list of
+the hosts' containers and networks that pyswarm did not create, and an admin's access to any node's engine.
 
-Both go through the manager's links to the engines, so they work with nodes of every release.
+Both use the connections that the manager relays to the engines, so they work with nodes of every release of
+pyswarm.
 """
 
 import asyncio
@@ -31,8 +32,9 @@ _MAX_ASKED = 64
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Returns, for each node, the containers and networks that pyswarm did not create. The request's body is a
-    ``ForeignQuery``. An operator gets only a redacted list of containers.
+    """Returns, for each node, the containers and networks that pyswarm did not create. The request's body, a
+    ``ForeignQuery``, selects the containers, for example by Compose project or volume. An operator gets no
+    networks, and only the name, the state and a few other details of each container.
     """
     backend = request.app[BACKEND]
     query = convert(decode_json(await request.read()), ForeignQuery, "the query")

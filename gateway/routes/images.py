@@ -36,8 +36,8 @@ async def listing(request: web.Request) -> web.Response:
 
 
 async def _stale_listing(backend: Backend, wanted: dict[str, list[str]]) -> web.Response:
-    """Lists only this node's images, for a request with ``stale``: managers store no list of images, and only the
-    leader can query other nodes.
+    """Lists only this node's images, for a request with ``stale``, which must work without a leader: managers
+    store no list of images, and only the leader can query other nodes.
     """
     info = await backend.node.info()
     node = await (await backend.control(info)).reading(stale=True).get_node(info.node_id)
@@ -60,8 +60,8 @@ def _engine_image_json(image: dict[str, Any]) -> dict[str, Any]:
 
 
 def _shown(image: ImageInfo) -> dict[str, Any]:
-    """Returns an image as in Docker's list of images, with its node under ``Pyswarm``. Images with the same
-    content have the same ``Key`` there.
+    """Returns an image as in Docker's list of images. The added key ``Pyswarm`` has the image's node, and in
+    ``Key`` a hash that is the same for images with the same content.
     """
     return {
         "Id": image.id,
@@ -95,8 +95,9 @@ async def prune(request: web.Request) -> web.Response:
 
 
 async def push(request: web.Request) -> web.Response:
-    """Starts to copy the image ``name`` to all nodes, or to ``node``, and returns at once. If the query repeats
-    ``key`` and ``push`` from that response, returns each node's progress.
+    """Starts to copy the container image in the query's ``name`` to all nodes, or to ``node``, and returns at
+    once. If the query repeats the ``Key`` and ``Push`` of that response, which identify the transfer, as ``key``
+    and ``push``, only returns each node's progress.
     """
     control = await request.app[BACKEND].control()
     query = request.query
@@ -118,8 +119,8 @@ class _CopiesRequest(Object, frozen=True):
 
 
 async def copies(request: web.Request) -> web.Response:
-    """Makes nodes fetch the copies of images that they should hold for the body's ``Services``, and lists the
-    copies that have not arrived yet.
+    """Makes nodes fetch the container images that they should hold for the body's ``Services``, and lists the
+    images that have not arrived yet, by node.
     """
     control = await request.app[BACKEND].control()
     wanted = convert(decode_json(await request.read()), _CopiesRequest, "request")

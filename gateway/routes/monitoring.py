@@ -55,7 +55,9 @@ async def usage_history(request: web.Request) -> web.Response:
 
 
 async def metrics(request: web.Request) -> web.Response:
-    """Returns the swarm's metrics for the objects that the caller may see, in Prometheus's text format."""
+    """Returns the swarm's metrics for the objects that the requesting user may see, in Prometheus's text
+    format.
+    """
     # Imported here, as the library takes time and memory, and a gateway needs it only for this.
     from prometheus_client.exposition import CONTENT_TYPE_LATEST
 

@@ -33,12 +33,12 @@ CREATE_TIMEOUT_S = 120.0
 
 
 async def _cluster_network_ref(backend: Backend, ref: str) -> str:
-    """Returns the name or ID by which the cluster knows the network ``ref``, or an empty text if ``ref`` is the
-    engine's own network or unknown.
+    """Returns the name or ID by which the cluster knows the overlay network ``ref``, or an empty text if ``ref``
+    is the engine's own network or unknown.
 
     A worker cannot look networks up. It returns an unknown ``ref`` unchanged, and learns whether the network
-    exists when it reserves an address. The same holds for a ``ref`` that is shorter than a short ID, because a
-    name such as ``db`` may begin the ID of an engine's network by chance.
+    exists when it reserves an address. A ``ref`` of fewer than 12 characters is not matched against the IDs of the
+    engine's networks, because a name such as ``db`` may begin such an ID by chance.
     """
     control = await control_if_any(backend)
     if await find_network(backend, ref, control) is not None:
@@ -257,8 +257,9 @@ async def _connect(backend: Backend, attachment: ContainerAttachment, body: dict
 
 
 async def disconnect(request: web.Request) -> web.StreamResponse:
-    """Disconnects a container from a network, translating a cluster network's ID to the name of its bridge in the
-    engine. The agent notices the disconnection, and releases the address.
+    """Disconnects a container from a network. An overlay network's ID is translated to the name of the local
+    bridge that stands for it in the engine. The node's agent notices the disconnection, and releases the
+    container's address.
     """
     backend, ref = request.app[BACKEND], request.match_info["ref"]
     body = await request.read()

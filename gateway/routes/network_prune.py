@@ -1,8 +1,9 @@
 """The endpoint ``/networks/prune``, which removes the unused networks of this host and of the cluster.
 
-To the engine, the bridges of cluster networks and the egress network are unused when they have no containers; only
-the cluster knows whether tasks are about to use them. The engine cannot be told to keep them, as it prunes
-everything that lacks one of the labels in ``label!``. So the gateway removes the engine's networks one by one.
+To the engine, pyswarm's own networks (the local bridges of overlay networks, and the bridge for outgoing traffic)
+are unused when they have no containers; only the cluster knows whether tasks are about to use them. The engine
+cannot be told to keep them, as it prunes everything that lacks one of the labels in ``label!``. So the gateway
+removes the engine's networks one by one.
 """
 
 import math
@@ -40,8 +41,8 @@ async def networks(request: web.Request) -> web.Response:
 
 
 async def _prune_host(backend: Backend, wanted: dict[str, list[str]], before_s: float) -> list[str]:
-    """Removes the engine's own unused networks that match the filters, and returns their names. As with the
-    engine's prune, templates (``--config-only``) stay.
+    """Removes the engine's unused networks that match the filters and that pyswarm did not create, and returns
+    their names. As with the engine's prune, templates (``--config-only``) stay.
     """
     engine = (await backend.node.info()).engine
     deleted = []

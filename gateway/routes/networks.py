@@ -40,7 +40,7 @@ _STATUS_API = (1, 52)
 
 
 def cluster_id_of_bridge(local: Iterable[dict[str, Any]], ref: str) -> str:
-    """Returns the ID of the cluster network whose bridge, among the engine's networks ``local``, has the ID
+    """Returns the ID of the overlay network whose local bridge, among the engine's networks ``local``, has the ID
     ``ref``. Returns an empty text if there is no such bridge.
 
     ``ref`` may be shortened to 12 characters. Clients get bridge IDs from the engine's events and from its own
@@ -60,16 +60,17 @@ async def control_if_any(backend: Backend) -> ControlClient | None:
 
 
 def _as_cluster(local: dict[str, Any]) -> dict[str, Any]:
-    """Returns the JSON of an engine's bridge, changed to look like the cluster network that it stands for. It is
-    used where the cluster cannot be asked, as on a worker.
+    """Returns the JSON of an engine's bridge network, changed to look like the overlay network that it stands for
+    on this host. It is used where the cluster cannot be asked, as on a worker.
     """
     labels = {k: v for k, v in (local.get("Labels") or {}).items() if not k.startswith("com.pyswarm.")}
     return {**local, "Id": cluster_network_id(local), "Scope": "swarm", "Driver": "overlay", "Labels": labels}
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Lists the networks of the cluster and of this host. A worker lists only this host's networks. So does a
-    manager without a leader, unless the query has ``whole``, which makes that an error.
+    """Lists the networks of the cluster and, if the caller may use the engine, of this host. A worker lists only
+    this host's networks. So does a manager without a leader, unless the query has ``whole``, which makes that an
+    error, or ``stale``, which reads the manager's own copy of the state.
     """
     backend = request.app[BACKEND]
     text = request.query.get("filters")
@@ -160,9 +161,9 @@ async def _last_known(control: ControlClient, ref: str) -> Network | None:
 
 
 async def conflicts_with_engine_network(backend: Backend, spec: NetworkSpec) -> bool:
-    """Returns whether this host's engine has a network of its own whose name conflicts with the cluster network in
-    ``spec``. A network that Docker Compose has created for the same project is no conflict, as the agent replaces
-    it.
+    """Returns whether this host's engine has a network of its own with the name of the overlay network in
+    ``spec``. A network that Docker Compose has created for the project with the name of the spec's stack is no
+    conflict, as the node's agent replaces it.
     """
     named = (n for n in await _local_if_any(backend) if n["Name"] == spec.name and not cluster_network_id(n))
     stack = spec.labels.get(STACK_LABEL, "")
@@ -180,8 +181,8 @@ async def _local_if_any(backend: Backend) -> list[dict[str, Any]]:
 
 
 async def find_network(backend: Backend, ref: str, control: ControlClient | None) -> Network | None:
-    """Returns the cluster network that ``ref`` names. Returns None if ``ref`` names the engine's own network or no
-    network, or if there is no ``control``.
+    """Returns the overlay network of the cluster that ``ref`` names. Returns None if ``ref`` names only a network
+    of the engine or no network, or if there is no ``control``, the client of a manager.
     """
     if control is None:
         return None
@@ -204,8 +205,8 @@ async def find_network(backend: Backend, ref: str, control: ControlClient | None
 
 
 async def _is_of_engine_alone(backend: Backend, ref: str) -> bool:
-    """Returns whether this host's engine has a network with the name or ID ``ref`` that is not the bridge of a
-    cluster network. Returns False if the engine does not answer.
+    """Returns whether this host's engine has a network with the name or ID ``ref`` that is not the local bridge of
+    an overlay network. Returns False if the engine does not answer.
     """
     try:
         found = await local_networks(backend)
@@ -262,8 +263,9 @@ async def _cluster_network_json(request: web.Request, control: ControlClient, ne
 
 
 async def _find_bridge(backend: Backend, ref: str) -> dict[str, Any] | None:
-    """Returns the engine's bridge for the cluster network ``ref``, or None. ``ref`` is the bridge's name, or a
-    prefix of the bridge's ID or of the cluster network's ID."""
+    """Returns the JSON of the engine's bridge network that stands for the overlay network ``ref`` on this host, or
+    None. ``ref`` is the bridge's name, or a prefix of the bridge's ID or of the overlay network's ID.
+    """
     for local in await local_networks(backend):
         cluster_id = cluster_network_id(local)
         if cluster_id and (local["Name"] == ref or local["Id"].startswith(ref) or cluster_id.startswith(ref)):
@@ -290,7 +292,7 @@ async def _containers(backend: Backend, network: Network) -> dict[str, Any] | No
 
 
 def _peers(tasks: Sequence[Task], nodes: Sequence[Node]) -> list[dict[str, Any]]:
-    """Returns the field ``Peers`` of a network: the short ID and the address of each node that has one of
+    """Returns the field ``Peers`` of a network: the short ID and the address of each node that should run one of
     ``tasks``, the network's tasks and standalone containers.
     """
     ids = {task.node_id for task in tasks if task.node_id and task.is_wanted}
@@ -323,8 +325,8 @@ def _require_known(request: web.Request) -> None:
 
 
 async def _refuse_bridge(backend: Backend, ref: str) -> None:
-    """Raises an error if ``ref`` names a bridge that stands for a cluster network. Users may not remove such a
-    bridge, as the agent manages it.
+    """Raises an error if ``ref`` names a bridge network of the engine that stands for an overlay network on this
+    host. Users may not remove such a bridge, as the node's agent manages it.
     """
     for local in await local_networks(backend):
         if cluster_network_id(local) and (local["Name"] == ref or local["Id"].startswith(ref)):

@@ -10,7 +10,7 @@ from pyswarm.gateway.docker_json.specs import EXTRAS, has_key, node_spec
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Lists all nodes."""
+    """Lists the nodes that match the query's ``filters``."""
     wanted = filters.parse(request.query.get("filters"), filters.NODES)
     control = await request.app[BACKEND].reader(request)
     certificates = ShownCertificates(await control.get_cluster())

@@ -15,7 +15,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 def operation_json(op: Operation, progress: OperationProgress | None = None) -> dict[str, Any]:
-    """Returns an operation and its progress as the API's JSON."""
+    """Returns a long-running operation on volumes, such as a backup or a move, and its progress as the API's
+    JSON.
+    """
     progress = progress or OperationProgress()
     return {
         "ID": op.id,
@@ -40,7 +42,9 @@ def operation_json(op: Operation, progress: OperationProgress | None = None) -> 
 
 
 def operation_response(reply: pb.ObjectReply) -> web.Response:
-    """Returns a JSON response with the operation in a manager's reply."""
+    """Returns a JSON response with the operation on volumes, such as a backup or a move, that a manager's reply
+    holds.
+    """
     return json_response(operation_json(msgspec.msgpack.decode(reply.object, type=Operation)))
 
 
@@ -52,12 +56,12 @@ async def _listed(request: web.Request, ref: str) -> list[dict[str, Any]]:
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Lists the operations, the newest first."""
+    """Lists the long-running operations on volumes, such as backups and moves, the newest first."""
     return json_response(await _listed(request, ""))
 
 
 async def inspect(request: web.Request) -> web.Response:
-    """Shows one operation with its progress."""
+    """Shows one long-running operation on volumes, such as a backup or a move, with its progress."""
     return json_response((await _listed(request, request.match_info["ref"]))[0])
 
 
@@ -69,8 +73,8 @@ async def cancel(request: web.Request) -> web.Response:
 
 
 async def move_volume(request: web.Request) -> web.Response:
-    """Starts to move the named volume to the node in the query's ``to``, and returns the operation. The query's
-    ``node`` selects the volume if several nodes have that name.
+    """Starts to move the named volume to the node in the query's ``to``, and returns the background operation that
+    does so. The query's ``node`` selects the volume if several nodes have a volume of that name.
     """
     control = await request.app[BACKEND].control()
     ref = on_host(request.query.get("node", ""), request.match_info["name"])
@@ -88,8 +92,9 @@ async def drain_node(request: web.Request) -> web.Response:
 
 
 async def fail_over_node(request: web.Request) -> web.Response:
-    """Starts an operation that fails a lost node's services and volumes over to other nodes, and returns it. With
-    the ``token`` of a plan in the query, it is refused if that plan has changed.
+    """Starts an operation that fails a lost node's services and volumes over to other nodes, and returns it. The
+    query's ``token`` identifies the failover plan that the user has confirmed; the request is refused if that plan
+    has changed.
     """
     control = await request.app[BACKEND].control()
     wanted = pb.FailoverRequest(

@@ -39,8 +39,8 @@ async def back_up(request: web.Request) -> web.Response:
 
 
 async def back_up_first(request: web.Request) -> web.Response:
-    """Starts the first backups of a Compose project that has just moved into the swarm and has no backup schedule.
-    Large data is left out.
+    """Starts the first backups of a Compose project that the swarm has just taken over from Docker Compose, and
+    that has no backup schedule. Large data is left out.
     """
     return await _answer(request, calls.BACKUP_PROJECT, _FIRST_BACKUP)
 
@@ -54,8 +54,8 @@ async def restore(request: web.Request) -> web.Response:
 
 
 async def restore_unsent(request: web.Request) -> web.Response:
-    """Starts to restore the data that a failover has left behind on the former host, because it had not reached
-    the standby. With ``plan`` in the query, only returns the plan.
+    """Starts to restore the writes that a volume's failover has left behind on the former host, because they had
+    not reached the replica that took over. With ``plan`` in the query, only returns what would be restored.
     """
     call = calls.PLAN_UNSENT_RESTORE if flag(request, "plan") else calls.RESTORE_UNSENT
     return await _answer(request, call, await _options(request, UnsentRestoreRequest))

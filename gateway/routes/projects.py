@@ -24,13 +24,15 @@ class _NewDeployment(Object, frozen=True):
 
 
 def _name_and_token(request: web.Request) -> tuple[str, str]:
-    """Returns the project's name from the request's path, and the token of its lock from the query."""
+    """Returns the Compose project's name from the request's path, and from the query the token that identifies the
+    client's hold on the project's deployment lock.
+    """
     return request.match_info["name"], request.query.get("token", "")
 
 
 async def lock(request: web.Request) -> web.Response:
-    """Takes or renews a project's deployment lock. If another command holds the lock, the response's ``Holder``
-    describes that command.
+    """Takes or renews the lock that lets only one command at a time deploy a Compose project. If another command
+    holds the lock, the response's ``Holder`` describes that command.
     """
     (name, token), query = _name_and_token(request), request.query
     asked = pb.LockProjectRequest(name=name, token=token, store=flag(request, "store"))
@@ -48,7 +50,9 @@ async def unlock(request: web.Request) -> web.Response:
 
 
 async def history(request: web.Request) -> web.Response:
-    """Lists a project's deployments, the oldest first."""
+    """Lists a Compose project's deployments, the runs of ``compose up`` and rollbacks that have changed it, the
+    oldest first.
+    """
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_DEPLOYMENTS, pb.DeploymentRequest(name=request.match_info["name"]))
     found = (msgspec.msgpack.decode(encoded, type=DeploymentInfo) for encoded in reply.objects)
@@ -61,8 +65,8 @@ def _in_full(obj: Object) -> dict[str, object]:
 
 
 async def begin(request: web.Request) -> web.Response:
-    """Adds a deployment to a project's history. The body has the deployment's ``Note``, and the ``Backups`` that
-    were taken before it.
+    """Adds a deployment, a run of ``compose up`` or a rollback, to a Compose project's history. The body has the
+    client's description of the deployment (``Note``), and the ``Backups`` that were taken before it.
     """
     (name, token), new = (
         _name_and_token(request),

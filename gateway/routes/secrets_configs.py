@@ -37,8 +37,8 @@ def _stack_of(request: web.Request, spec: SecretSpec | ConfigSpec) -> str:
 
 
 async def _history(request: web.Request, kind: FileKind, found: Secret | Config) -> FileHistory:
-    """Returns the version history of a secret or config. The history is empty if the content never changed, or if
-    ``found`` is itself one particular version.
+    """Returns the versions of a secret's or config's content that are still kept. The history is empty if the
+    content never changed, or if ``found`` is itself one particular version, such as ``tok@2``.
     """
     if found.number < 2 or split_name(found.spec.name)[1]:
         return FileHistory()
@@ -46,7 +46,7 @@ async def _history(request: web.Request, kind: FileKind, found: Secret | Config)
 
 
 async def list_secrets(request: web.Request) -> web.Response:
-    """Lists all secrets."""
+    """Lists the secrets that match the query's ``filters``, without their content."""
     wanted = filters.parse(request.query.get("filters"), filters.FILES)
     control = await request.app[BACKEND].reader(request)
     return json_response([views.secret(secret) for secret in await control.list_secrets(wanted)])
@@ -85,7 +85,7 @@ async def remove_secret(request: web.Request) -> web.Response:
 
 
 async def list_configs(request: web.Request) -> web.Response:
-    """Lists all configs."""
+    """Lists the configs that match the query's ``filters``."""
     wanted = filters.parse(request.query.get("filters"), filters.FILES)
     control = await request.app[BACKEND].reader(request)
     return json_response([views.config(config) for config in await control.list_configs(wanted)])

@@ -56,7 +56,9 @@ async def plan_rebalance(request: web.Request) -> web.Response:
 
 
 async def move(request: web.Request) -> web.Response:
-    """Starts to move a service's task in the query's ``slot`` to ``node``, and returns the ID of the new task."""
+    """Starts to move the service's replica with the number in the query's ``slot`` to the query's ``node``, and
+    returns the ID of the new task.
+    """
     slot, node = _number(request, "slot"), request.query.get("node", "")
     asked = pb.MoveTaskRequest(ref=request.match_info["ref"], slot=slot, node=node)
     reply = await (await request.app[BACKEND].control()).call(calls.MOVE_TASK, asked)

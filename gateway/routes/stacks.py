@@ -85,8 +85,8 @@ def _listed(raw: Any, name: str) -> list[Any]:
 
 
 async def _read(kind: str, given: Any, read: Callable[[Any], Awaitable[T]]) -> T:
-    """Returns the spec that ``read`` parses from ``given``. A permanent client error is raised as
-    ``_PartRefused``.
+    """Returns the network's or service's spec that ``read`` parses from the JSON ``given``. An error with a 4xx
+    status that a retry cannot help is raised as ``_PartRefused``, which names the refused network or service.
     """
     try:
         return await read(given)
@@ -110,8 +110,8 @@ async def _stored_spec(backend: Backend, given: Any) -> ServiceSpec | None:
 
 
 async def hosts(request: web.Request) -> web.Response:
-    """Returns, for each node, which of the body's ``Placements`` it satisfies, and what it has at the body's host
-    ``Paths``.
+    """Returns, for each node, which of the body's ``Placements`` (services' placement rules) it satisfies, and
+    what it has at the body's ``Paths``, the sources of bind mounts.
     """
     query = convert(decode_json(await request.read()), HostsQuery, "the query")
     control = await request.app[BACKEND].control()

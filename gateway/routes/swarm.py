@@ -91,7 +91,7 @@ async def join(request: web.Request) -> web.Response:
 
 async def wait_for_manager(backend: Backend) -> None:
     """Waits up to ``_SETTLE_S`` until this node's manager answers, so that the client's next request succeeds.
-    Returns at once on a worker, and ignores the manager's errors.
+    Returns at once on a worker, and raises neither a timeout nor the manager's errors.
     """
     info = await backend.node.info()
     if not info.is_manager:

@@ -34,8 +34,8 @@ async def listing(request: web.Request) -> web.Response:
 
 
 def _shown(copies: list[Backup], hostnames: dict[str, str], now_s: float) -> dict[str, Any]:
-    """Returns one backup as the API's JSON, given all of its ``copies``. The first copy must be the copy that a
-    restore would read.
+    """Returns one backup as the API's JSON, given all of its ``copies``, which are kept in different places. The
+    first must be the copy that a restore would read.
     """
     backup, repository = copies[0], copies[0].repository
     others = (copy for copy in copies[1:] if copy.may_be_intact and copy.repository.node_id in hostnames)
@@ -66,8 +66,8 @@ def _started(reply: pb.BackupOperation) -> web.Response:
 
 
 async def create(request: web.Request) -> web.Response:
-    """Starts a backup of the named volume, and returns the operation. The query's ``node`` selects the volume if
-    several nodes have that name.
+    """Starts a backup of the named volume, and returns the background operation that makes it. The query's
+    ``node`` selects the volume if several nodes have a volume of that name.
     """
     query = request.query
     ref = on_host(query.get("node", ""), request.match_info["name"])
@@ -108,8 +108,8 @@ async def remove(request: web.Request) -> web.Response:
 
 
 async def _operation(request: web.Request) -> Operation:
-    """Returns the operation that the request's path names. Raises NotFound if the caller may not see it, as for
-    another stack's operation.
+    """Returns the operation on volumes, such as a download or a restore, that the request's path names. Raises
+    NotFound if the caller may not see it, as for another stack's operation.
     """
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.LIST_OPERATIONS, pb.OperationRequest(ref=request.match_info["ref"]))
@@ -117,11 +117,11 @@ async def _operation(request: web.Request) -> Operation:
 
 
 async def _stream(request: web.Request, operation: Operation) -> AbstractAsyncContextManager[ByteStream]:
-    """Returns a context manager for the byte stream of an operation's archive, between this gateway and the node
-    in the query's ``node``.
+    """Returns a context manager for the byte stream that carries the archive of a download or an upload, between
+    this gateway and the node in the query's ``node``.
 
-    The stream goes through this host's manager, which pairs it only with the stream that the operation has ordered
-    that node to open.
+    The stream goes through this host's manager, which connects it only to the stream that the named node opens for
+    the same ``operation``.
     """
     info = await request.app[BACKEND].node.info()
     end = StreamEnd(addr=info.manager_addr, id=operation.id, peer=request.query.get("node", ""))
@@ -162,7 +162,9 @@ async def _send_archive(request: web.Request, operation: Operation, response: we
 
 
 async def put_archive(request: web.Request) -> web.Response:
-    """Streams the request's body, an operation's archive, to the node that unpacks it into a volume."""
+    """Streams the request's body, an archive of files, to the node that unpacks it into a volume for the operation
+    in the request's path, such as a restore.
+    """
     async with await _stream(request, await _operation(request)) as stream:
         async for data in request.content.iter_any():
             await stream.write(data)

@@ -81,8 +81,9 @@ async def listing(request: web.Request, control: ControlClient, own_node_id: str
 async def _host_volumes(
     control: ControlClient, own_node_id: str, wanted: dict[str, list[str]] | None = None, name: str = ""
 ) -> list[VolumeInfo] | None:
-    """Returns this host's volumes as the cluster lists them, without recorded host paths. Returns None if the
-    cluster cannot tell, because there is no leader or the leader does not hear from this host.
+    """Returns this host's volumes as the cluster lists them, without the host paths that the cluster tracks like
+    volumes. Returns None if the cluster cannot tell, because there is no leader or the leader does not hear from
+    this host.
     """
     missing: list[str] = []
     try:
@@ -155,9 +156,9 @@ async def prune(request: web.Request) -> web.StreamResponse:
     """Removes this host's volumes that no container uses. On a manager, the volumes in which services keep data
     are spared.
 
-    Named volumes are included if the filter ``all`` says so, or if the client uses an API version without that
-    filter. The exception is Docker's client from release 23 on, which tells its users that only anonymous volumes
-    are removed, whichever version it uses.
+    The filter ``all`` says whether named volumes are included. Without it, they are included only for an API
+    version before 1.42, which lacks that filter, and not for Docker's client from release 23 on, which tells its
+    users that only anonymous volumes are removed.
     """
     backend = request.app[BACKEND]
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES_PRUNE)
@@ -267,8 +268,10 @@ def _shown(volume: VolumeInfo, own_node_id: str = "") -> dict[str, Any]:
 
 
 def _cluster_details(volume: VolumeInfo) -> dict[str, Any]:
-    """Returns the JSON of what Docker's volumes do not have, such as the node, the claims and the standby. Details
-    that do not apply to the volume are left out."""
+    """Returns the JSON of what Docker's volumes do not have, such as the node, the services' replicas that keep
+    data in the volume (``Claims``), and its copy on another node (``Standby``). Most details are left out if they
+    do not apply to the volume.
+    """
     stored = volume.stored
     view: dict[str, Any] = {
         "NodeID": volume.node_id,
@@ -322,7 +325,7 @@ async def cluster_listing(request: web.Request) -> web.Response:
 
 async def _stale_listing(control: ControlClient) -> web.Response:
     """Lists only the volumes in which services keep data, from this manager's own copy of the state. It serves
-    requests with ``stale``, as only the leader can query nodes.
+    requests with ``stale``, which must work without a leader, as only the leader can query nodes.
     """
     hostnames = {node.id: node.description.hostname for node in await control.list_nodes()}
     services = {service.id: service for service in await control.list_services()}
@@ -345,7 +348,9 @@ async def _stale_listing(control: ControlClient) -> web.Response:
 
 
 def _claims_as_shown(volume: Volume, services: Mapping[str, Service]) -> tuple[VolumeClaim, ...]:
-    """Returns a volume's claims by services that still exist, with the slot numbers that users see."""
+    """Returns a volume's claims, the entries that say which replica of a service keeps data in it, for the
+    services that still exist. The replicas are numbered as users see them: those of a job from 0.
+    """
     claims = []
     for claim in volume.claims:
         if (service := services.get(claim.service_id)) is None:
@@ -368,8 +373,8 @@ async def cluster_remove(request: web.Request) -> web.Response:
 
 
 async def cluster_update(request: web.Request) -> web.Response:
-    """Changes the named volume's settings to those in the body. The query's ``node`` selects the volume if several
-    nodes have that name.
+    """Changes the named volume's settings, such as its size, to those in the body. The query's ``node`` selects
+    the volume if several nodes have a volume of that name.
     """
     settings = convert(decode_json(await request.read()), dict[str, str], "the volume's settings")
     ref = on_host(request.query.get("node", ""), request.match_info["name"])
@@ -381,7 +386,9 @@ async def cluster_update(request: web.Request) -> web.Response:
 
 
 async def cluster_adopt(request: web.Request) -> web.Response:
-    """Makes a service's slot, given as the query's ``slot``, keep its data in the named volume on ``node``."""
+    """Makes the service's replica in the query's ``slot``, such as ``db.1``, keep its data in the named volume on
+    ``node``.
+    """
     control = await request.app[BACKEND].control()
     node, slot = request.query.get("node", ""), request.query.get("slot", "")
     return json_response({"Warnings": await control.adopt_volume(request.match_info["name"], node, slot)})
@@ -414,15 +421,18 @@ def _failover_request(request: web.Request) -> pb.FailoverRequest:
 
 
 async def plan_failover(request: web.Request) -> web.Response:
-    """Returns what a failover of the named volume would do, and how old its copies are."""
+    """Returns what a failover of the named volume to a copy on another node would do, and how old its copies
+    are.
+    """
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.PLAN_FAILOVER, _failover_request(request))
     return json_response(msgspec.to_builtins(msgspec.msgpack.decode(reply.object, type=FailoverPlan)))
 
 
 async def fail_over(request: web.Request) -> web.Response:
-    """Starts a failover of the named volume to its standby, and returns the operation. With the ``token`` of a
-    plan in the query, it is refused if the volume or its standby has moved since.
+    """Starts a failover of the named volume to its standby, the copy on another node, and returns the background
+    operation. The query's ``token`` identifies the plan that the user has confirmed; the request is refused if the
+    volume or its standby has moved since.
     """
     control = await request.app[BACKEND].control()
     return operation_response(await control.call(calls.FAILOVER_VOLUME, _failover_request(request)))

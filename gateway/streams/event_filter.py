@@ -15,7 +15,7 @@ class EventFilter:
     """Decides which events a client gets, by the parsed ``filters`` of its request.
 
     All filters must match. The values of one filter are alternatives, except that all values of ``label`` must
-    match. Without ``with_engine``, only events of the cluster pass.
+    match. Without ``with_engine``, the client gets only the cluster's events, and none of the Docker Engine.
     """
 
     def __init__(self, filters: Mapping[str, Sequence[str]], *, with_engine: bool = True) -> None:

@@ -83,9 +83,9 @@ class EventStream:
     async def open(self, since_ns: int, *, more_comes: bool) -> None:
         """Starts to watch the cluster's events, so that no event from now on is missed.
 
-        If ``since_ns`` is not 0, the cluster's past events since then are kept for ``past``. ``more_comes`` says
-        that the caller will call ``live``. If no manager answers, ``live`` then retries and includes the past
-        events; without ``more_comes``, Unavailable is raised.
+        If ``since_ns`` is not 0, the cluster's past events since then are kept for the method ``past``.
+        ``more_comes`` says that the caller will follow new events with the method ``live``. If no manager answers,
+        ``live`` then retries and includes the past events; without ``more_comes``, Unavailable is raised.
         """
         refusal = "no answer"
         try:

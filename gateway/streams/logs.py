@@ -134,8 +134,8 @@ class LogStream:
         return line if self._tty else frame(SYSTEM, line)
 
     def _shown(self, chunk: pb.LogChunk) -> bytes:
-        """Returns the wanted lines of a chunk in the client's format, and advances the position in the task's
-        log.
+        """Returns the lines of a chunk of a task's log in the client's format, leaving out stdout or stderr if the
+        client has not asked for it. Also advances the remembered position in that log.
         """
         cursor = self._cursors.setdefault(chunk.task_id, Cursor())
         context = {_NODE: chunk.node_id, _SERVICE: chunk.service_id, _TASK: chunk.task_id}

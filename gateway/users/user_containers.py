@@ -63,8 +63,8 @@ EXECS = web.AppKey("user_execs", dict[str, dict[str, _Exec]])
 
 
 async def inspect(request: web.Request) -> web.Response:
-    """Returns a minimal inspection of a task's container, with only the fields that ``docker exec`` needs. The
-    engine's full response would reveal details of the host.
+    """Answers a viewer's or operator's inspection of a task's container with only the fields that ``docker exec``
+    needs. The engine's full response would reveal details of the host.
     """
     task = await visible_task(request)
     return json_response(
@@ -122,7 +122,7 @@ async def with_exec(request: web.Request) -> web.StreamResponse:
 
 def node_of_exec(request: web.Request) -> str:
     """Returns the ID of the node that has the request's exec instance. Raises NotFound unless this user created
-    the instance, and has lost no rights since.
+    the instance with the same certificate, and has lost no rights since.
     """
     user, exec_id = request[USER], request.match_info["id"]
     found = request.app[EXECS].get(user.name, {}).get(exec_id)

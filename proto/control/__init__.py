@@ -1,1 +1,3 @@
-"""The Control service, by which requests of users reach the managers: the table of its calls, and its client."""
+"""The gRPC service Control, by which requests of users reach the managers: the table of its calls, and its
+client.
+"""

@@ -1,5 +1,5 @@
-"""The base class of the Control service's client. It makes any call of the table in ``calls.py``, reads paged
-lists, and opens the streams of logs, events and backups.
+"""The base class of the client of Control, the managers' gRPC service for users' requests. It makes any call of
+the table in ``calls.py``, reads paged lists, and opens the streams of logs, events and backups.
 """
 
 import copy
@@ -41,8 +41,8 @@ def ignore_warning(_warning: str) -> None:
 
 
 class BaseClient:
-    """A client of the managers' Control service. A call goes to the first reachable manager of ``addrs``, and a
-    stream always to the first address.
+    """A client of Control, the managers' gRPC service for users' requests. A call goes to the first reachable
+    manager of ``addrs``, and a stream always to the first address.
     """
 
     def __init__(
@@ -61,8 +61,8 @@ class BaseClient:
     def reading(self, *, stale: bool = False, timeout_s: float | None = None) -> Self:
         """Returns a copy of this client for reads, which shares its connections.
 
-        With ``stale``, a manager answers from its own store, without asking the leader. ``timeout_s`` replaces the
-        calls' default timeouts.
+        With ``stale``, a manager answers requests for objects and lists from its own copy of the swarm's state,
+        without asking the leader. ``timeout_s`` replaces the calls' default timeouts.
         """
         reader = copy.copy(self)
         reader._stale, reader._timeout_s = stale, timeout_s
@@ -73,14 +73,14 @@ class BaseClient:
         await self._managers.close()
 
     async def call(self, call: Call[Request, Reply], request: Request, *, timeout_s: float | None = None) -> Reply:
-        """Makes a call of the Control service, and returns its reply. The timeout defaults to the call's entry in
-        ``calls.py``. Raises PyswarmError.
+        """Makes a gRPC call to a manager, and returns its reply. The timeout defaults to this client's, if it has
+        one, and otherwise to ``call.timeout_s``. Raises PyswarmError.
         """
         return await self._managers.call(call, request, timeout_s or self._timeout_s or call.timeout_s)
 
     def read_logs(self, request: logs_pb2.ReadLogsRequest) -> AsyncGenerator[logs_pb2.ReadLogsMessage, None]:
-        """Returns the stream of log messages of a service or a task, from the first manager. A stream that breaks
-        is not reopened.
+        """Returns the stream of log messages of a service or a task, from the manager at this client's first
+        address. A stream that breaks is not reopened.
         """
         origin = origin_metadata()
         return messages_of(
@@ -90,8 +90,8 @@ class BaseClient:
     async def watch_events(
         self, since_ns: int, *, with_tasks: bool = False
     ) -> AsyncGenerator[list[ClusterEvent], None]:
-        """Yields batches of cluster events as the first manager sees them. The first batch, which may be empty,
-        has the past events since ``since_ns``.
+        """Yields batches of cluster events from the manager at this client's first address. The first batch, which
+        may be empty, has the past events since ``since_ns``.
         """
         request = events_pb2.WatchEventsRequest(since_ns=since_ns, with_tasks=with_tasks)
         origin = origin_metadata()
@@ -103,7 +103,7 @@ class BaseClient:
                 yield [msgspec.msgpack.decode(event, type=ClusterEvent) for event in message.events]
 
     async def read_backup(self) -> AsyncGenerator[bytes, None]:
-        """Yields a backup of the swarm's state in chunks, from the first manager."""
+        """Yields a backup of the swarm's state in chunks, from the manager at this client's first address."""
         messages = messages_of(
             self._identity,
             self._addrs[0],

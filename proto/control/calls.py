@@ -1,4 +1,4 @@
-"""The table of the Control service's calls.
+"""The table of the calls of Control, the managers' gRPC service for users' requests.
 
 The server's methods, the client's timeouts and retries, the checks of roles and the audit trail are all derived
 from this table. ``proto/v1/control.proto`` describes the messages.
@@ -52,8 +52,8 @@ class Effect(enum.Enum):
 
 @dataclass(frozen=True)
 class Call(Generic[Request, Reply]):
-    """Declares one unary method of the Control service: its messages, its effect, the role that a user needs, and
-    its timeout.
+    """Declares one unary method of Control, the managers' gRPC service for users' requests: its messages, whether
+    it reads or writes, the role that a user needs, and its timeout.
 
     Only managers' hosts may call such a method, for themselves or on behalf of a user.
     """

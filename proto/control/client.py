@@ -1,4 +1,6 @@
-"""The client of the Control service. Its methods convert between messages and the objects of ``common.types``."""
+"""The client of Control, the managers' gRPC service for users' requests. Its methods convert between protobuf
+messages and the objects of ``common.types``.
+"""
 
 from collections.abc import AsyncGenerator, Sequence
 
@@ -53,8 +55,8 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class ControlClient(BaseClient):
-    """A typed client of the managers' Control service, with a method for each call that several callers need.
-    Other calls are made with ``call``.
+    """A typed client of Control, the managers' gRPC service for users' requests, with a method for each call that
+    several callers need. Other calls are made with ``call``.
     """
 
     async def get_service(self, ref: str) -> Service:
@@ -95,8 +97,8 @@ class ControlClient(BaseClient):
         """Replaces a service's spec, and returns the updated service. ``version`` is the service's version when
         the spec was read.
 
-        With ``rollback``, the service gets its previous spec instead. Without new credentials,
-        ``registry_auth_from`` says which to keep: those of ``spec`` or of ``previous-spec``. With
+        With ``rollback``, the service gets its previous spec instead. Without new registry credentials,
+        ``registry_auth_from`` says which to keep: ``"spec"`` for the present spec's, or ``"previous-spec"``. With
         ``resolve_image``, a new build of the same image is rolled out. ``restart`` only replaces the tasks.
         """
         request = pb.UpdateRequest(
@@ -116,8 +118,8 @@ class ControlClient(BaseClient):
         return list((await self.call(calls.REMOVE_SERVICE, pb.RemoveRequest(ref=ref))).warnings)
 
     async def why(self, ref: str, slot: str = "") -> ServiceDiagnosis:
-        """Returns a diagnosis of why tasks of a service do not run. ``slot`` limits it to one slot or, for a
-        global service, to one node.
+        """Returns a diagnosis of why tasks of a service do not run. ``slot`` limits it to the replica with that
+        number or, for a global service, to that node.
         """
         request = pb.WhyRequest(ref=ref, slot=slot)
         return decode(await self.call(calls.WHY, request), ServiceDiagnosis)
@@ -126,7 +128,8 @@ class ControlClient(BaseClient):
         self, removed: Sequence[str], networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
     ) -> tuple[str, str, str]:
         """Checks whether a stack's networks and services would be accepted, once the services in ``removed`` are
-        gone. Returns the kind and name of the first that would be refused and the error, or three empty texts.
+        gone. For the first that would be refused, returns its kind (``network`` or ``service``), its name and the
+        error's text. Returns three empty texts if all would be accepted.
         """
         request = pb.CheckStackRequest(
             removed=removed,
@@ -153,8 +156,8 @@ class ControlClient(BaseClient):
         return f"unix://{reply.socket}"
 
     async def create_exec(self, container: str) -> None:
-        """Asks the leader whether the current caller may start a process in a task's container, and raises
-        PermissionDenied if not. The decision is audited; no process is created.
+        """Asks the leader whether the user who sent the present API request may start a process in a task's
+        container, and raises PermissionDenied if not. The decision is audited; no process is created.
         """
         await self.call(calls.CREATE_EXEC, pb.CreateExecRequest(ref=container))
 
@@ -182,8 +185,9 @@ class ControlClient(BaseClient):
         return decode_list(reply, ImagesPruned, warn)
 
     async def push_image(self, name: str, node: str = "", key: str = "", push_id: str = "") -> ImagePush:
-        """Starts to copy an image to all nodes, or only to ``node``, and returns each node's progress. With the
-        ``key`` and ``push_id`` of an earlier result, it only returns the progress of that push.
+        """Starts to copy a container image to all nodes, or only to ``node``, and returns each node's progress.
+        With the ``key`` (the hash of the image's content) and ``push_id`` of a previous result, it only returns
+        the progress of that push.
         """
         request = pb.PushImageRequest(name=name, node=node, key=key, push_id=push_id)
         reply = await self.call(calls.FOLLOW_IMAGE if push_id else calls.PUSH_IMAGE, request)
@@ -191,15 +195,17 @@ class ControlClient(BaseClient):
         return ImagePush(key=reply.key, push_id=reply.push_id, arrivals=arrivals, warnings=tuple(reply.warnings))
 
     async def find_image(self, name: str, key: str) -> list[ImageCopy]:
-        """Returns the nodes' copies of the image called ``name``. ``key`` identifies the content that the caller
-        is looking for.
+        """Returns descriptions of the container images that the nodes have under the name ``name``. ``key`` is the
+        hash of the content that the caller is looking for; empty means any.
         """
         request = pb.FindImageRequest(name=name, key=key)
         reply = await self.call(calls.FIND_IMAGE, request)
         return decode_list(reply, ImageCopy)
 
     async def give_image(self, node_id: str, name: str, key: str, manager_id: str, order_id: str) -> None:
-        """Orders the node ``node_id`` to send an image to the manager ``manager_id``."""
+        """Tells the node ``node_id`` to send the container image ``name``, whose content has the hash ``key``, to
+        the manager ``manager_id``. That manager recognizes the transfer by ``order_id``.
+        """
         request = pb.GiveImageRequest(
             node_id=node_id, name=name, key=key, manager_id=manager_id, order_id=order_id
         )
@@ -218,14 +224,16 @@ class ControlClient(BaseClient):
     async def remove_volume(
         self, name: str, node: str = "", force: bool = False, all_nodes: bool = False
     ) -> list[str]:
-        """Removes a volume with its data, and returns warnings. Without ``node``, only one node may have such a
-        volume, unless ``all_nodes`` is set.
+        """Removes a volume with its data, and returns warnings. Without ``node``, the call is refused if several
+        nodes have a volume of that name, unless ``all_nodes`` is set.
         """
         request = pb.VolumesRequest(name=name, node=node, force=force, all_nodes=all_nodes)
         return list((await self.call(calls.REMOVE_VOLUME, request)).warnings)
 
     async def adopt_volume(self, name: str, node: str, slot: str) -> list[str]:
-        """Makes a slot, such as ``db.1``, keep its data in a node's volume. Returns warnings."""
+        """Makes ``slot``, a replica of a service such as ``db.1``, keep its data in the volume ``name`` on
+        ``node``. Returns warnings.
+        """
         request = pb.AdoptVolumeRequest(name=name, node=node, slot=slot)
         return list((await self.call(calls.ADOPT_VOLUME, request)).warnings)
 
@@ -243,8 +251,8 @@ class ControlClient(BaseClient):
         return await self._list("backup", None, Backup)
 
     async def kept_volumes(self, filters: Filters | None = None) -> list[Volume]:
-        """Returns the stored records of the volumes in which services keep data, filtered by ``node`` and
-        ``name``. No node is queried.
+        """Returns the managers' stored objects for the volumes in which existing services keep data. ``filters``
+        may select by ``node`` and ``name``. No node is queried.
         """
         return await self._list("volume", filters, Volume)
 
@@ -252,7 +260,9 @@ class ControlClient(BaseClient):
         return await self._get("task", ref, Task)
 
     async def list_tasks(self, filters: Filters | None = None) -> list[Task]:
-        """Returns the tasks that match ``filters``, including ended tasks that are still on record."""
+        """Returns the tasks that match ``filters``, including ended tasks that the managers have not deleted
+        yet.
+        """
         return await self._list("task", filters, Task)
 
     def tasks_in_parts(self, filters: Filters | None = None) -> AsyncGenerator[list[Task], None]:
@@ -298,7 +308,9 @@ class ControlClient(BaseClient):
         return decode(await self.call(calls.READMIT_NODE, pb.ReadmitRequest(ref=ref)), Node)
 
     async def remove_node(self, ref: str, force: bool = False) -> list[str]:
-        """Removes a node, which must be down unless ``force`` is set. Returns warnings."""
+        """Removes a node from the swarm, and returns warnings. Without ``force``, the managers refuse, for
+        example, a node that is not down or that has services' data.
+        """
         return list((await self.call(calls.REMOVE_NODE, pb.RemoveRequest(ref=ref, force=force))).warnings)
 
     async def get_secret(self, ref: str) -> Secret:
@@ -317,10 +329,11 @@ class ControlClient(BaseClient):
         self, ref: str, version: int, spec: SecretSpec, stack: str = "", warn: Warn = ignore_warning
     ) -> Secret:
         """Changes a secret's labels and content, and returns the secret. A spec without content keeps the present
-        content, and a different content creates a new version.
+        content, and a different content creates a new version of the secret.
 
-        Services that follow the secret are updated at once. If ``stack`` is given, that happens later, as the
-        caller updates that stack's services next.
+        Services that are set to get each new version are updated at once. If ``stack`` is given, that happens
+        later, as the caller is deploying that stack and updates its services next. Such a deployment keeps the
+        present content if it sends the same content as the stack's last deployment.
         """
         reply = await self.call(calls.UPDATE_SECRET, _update(ref, version, spec, stack))
         for warning in reply.warnings:
@@ -342,8 +355,12 @@ class ControlClient(BaseClient):
         return decode(await self.call(calls.CREATE_CONFIG, _create(spec)), Config)
 
     async def update_config(self, ref: str, version: int, spec: ConfigSpec, stack: str = "") -> Config:
-        """Changes a config's labels and content, and returns the config. A different content creates a new
-        version. ``stack`` means the same as in ``update_secret``.
+        """Changes a config's labels and content, and returns the config. A different content creates a new version
+        of the config.
+
+        Services that are set to get each new version are updated at once. If ``stack`` is given, that happens
+        later, as the caller is deploying that stack and updates its services next. Such a deployment keeps the
+        present content if it sends the same content as the stack's last deployment.
         """
         return decode(await self.call(calls.UPDATE_CONFIG, _update(ref, version, spec, stack)), Config)
 
@@ -352,7 +369,7 @@ class ControlClient(BaseClient):
         await self.call(calls.REMOVE_CONFIG, pb.RemoveRequest(ref=ref))
 
     async def file_history(self, kind: FileKind, ref: str) -> FileHistory:
-        """Returns the versions of a secret or config that are still kept."""
+        """Returns the history of a secret or config: the versions of its content that the managers still keep."""
         return await self._get(f"{kind}_versions", ref, FileHistory)
 
     async def get_cluster(self) -> Cluster:
@@ -386,8 +403,8 @@ class ControlClient(BaseClient):
         return decode(await self.call(calls.UPDATE_CLUSTER, request), Cluster)
 
     async def caller(self) -> User:
-        """Returns the user on whose behalf the present request is made, from this manager's own store. Raises
-        PermissionDenied if the user's certificate is no longer valid.
+        """Returns the user on whose behalf the present API request is made, from the manager's own copy of the
+        swarm's state. Raises PermissionDenied if the user's certificate is no longer valid.
         """
         request = pb.GetRequest(kind="caller", stale=True)
         return decode(await self.call(calls.GET, request), User)
@@ -411,7 +428,9 @@ class ControlClient(BaseClient):
         await self.call(calls.REMOVE_USER, pb.RemoveRequest(ref=name))
 
     async def user_ca(self) -> bytes:
-        """Returns the certificate of the users' CA in PEM, from this manager's own store."""
+        """Returns the certificate, in PEM, of the CA that signs the certificates of API users. It comes from the
+        manager's own copy of the swarm's state.
+        """
         return (await self.certify_server(b"", ())).ca
 
     async def rotate_user_ca(self) -> None:
@@ -433,7 +452,7 @@ class ControlClient(BaseClient):
 
     async def registry_auth(self, image: str) -> str:
         """Returns the swarm's encoded credentials for the registry of ``image``. The result is empty if there are
-        none, or if the current caller may not use them.
+        none, or if the user who sent the present API request may not use them.
         """
         return (await self._get("registry_auth", image, RegistryAuth)).value
 
@@ -445,7 +464,9 @@ class ControlClient(BaseClient):
         return decode(await self.call(calls.CERTIFY_SERVER, request), UserCertificate)
 
     async def audit_refusal(self, event: ClusterEvent, timeout_s: float) -> None:
-        """Adds to the audit trail a request of the current caller that this host's gateway has refused."""
+        """Adds ``event`` to the audit trail. It describes a user's API request that was refused on this host, and
+        so never reached a manager.
+        """
         request = pb.AuditRefusalRequest(event=encode_spec(event))
         await self.call(calls.AUDIT_REFUSAL, request, timeout_s=timeout_s)
 

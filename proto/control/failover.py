@@ -1,4 +1,6 @@
-"""Decides which manager a call of the Control service goes to, and when it is retried."""
+"""Decides which manager a call of Control, the managers' gRPC service for users' requests, goes to, and when the
+call is retried.
+"""
 
 from collections.abc import Sequence
 
@@ -28,8 +30,8 @@ RETRY_S = 0.1
 
 
 class ManagerCalls:
-    """Sends calls of the Control service to the first reachable manager of ``addrs``, and retries them where that
-    is safe.
+    """Sends calls of Control, the managers' gRPC service for users' requests, to the first reachable manager of
+    ``addrs``, and retries them where that is safe.
     """
 
     def __init__(
@@ -52,10 +54,12 @@ class ManagerCalls:
             await calls.close()
 
     async def call(self, call: Call[Request, Reply], request: Request, timeout_s: float) -> Reply:
-        """Sends a call to each manager in turn until one answers, and returns the reply.
+        """Sends a call to each manager in turn until one answers, and returns the reply or raises that manager's
+        error.
 
         If no manager can be reached, it retries for a while, as a dead manager is soon restarted. A call that may
-        have arrived is repeated only if ``call.fails_over``; otherwise OutcomeUnknown is raised.
+        have arrived is repeated only if ``call.fails_over`` says that this is safe, and not after a timeout, which
+        raises Unavailable. For any other call that may have arrived, OutcomeUnknown is raised.
         """
         deadline_s = self._clock.monotonic() + min(self._retry_timeout_s, timeout_s)
         while True:

@@ -16,8 +16,9 @@ from pyswarm.proto.multiplex.caller import ServiceCalls
 
 
 def control_calls(channel: grpc.aio.Channel) -> ServiceCalls:
-    """Returns a client that sends calls of the Control service over ``channel``, multiplexed on one stream unless
-    their replies may be large.
+    """Returns a client that sends calls of Control, the managers' gRPC service for users' requests, over
+    ``channel``. Small calls share one stream; those with a large request or a possibly large reply are sent
+    separately.
     """
     return ServiceCalls(channel, SERVICE, frozenset(call.name for call in CALLS if call.large_reply))
 

@@ -58,8 +58,8 @@ class _CallStream:
 
     @property
     def has_room(self) -> bool:
-        """Whether the stream has fewer than ``MAX_IN_FLIGHT`` calls in flight, so that another call may be
-        added.
+        """Whether fewer than ``MAX_IN_FLIGHT`` calls on the stream wait for an answer or for their cancellation to
+        be sent, so that another call may be added.
         """
         return len(self._waiting) + len(self._cancelled) < MAX_IN_FLIGHT
 

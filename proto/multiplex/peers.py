@@ -1,9 +1,10 @@
-"""Limits what all streams of one node may use of a server: concurrent calls, and memory for responses.
+"""Limits what the multiplexed gRPC streams of one node may use of a server together: concurrent calls, and memory
+for responses.
 
-The size of an answer is known only once it exists, which is too late to refuse the call. So a call is first
-charged with the size of its method's largest recent answers, and later with the size of its own answer, until the
-caller has read it. Calls are started in small batches, so that the first answers are measured before the last
-calls start.
+The size of an answer is known only once it exists, which is too late to refuse the call. So a call first counts
+against the memory limit with the size of its method's largest recent answers, and later with the size of its own
+answer, until the caller has read it. Calls are started in small batches, so that the first answers are measured
+before the last calls start.
 """
 
 import asyncio
@@ -51,7 +52,9 @@ class Charges:
 
 
 class PeerStream(Protocol):
-    """What ``PeerStreams`` needs of one stream of calls in order to start its queued calls."""
+    """The interface of one gRPC stream that carries many calls, as the scheduler ``PeerStreams`` needs it in order
+    to start the stream's queued calls.
+    """
 
     @property
     def idle(self) -> bool:
@@ -122,11 +125,11 @@ class PeerStreams:
                 return
 
     def _next(self) -> tuple[Callable[[], None], int] | None:
-        """Returns the function that starts the next call, with that call's charge in bytes, or None if no call may
-        start.
+        """Returns the function that starts the next queued call, and the bytes to reserve for that call's answer.
+        Returns None if no call may start.
 
-        The streams take turns. An idle stream may start a call even beyond the memory limit, or else a stream
-        whose answers nobody reads would block the node's other streams.
+        The streams take turns. A stream without running calls and unread answers may start a call even beyond the
+        memory limit, or else a stream whose answers nobody reads would block the node's other streams.
         """
         for _ in range(len(self._streams)):
             stream = self._streams[0]

@@ -99,7 +99,9 @@ class _QueuedCall(NamedTuple):
 
 
 class _ActiveCall:
-    """A running call: its task, the bytes reserved for its answer, and whether it was answered or given up."""
+    """A running call: its asyncio task, the bytes reserved for its answer, whether it was answered, and whether
+    the caller has stopped waiting for it.
+    """
 
     def __init__(self, charge: int) -> None:
         self.charge = charge
@@ -155,8 +157,8 @@ class _Session:
             await self._shared.room_to_read()
 
     def reading_ended(self, reading: "asyncio.Task[None]") -> None:
-        """Records that the task ``reading`` has finished. The stream then ends after its last answer, or at once
-        if reading failed.
+        """Records that ``reading``, the asyncio task that reads the client's messages, has finished. The stream
+        then ends after its last answer, or at once if reading failed.
         """
         self._read_all = True
         if not reading.cancelled():
@@ -321,8 +323,9 @@ class _Session:
 
 
 class CallServer:
-    """Serves the multiplexed streams of one gRPC service, given by its full name. Each call on a stream must pass
-    the check ``admit``.
+    """Serves the streams that each carry many calls of one gRPC service, which is given by its full name.
+    ``admit`` is called for each call with the method, the caller and the metadata, and refuses it by raising a
+    PyswarmError.
     """
 
     def __init__(self, service: str, methods: Mapping[str, Method], admit: Admit) -> None:
