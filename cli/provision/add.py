@@ -103,9 +103,8 @@ def add(client: Client, destination: str, advertise_addr: str, metrics_token: bo
 
 
 def _check_manager(client: Client) -> None:
-    """Raises CliError if other hosts cannot reach the manager, or if its release is newer than this client.
-
-    Warns if its release is older.
+    """Raises CliError if the manager advertises a loopback address, which other hosts cannot reach, or if its
+    pyswarm release is newer than this client. Warns if its release is older.
     """
     if client.get("/info")["Swarm"]["NodeAddr"].startswith("127."):
         raise CliError("other hosts cannot reach this manager: run 'pyswarm swarm advertise ADDRESS' first")
@@ -122,10 +121,10 @@ def _has_synchronous_volume(client: Client) -> bool:
 
 
 def _metrics_token(client: Client, login: _ManagerLogin, is_wanted: bool | None) -> str:
-    """Returns the token that is to protect the new host's metrics, or an empty text for none.
+    """Returns the token that requests for the new host's Prometheus metrics must present, or "" for none.
 
-    That is the manager's token, unless ``is_wanted`` is False. A new token is made if one is wanted and the
-    manager has none. A new token is also made if the manager's cannot be read, as that is safer than none.
+    That is the manager's token, unless ``is_wanted`` is False. A new token is made if ``is_wanted`` is True and
+    the manager has none. A new token is also made if the manager's cannot be read, as that is safer than none.
     """
     if is_wanted is False:
         return ""
@@ -137,7 +136,9 @@ def _metrics_token(client: Client, login: _ManagerLogin, is_wanted: bool | None)
 
 
 def _managers_token(client: Client, login: _ManagerLogin) -> str:
-    """Reads the manager's metrics token, from this machine or over SSH. Empty if it has none. Raises CliError."""
+    """Reads the token that protects the manager's Prometheus metrics, from this machine or over SSH. Returns "" if
+    the manager has none. Raises CliError.
+    """
     if not client.host.endpoint.is_remote:
         return read_local_token()
     manager, facts = login()
@@ -147,9 +148,10 @@ def _managers_token(client: Client, login: _ManagerLogin) -> str:
 
 
 def _manager_for_ports(client: Client, login: _ManagerLogin) -> SshHost | None:
-    """Returns an SSH login on the manager for trying ports, or None if the manager is local or the login fails.
+    """Returns an SSH session to the manager's host, for testing whether the ports between it and a new host are
+    open. Returns None if the manager is local or the login fails.
 
-    Without that login, a closed UDP port is found only after the join.
+    Without that session, a closed UDP port is found only after the join.
     """
     try:
         return login()[0] if client.host.endpoint.is_remote else None
@@ -158,8 +160,8 @@ def _manager_for_ports(client: Client, login: _ManagerLogin) -> SshHost | None:
 
 
 def _log_in_to_manager(client: Client, logins: ExitStack) -> tuple[SshHost, ServerFacts]:
-    """Logs in over SSH to the manager that the client talks to, and returns the login and the host's facts. Raises
-    CliError.
+    """Logs in over SSH to the host of the manager that the client talks to. Returns the SSH session, which
+    ``logins`` closes, and the facts read from the host, such as its addresses and configuration. Raises CliError.
     """
     node = client.one("nodes", client.get("/info")["Swarm"]["NodeID"])
     endpoint = client.host.endpoint

@@ -1,4 +1,6 @@
-"""Finds the reasons why a host cannot be installed, cannot join a swarm, or is not healthy. Pure."""
+"""Finds the reasons why pyswarm cannot be installed on a host, why a host cannot join a swarm, or why a node is
+not healthy. Pure.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +82,9 @@ def join_problems(host: ServerFacts, others: Sequence[ServerFacts], nodes: Seque
 
 
 def _newcomer_problems(host: ServerFacts, nodes: Sequence[Node]) -> Iterator[str]:
-    """Yields each reason why a host that is not yet a node of this swarm cannot be installed and join it."""
+    """Yields each reason why a host that is not yet a node of this swarm cannot get pyswarm installed and join the
+    swarm.
+    """
     if host.is_member and not host.swarm:
         yield "it is in a swarm, and pyswarmd does not respond: 'journalctl -u pyswarmd' there says why"
         return
@@ -151,8 +155,8 @@ def node_of(host: ServerFacts, nodes: Sequence[Node]) -> Node | None:
 
 
 def is_resumable(swarm: Swarm, nodes: Sequence[Node], hosts: Sequence[ServerFacts]) -> bool:
-    """Returns whether ``swarm create`` may continue with this swarm: it has made the swarm, and all nodes are
-    among these hosts.
+    """Returns whether a repeated ``swarm create`` may continue with this swarm: a label shows that ``swarm
+    create`` has made the swarm, and all its nodes are among these hosts.
     """
     ids, addrs = {host.node_id for host in hosts}, {addr for host in hosts for addr in host.addrs}
     # An interrupted join can leave a node that its host does not know.
@@ -180,8 +184,7 @@ def unhealthy_manager_addrs(nodes: Sequence[Node]) -> list[str]:
 
 
 def why_disconnected(swarm: Json) -> str:
-    """Returns why a host has no working session with its swarm's managers, or an empty text if it has one.
-
+    """Returns why a host's daemon has no working connection to its swarm's managers, or "" if it has one.
     ``swarm`` is the field ``Swarm`` of the host's own ``/info``.
     """
     # Release 0.2 does not report its session.
@@ -191,11 +194,11 @@ def why_disconnected(swarm: Json) -> str:
 
 
 def why_unreached(check: Json, node_id: str) -> str:
-    """Returns a sentence that names the hosts which a node's containers cannot reach, or an empty text if they
-    reach all.
+    """Returns a sentence that names the hosts which a node's containers cannot reach over the overlay network, or
+    "" if they reach all.
 
-    ``check`` is the result of a network check. If ``node_id`` is empty, the first node with a failure is named.
-    Hosts that did not take part are left out, as they may have been down for long.
+    ``check`` is the response of ``GET /pyswarm/networks/check``. If ``node_id`` is empty, the first node with a
+    failure is named. Hosts that did not take part in the check are left out, as they may have been down for long.
     """
     names = {node["NodeID"]: node["Hostname"] for node in check["Nodes"] if not node["Error"]}
     for node in check["Nodes"]:
@@ -206,7 +209,9 @@ def why_unreached(check: Json, node_id: str) -> str:
 
 
 def ssh_destination(node: Node) -> str:
-    """Returns the SSH destination at which the node was last reached. Empty if it was installed by hand."""
+    """Returns the node's SSH destination, such as ``root@192.0.2.1``, from its label ``pyswarm.ssh``. The commands
+    that create, add and upgrade nodes over SSH set that label. Returns "" without it.
+    """
     return str((node["Spec"].get("Labels") or {}).get(SSH_LABEL, ""))
 
 

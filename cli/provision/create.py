@@ -144,7 +144,8 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
 
 
 def _check_hosts(hosts: Hosts, options: plan.ProvisionOptions) -> SshHost:
-    """Examines all hosts, and returns the host that is or becomes the swarm's first manager.
+    """Logs in to all hosts over SSH and checks them, and returns the host that is or becomes the swarm's first
+    manager.
 
     Raises CliError unless all hosts can be in the swarm.
     """
@@ -165,8 +166,10 @@ def _check_hosts(hosts: Hosts, options: plan.ProvisionOptions) -> SshHost:
 
 
 def _resumed_swarm(hosts: Hosts) -> tuple[SshHost, Swarm, list[Node]] | None:
-    """Returns a manager, the swarm and its nodes if an earlier run of this command has begun a swarm, and None
-    otherwise.
+    """Returns a manager's host, the swarm and its nodes if an earlier, interrupted ``swarm create`` has begun a
+    swarm on these hosts, and None otherwise.
+
+    Raises CliError, for example if a manager's swarm does not answer.
     """
     for host, facts in hosts.facts.items():
         if facts.swarm.get("ControlAvailable"):
@@ -183,7 +186,7 @@ def _resumed_swarm(hosts: Hosts) -> tuple[SshHost, Swarm, list[Node]] | None:
 def _swarm_of(manager: SshHost) -> tuple[Swarm, list[Node]]:
     """Returns the swarm of a manager, and its nodes. Raises CliError if the swarm does not answer in time.
 
-    It waits for a leader, as the interrupted run may just have started a manager.
+    It waits for a leader, as an interrupted ``swarm create`` may just have started a manager.
     """
 
     def problem() -> str:
@@ -196,8 +199,8 @@ def _swarm_of(manager: SshHost) -> tuple[Swarm, list[Node]]:
 
 
 def _context_name(wanted: str, first: SshHost, facts: ServerFacts) -> str:
-    """Returns the name of the client's context for the new swarm. Raises CliError if another swarm has the
-    ``wanted`` name.
+    """Returns the name of the CLI context (as in ``docker context``) for the new swarm: ``wanted``, or else a
+    default. Raises CliError if a context called ``wanted`` exists for another URL than that of the host ``first``.
     """
     existing = _context_urls()
     if wanted and existing.get(wanted, first.url) != first.url:
@@ -210,7 +213,8 @@ def _context_urls() -> dict[str, str]:
 
 
 def _metrics_token(first: SshHost, facts: ServerFacts) -> str:
-    """Returns the metrics token for all hosts: the first host's token, or else a new one.
+    """Returns the token that is to protect the Prometheus metrics of all hosts: the first host's token, or else a
+    new one.
 
     If the first host is in the swarm already and has no token, the result is empty, so the swarm stays without
     one.
@@ -219,7 +223,8 @@ def _metrics_token(first: SshHost, facts: ServerFacts) -> str:
 
 
 def _form_swarm(hosts: Hosts, first: SshHost, options: plan.ProvisionOptions) -> None:
-    """Tries the ports between the hosts, creates the swarm on the first host, and joins the other hosts to it.
+    """Tests that the needed ports between the hosts are open, creates the swarm on the host ``first``, and joins
+    the other hosts to it.
 
     They join one at a time, as each new manager changes the quorum.
     """
@@ -273,7 +278,9 @@ def _reached_addrs(host: SshHost, first: ServerFacts, addrs: Sequence[str]) -> s
 
 
 def _use_context(name: str, url: str) -> None:
-    """Creates a context for the swarm at ``url`` unless it exists, and makes it the client's current context."""
+    """Creates the CLI context ``name`` (as in ``docker context``) for the swarm at ``url`` unless it exists, and
+    makes it the current context.
+    """
     endpoint = DaemonEndpoint(url, context=name)
     # This uses a new connection without sudo, because later commands connect in that way.
     with closing(DaemonHost(endpoint)) as host:
@@ -304,9 +311,10 @@ def _print_summary(manager: Client, has_token: bool) -> None:
 
 
 def _print_recovery_key(manager: Client) -> None:
-    """Prints the swarm's recovery key if the output is a terminal, and otherwise the command that prints it.
+    """Prints the swarm's recovery key, which decrypts its backups, if the output is a terminal. Otherwise it names
+    the command that prints the key.
 
-    The key opens all secrets, so it must not get into the log of a script.
+    The key gives access to all secrets, so it must not get into the log of a script.
     """
     if sys.stdout.isatty():
         emit("")

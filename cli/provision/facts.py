@@ -49,9 +49,10 @@ fact host_keys "$(cut -d' ' -f2 /etc/ssh/ssh_host_*_key.pub | tr '\\n' ' ')"
 
 @dataclass(frozen=True, kw_only=True)
 class ServerFacts:
-    """What ``PROBE`` has found on a host: its system, its addresses, its installation of pyswarm and its swarm.
+    """What a shell script (``PROBE``) has found on a host over SSH: its operating system, its addresses, its
+    installation of pyswarm and its swarm.
 
-    ``name`` is the host's SSH destination. A text is empty for something that the host does not have.
+    ``name`` is the host's SSH destination. A string is empty for something that the host does not have.
     """
 
     name: str
@@ -90,13 +91,13 @@ class ServerFacts:
 
     @property
     def addrs(self) -> list[str]:
-        """The host's IP addresses, without the names of their interfaces."""
+        """The host's IPv4 addresses that other hosts might reach, without the names of their interfaces."""
         return [address.addr for address in self.addresses]
 
     @property
     def translated_addr(self) -> str:
-        """The address at which the client reaches the host through NAT. Empty if the client uses one of the host's
-        own addresses.
+        """The address at which this client's ssh reaches the host through NAT. Empty if ssh connects to one of the
+        host's own addresses, or if that is not known, as with a jump host.
         """
         if set(self.ssh_addrs) & set(self.addrs):
             return ""
@@ -104,18 +105,23 @@ class ServerFacts:
 
     @property
     def configured_addr(self) -> str:
-        """The address or interface that the daemon's configuration advertises."""
+        """The setting ``advertise-addr`` in the configuration file of the host's daemon: an address or an
+        interface, or "".
+        """
         return str(self.settings().get("advertise-addr", ""))
 
     @property
     def metrics_token_file(self) -> str:
-        """The file with the token that the host's metrics need."""
+        """The path of the file with the token that protects the host's Prometheus metrics, or "" if its
+        configuration names none.
+        """
         return str(self.settings().get(METRICS_TOKEN_SETTING, ""))
 
     def has(self, checksum: str) -> bool:
-        """Returns whether the release with this checksum is installed on the host, and still runs.
+        """Returns whether the pyswarm wheel with this checksum is installed on the host, and ``pyswarmd
+        --version`` still works.
 
-        An installation can stop running because an upgrade of Debian replaces its Python.
+        An installation can stop working because an upgrade of Debian replaces its Python.
         """
         return self.checksum == checksum and bool(self.release)
 
@@ -130,7 +136,9 @@ def parse_config(content: bytes) -> dict[str, Any]:
 
 
 def parse_facts(name: str, lines: Iterable[str]) -> ServerFacts:
-    """Returns a host's facts, from the lines that the script ``PROBE`` has printed there."""
+    """Parses the ``NAME=VALUE`` lines that the shell script ``PROBE`` has printed on a host into a description of
+    its system, addresses and pyswarm installation. ``name`` is the host's SSH destination.
+    """
     values = dict(line.partition("=")[::2] for line in lines)
     return ServerFacts(
         name=name,

@@ -1,4 +1,6 @@
-"""Checks that a host works, and waits until it does."""
+"""Checks a host after an installation or a join, with ``pyswarm doctor`` and a test of the overlay network, and
+waits until its node is healthy.
+"""
 
 from __future__ import annotations
 
@@ -21,16 +23,19 @@ _POLL_S = 0.5
 
 
 class Doctor:
-    """Runs ``pyswarm doctor`` on hosts over SSH, and prints each finding of a host only once."""
+    """Runs ``pyswarm doctor``, which checks a host's setup, on hosts over SSH. Prints each of a host's warnings
+    and errors only once, however often it runs there.
+    """
 
     def __init__(self) -> None:
         self._shown: set[tuple[str, str]] = set()
 
     def examine(self, host: SshHost, down_addrs: Sequence[str] = ()) -> None:
-        """Runs ``pyswarm doctor`` on the host, and prints its new findings.
+        """Runs ``pyswarm doctor``, which checks a host's setup, on the host, and prints the warnings and errors
+        that were not printed before.
 
-        Raises CliError if doctor fails or finds something broken. Findings about the managers at ``down_addrs`` do
-        not count.
+        Raises CliError if doctor fails or finds something broken. Errors about the managers at ``down_addrs``,
+        which are known to be down, raise nothing.
         """
         report(host, "running doctor")
         code, lines = host.run("pyswarm doctor")

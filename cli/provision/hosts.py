@@ -24,7 +24,9 @@ def report(host: SshHost, text: str) -> None:
 
 
 def examine(host: SshHost) -> ServerFacts:
-    """Runs the script ``PROBE`` on a host that is logged in to, and returns the host's facts."""
+    """Runs a read-only shell script over the host's open SSH session, and returns what it has found: the host's
+    system, addresses, pyswarm installation and swarm.
+    """
 
     def show_waiting(line: str) -> None:
         if line.startswith("waiting "):
@@ -35,7 +37,8 @@ def examine(host: SshHost) -> ServerFacts:
 
 
 class Hosts:
-    """The SSH sessions to a command's hosts, with their facts and their failures.
+    """The SSH sessions to the hosts that a command works on, with what was found on each host (``facts``) and
+    which hosts have failed.
 
     It collects the failures of all hosts, so that one run names them all. ``close`` logs out.
     """
@@ -51,7 +54,8 @@ class Hosts:
             host.close()
 
     def examine(self) -> None:
-        """Logs in to all hosts, and stores their facts in ``facts``, in the hosts' order.
+        """Logs in to all hosts, reads their system, addresses and pyswarm installation, and stores the results in
+        ``facts``, in the hosts' order.
 
         A host that cannot be reached is reported as failed, and gets no entry.
         """
@@ -66,7 +70,9 @@ class Hosts:
         self.facts = {host: found[host] for host in reached if host in found}
 
     def examine_again(self, host: SshHost) -> ServerFacts:
-        """Reads a host's facts again, stores them in ``facts``, and returns them."""
+        """Reads a host's system, addresses and pyswarm installation again over SSH, stores the result in
+        ``facts``, and returns it.
+        """
         self.facts[host] = examine(host)
         return self.facts[host]
 
@@ -100,7 +106,9 @@ class Hosts:
             pool.shutdown(wait=False, cancel_futures=True)
 
     def stop_if_failed(self, outcome: str) -> None:
-        """Raises CliError with the ``outcome`` if any host has failed."""
+        """Raises CliError if any host has failed. The message is ``outcome``, such as "nothing was changed",
+        followed by the names of these hosts.
+        """
         if self._failed:
             raise CliError(f"{outcome}, because of {abridged(list(self._failed))}")
 

@@ -1,4 +1,6 @@
-"""Installs a release on a host. Each step can be repeated, and raises CliError."""
+"""Installs a release of pyswarm on a host over SSH. Each step is safe to repeat, and raises CliError if it
+fails.
+"""
 
 import shlex
 
@@ -43,8 +45,8 @@ def install(host: SshHost, release: Release) -> None:
 
 
 def prepare(host: SshHost, facts: ServerFacts, release: Release, metrics_token: str) -> None:
-    """Makes a host ready to join a swarm: stores the metrics token, and installs the release or starts the
-    installed daemon.
+    """Makes a host ready to join a swarm: stores the token that protects its Prometheus metrics, and installs this
+    release of pyswarm, or starts the daemon if the host has the release already.
     """
     store_token(host, facts, metrics_token)
     if facts.has(release.checksum):

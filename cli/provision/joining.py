@@ -1,4 +1,6 @@
-"""Joins an installed host to a swarm. Each step can be repeated, and raises CliError."""
+"""Joins a host on which pyswarm is installed to a swarm, over SSH. The steps can be run again after an
+interruption, and raise CliError if they fail.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,8 @@ if TYPE_CHECKING:
 def has_joined(host: SshHost) -> bool:
     """Asks the host's daemon whether it is in a swarm by now.
 
-    The earlier facts may be outdated, because the daemon completes the join request of an interrupted run.
+    What was read from the host at the start of the command may be outdated, because the daemon completes the join
+    request of an interrupted run.
     """
     return bool(host.client.get("/info")["Swarm"]["NodeID"])
 
@@ -83,7 +86,8 @@ def label_node(manager: Client, node_id: str, facts: ServerFacts, *, promote: bo
 def _grant_access(host: SshHost) -> None:
     """Adds an SSH user who is not root to the group ``docker``, so that the user can use the daemon's socket.
 
-    A context cannot use sudo. Workers need this too, as they may be promoted.
+    Commands that connect through an ``ssh://`` context cannot use sudo. Workers need this too, as they may be
+    promoted.
     """
     user = shlex.quote(host.sudo_user)
     if host.sudo_user and "docker" not in host.check(f"id -nG -- {user}")[0].split():

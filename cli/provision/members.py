@@ -71,10 +71,10 @@ def known_destinations(nodes: Sequence[Node], command: str) -> list[str]:
 def examine_members(
     hosts: Hosts, nodes: Sequence[Node], problems: Callable[[ServerFacts], Iterable[str]]
 ) -> dict[str, SshHost]:
-    """Examines the hosts, and returns them by the IDs of their nodes.
+    """Logs in to the hosts over SSH and checks them, and returns them by the IDs of their nodes.
 
-    Raises CliError unless each host is a different node of this swarm, and ``problems`` finds nothing in its
-    facts.
+    Raises CliError unless each host can be reached, is a different one of the ``nodes``, and gets no message from
+    the check ``problems``.
     """
     hosts.examine()
     by_node: dict[str, SshHost] = {}

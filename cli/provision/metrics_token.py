@@ -1,6 +1,6 @@
-"""Creates, reads and stores the token that protects a host's metrics.
+"""Creates, reads and stores the token that protects a host's Prometheus metrics.
 
-All hosts get the same token, so that one job of Prometheus can read them all.
+All hosts get the same token, so that one scrape job of Prometheus can read them all.
 """
 
 import secrets
@@ -56,9 +56,10 @@ def read_local_token() -> str:
 
 
 def config_with_token(facts: ServerFacts) -> bytes | None:
-    """Returns the host's configuration file with the setting that points at ``TOKEN_FILE``.
+    """Returns the content of the host's ``pyswarmd.toml`` with ``metrics-token-file`` set to the standard path,
+    ``/etc/pyswarm/metrics-token``.
 
-    Returns None if the configuration names a token file of the user's own.
+    Returns None if the configuration sets it to something else.
     """
     if METRICS_TOKEN_SETTING in facts.settings():
         return facts.config if facts.metrics_token_file == TOKEN_FILE else None
@@ -66,10 +67,11 @@ def config_with_token(facts: ServerFacts) -> bytes | None:
 
 
 def store_token(host: SshHost, facts: ServerFacts, token: str) -> None:
-    """Stores the token on the host, so that its metrics need the token from the daemon's next start.
+    """Stores the token on the host, so that requests for its Prometheus metrics need the token from the daemon's
+    next start.
 
-    No setting is ever removed or replaced. If the host has a token file of the user's own, or has one although
-    ``token`` is empty, this only warns.
+    No setting is ever removed or replaced. If the host's configuration names a token file at a path of the user's
+    own, or names one although ``token`` is empty, this only warns.
     """
     if token and (config := config_with_token(facts)) is not None:
         host.check(_STORE, {"token": f"{token}\n".encode(), "config": config})

@@ -30,7 +30,9 @@ if TYPE_CHECKING:
 
 
 class ProvisionOptions(NamedTuple):
-    """The options of ``swarm create``. An option that was not given is empty or None."""
+    """The options of ``swarm create``. An option that was not given is empty or None, except ``managers``, which
+    then has the default number of managers.
+    """
 
     managers: int
     advertise_addr: str = ""
@@ -54,7 +56,9 @@ def init_request(options: ProvisionOptions, addr: str) -> Json:
 
 
 def resume_problems(options: ProvisionOptions, swarm: Swarm, manager: ServerFacts) -> Iterator[str]:
-    """Yields a message for each given option that contradicts the swarm which an earlier run has created."""
+    """Yields a message for each option of a repeated ``swarm create`` that contradicts the swarm which its earlier
+    run has created.
+    """
     addr = manager.swarm["NodeAddr"]
     names = {"", addr, *(address.interface for address in manager.addresses if address.addr == addr)}
     pools, has_token = swarm["DefaultAddrPool"], bool(manager.metrics_token_file)
@@ -151,7 +155,8 @@ def node_labels(labels: Mapping[str, str], host: ServerFacts) -> dict[str, str]:
 
 
 def context_name(hostname: str, url: str, existing: Mapping[str, str]) -> str:
-    """Returns the name of the existing context for ``url``, or else a free name such as ``swarm-HOSTNAME``.
+    """Returns the name of the existing CLI context (as in ``docker context``) for ``url``, or else a free name
+    such as ``swarm-HOSTNAME``.
 
     ``existing`` has the URLs of the contexts, by name.
     """
@@ -177,10 +182,11 @@ def upgrade_order(nodes: Sequence[Node]) -> list[Node]:
 
 
 def why_quorum_needs(node_id: str, nodes: Sequence[Node]) -> str:
-    """Returns why a restart of the node's daemon would lose the quorum now, or an empty text if the daemon may
-    restart.
+    """Returns why a restart of the node's daemon would lose the quorum now, because other managers are unreachable
+    or locked. Returns "" if the daemon may restart.
 
-    One or two managers never have a quorum during a restart, so they only have to be reachable.
+    A swarm with one or two managers never has a quorum while one restarts, so there the result is "" as long as
+    all managers are reachable and unlocked.
     """
     managers = [node for node in nodes if node.get("ManagerStatus")]
     missing = [node for node in managers if not _votes(node)]

@@ -22,8 +22,10 @@ _DEFAULT_MANAGER_PORT = 2377
 
 
 class PlannedHost(NamedTuple):
-    """The addresses and the manager's port that a host will have in the swarm. ``manager_port`` is 0 for a
-    worker.
+    """The addresses and port that a host has or will have in the swarm.
+
+    ``addr`` is its advertised address, and ``data_path_addr`` its address for overlay traffic. ``manager_port`` is
+    the port on which it listens as a manager, and 0 for a worker.
     """
 
     name: str
@@ -74,9 +76,10 @@ def new_peer(host: ServerFacts, advertise_addr: str, *, is_manager: bool) -> Pla
 
 
 def member_peer(name: str, node: Node, promoted: ServerFacts | None = None) -> PlannedHost:
-    """Returns the addresses and port of a host that is a node of the swarm already.
+    """Returns the addresses and the manager's port of a host that is a node of the swarm already.
 
-    ``promoted`` has the facts of that host if it is to be a manager, and is None otherwise.
+    ``promoted`` describes the host, including its configuration, if it is to be a manager, and is None otherwise.
+    It gives the port of a node that is still a worker.
     """
     addr, _, port = (node.get("ManagerStatus") or {}).get("Addr", "").rpartition(":")
     addr = addr or node["Status"]["Addr"]
@@ -102,11 +105,11 @@ def _manager_port(host: ServerFacts, advertise_addr: str) -> int:
 def needed_probes(
     peers: Sequence[PlannedHost], data_path_port: int, *, encrypted: bool, replicates: bool = False
 ) -> Iterator[PortProbe]:
-    """Yields a probe for each port that one of the hosts must reach on another, assuming that no host is behind
-    NAT.
+    """Yields a port test for each port that one of the hosts must reach on another, assuming that no host is
+    behind NAT.
 
-    An encrypted swarm sends nothing to VXLAN's port. ``replicates`` says that the swarm has synchronous volumes,
-    which use WireGuard in any case.
+    An encrypted swarm sends nothing to VXLAN's port. ``replicates`` says that the swarm mirrors volumes
+    synchronously between hosts, which uses WireGuard in any case.
     """
     overlay_port, transport = (data_path_port + 1, "WireGuard") if encrypted else (data_path_port, "VXLAN")
     for target in peers:
@@ -136,7 +139,8 @@ def is_needed(probe: PortProbe, behind_nat: Collection[PlannedHost]) -> bool:
 def closed_ports(
     closed: Sequence[PortProbe], opened: Iterable[PortProbe], behind_nat: Collection[PlannedHost]
 ) -> Iterator[tuple[PlannedHost, str]]:
-    """Yields a target host and an error message for each of its closed ports.
+    """Yields a target host and an error message for each port that could not be reached there. ``closed`` and
+    ``opened`` are the port tests that have failed and succeeded.
 
     If some hosts reach no port at all of a manager's private address, those ports get one message together.
     """

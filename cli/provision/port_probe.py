@@ -29,10 +29,11 @@ _SO_ATTACH_FILTER = 26
 
 
 def listen(token: str, tcp_ports: Sequence[int]) -> None:
-    """Listens on the TCP ports, and prints a line for each UDP probe with this token that arrives on any port.
+    """Listens on the TCP ports, and prints ``ready PID``. Then prints a line for each UDP test packet that carries
+    ``token``, the random ID of this test, and arrives on any port.
 
-    It runs until it is killed, or for at most ``_MAX_LISTEN_S``. It also ends with its SSH session, because
-    printing the empty heartbeat lines then fails.
+    It runs until it is killed, or for at most two minutes. It also ends with its SSH session, because printing the
+    empty heartbeat lines then fails.
     """
     with ExitStack() as stack:
         for port in tcp_ports:
@@ -56,7 +57,8 @@ def listen(token: str, tcp_ports: Sequence[int]) -> None:
 
 
 def _receive_only_probes(udp: socket.socket) -> None:
-    """Attaches a BPF filter to the raw socket that drops all packets except probes.
+    """Attaches a BPF filter to the raw socket that drops all packets except this program's UDP test packets, whose
+    payload starts with ``pswp``.
 
     Otherwise the overlay's traffic would fill the socket's buffer.
     """
@@ -76,10 +78,10 @@ def _receive_only_probes(udp: socket.socket) -> None:
 
 
 def _arrival(udp: socket.socket, token: str) -> str:
-    """Receives a packet, and returns ``NUMBER open`` for a probe, or ``NUMBER translated`` if NAT has changed its
-    source.
+    """Receives a UDP test packet, and returns ``NUMBER open``, or ``NUMBER translated`` if NAT has changed its
+    source address. NUMBER is the test's number, from the packet.
 
-    Returns an empty text for a packet that is no probe with this token.
+    Returns "" for a packet that does not carry ``token``, the random ID of this run.
     """
     packet, (source, _) = udp.recvfrom(512)
     payload = packet[(packet[0] & 0xF) * 4 + _UDP_HEADER_BYTES :]
@@ -90,10 +92,10 @@ def _arrival(udp: socket.socket, token: str) -> str:
 
 
 def send(token: str, probes: Sequence[str]) -> None:
-    """Sends all probes in parallel, and prints ``NUMBER RESULT`` for each TCP probe. Each probe is
-    ``NUMBER,PROTOCOL,ADDRESS,PORT``.
+    """Runs the port tests ``probes`` in parallel, each given as ``NUMBER,PROTOCOL,ADDRESS,PORT``. For each TCP
+    test, prints its NUMBER followed by ``open``, ``refused`` or ``closed``.
 
-    UDP probes are reported by the listener that receives them.
+    UDP tests only send packets with ``token``, which the listener on the target reports.
     """
 
     def attempt(probe: str) -> str:

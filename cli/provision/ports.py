@@ -1,4 +1,4 @@
-"""Tries whether the ports between hosts are open, before the hosts join a swarm. The functions raise CliError."""
+"""Tests whether the ports between hosts are open, before the hosts join a swarm. A closed port raises CliError."""
 
 from __future__ import annotations
 
@@ -146,7 +146,9 @@ def _check(logins: Mapping[PlannedHost, SshHost], probes: Sequence[PortProbe], *
 
 
 class _Trial:
-    """One test of the ports: runs ``port_probe.py`` on the hosts, and collects the result of each probe."""
+    """One test of the ports between hosts: runs the program ``port_probe.py`` on them over SSH, and collects the
+    result for each combination of source, target and port.
+    """
 
     def __init__(self, logins: Mapping[PlannedHost, SshHost], probes: Sequence[PortProbe]) -> None:
         self._logins = logins
@@ -174,10 +176,11 @@ class _Trial:
 
     @contextmanager
     def listening(self) -> Iterator[None]:
-        """Runs a listener on every host during the ``with`` block, and stops the listeners afterwards, which frees
-        their ports.
+        """Runs the receiving side of the port test on every host during the ``with`` block, and stops these
+        listeners afterwards, which frees their ports.
 
-        After an error in the block, the listeners end only with their SSH sessions.
+        After an error in the block, the listeners are not stopped. They end with their SSH sessions, or after two
+        minutes.
         """
         stoppers = _in_parallel(self._start_listener, list(self._logins))
         yield
@@ -222,7 +225,9 @@ class _Trial:
         return stop
 
     def send(self, probes: Sequence[PortProbe]) -> None:
-        """Has the hosts send these probes, all at once, and records the results of the TCP probes."""
+        """Has the source hosts run these port tests, all at once, and records the results of the TCP tests. The
+        listeners on the targets report those of the UDP tests.
+        """
 
         def send_from(source: PlannedHost) -> None:
             own_probes = (probe for probe in probes if probe.source == source and not probe.is_futile)

@@ -1,4 +1,6 @@
-"""Names the projects that Docker Compose has on new hosts, and the command that moves each in."""
+"""Lists the projects that Docker Compose has on new hosts, each with the ``compose up --move-in`` command by which
+the swarm takes it over.
+"""
 
 import posixpath
 from collections.abc import Callable, Iterator, Sequence
@@ -21,7 +23,8 @@ _ADVICE = (
 
 
 def print_projects(client: Client, say: Callable[[str], None], hostname: str = "") -> None:
-    """Prints the projects that Docker Compose has on the hosts, each with the command that moves it in.
+    """Prints the projects that Docker Compose has on the swarm's hosts, each with the ``compose up --move-in``
+    command by which the swarm takes it over.
 
     With ``hostname``, only that host's projects are printed. The hosts have joined already, so a failure is only a
     warning.
@@ -39,8 +42,8 @@ def print_projects(client: Client, say: Callable[[str], None], hostname: str = "
 
 
 def project_rows(hosts: Sequence[ForeignHost]) -> Iterator[list[str]]:
-    """Yields a table row for each project of Docker Compose: its host, its directory, and the command that moves
-    it in.
+    """Yields a table row for each project of Docker Compose: its host, its directory, and the ``compose up
+    --move-in`` command by which the swarm takes it over.
     """
     for host in hosts:
         # A container that runs was made by a later command than one that was left behind.

@@ -93,7 +93,8 @@ def reboot(client: Client, refs: tuple[str, ...], everything: bool, force: bool,
 def _destinations(refs: Sequence[str], nodes: Sequence[Node]) -> list[str]:
     """Returns the SSH destinations for the command's arguments, without duplicates.
 
-    A node's hostname or ID stands for its stored SSH destination. Any other argument is passed to ssh as it is.
+    A node's hostname or ID stands for the SSH destination in the node's label, if it has one. Any other argument
+    is passed to ssh as it is.
     """
     known = {ref: ssh_destination(node) for node in nodes for ref in (node["Description"]["Hostname"], node["ID"])}
     return list(dict.fromkeys(known.get(ref) or ref for ref in refs))
@@ -131,8 +132,8 @@ def _reboot_all(
 
 
 class _Reboot:
-    """Carries out the reboot of one host: takes its DNS records, volumes and tasks away, reboots it, and waits for
-    the swarm.
+    """Carries out the reboot of one host: waits until its DNS records are withdrawn, moves volumes to the hosts
+    that have their standby copies, drains the node, reboots it, and waits until the swarm is healthy again.
     """
 
     def __init__(self, manager: Client, host: SshHost, node: Node, checks: RebootChecks, timeout_s: float) -> None:
@@ -151,7 +152,7 @@ class _Reboot:
     def run(self, managers: Sequence[SshHost]) -> None:
         """Drains and reboots the host, and returns once the swarm is as healthy as before. Raises CliError.
 
-        However it ends, it tries to give the node its earlier settings back, if need be through one of the
+        However it ends, it tries to restore the node's availability and drain order, if need be through one of the
         ``managers``.
         """
         self._checks.check_again(self._host, self._node_id)
@@ -205,7 +206,8 @@ class _Reboot:
             time.sleep(left_s)
 
     def _move_volumes(self) -> None:
-        """Moves each volume of the node that should move to the host of its standby, one at a time.
+        """Moves the node's volumes to the hosts that have a complete standby copy of them, one at a time. A volume
+        moves if it is in use, or if its standby is synchronous.
 
         A move takes the other volumes of its tasks along, so the list is read again after each move.
         """
@@ -218,7 +220,8 @@ class _Reboot:
             follow(self._manager, self._begin_move(name, target))
 
     def _begin_move(self, name: str, target: str) -> Any:
-        """Starts the move of a volume to the host ``target``, and returns the operation.
+        """Starts the move of a volume to the host ``target``, and returns the API's description of the running
+        move, with which its progress can be followed.
 
         It retries for up to a minute, because the managers refuse the move while a backup of the volume is made.
         """
@@ -245,7 +248,9 @@ class _Reboot:
         follow_drain(self._manager, self._node_id, node["Description"]["Hostname"], tasks, Display(quiet=False))
 
     def _restart(self) -> None:
-        """Checks the host once more, tells it to reboot, and waits until it is back and healthy."""
+        """Checks once more that the host may be rebooted, tells it to reboot, and waits until it is back and
+        healthy.
+        """
         self._silence(self._timeout_s)
         self._host.check(f"touch {_BOOT_MARKER}")
         # Minutes may have passed since the host's turn began.
@@ -278,8 +283,8 @@ class _Reboot:
             return str(exc)
 
     def _give_up(self, managers: Sequence[Client]) -> None:
-        """Gives the node its earlier settings back after a failure, through the first of the ``managers`` that can
-        do so.
+        """Restores the node's availability and drain order after a failed reboot, and removes its label
+        ``pyswarm.reboot``, through the first of the ``managers`` that can do so.
 
         A host that returns late must not stay drained, as tasks wait for its data. Several managers are tried
         because the command's own manager may be that host. If all fail, this prints the command for the user.
@@ -317,8 +322,8 @@ class _Reboot:
         self._if_supported(lambda: silence_reboot(self._manager, self._node_id, seconds))
 
     def _silent_until_s(self) -> float:
-        """Returns until when the user has silenced notifications, in seconds since 1970, or 0 if they are not
-        silenced.
+        """Returns until when the swarm's notifications about problems are silenced, in seconds since 1970, or 0 if
+        they are not silenced.
         """
         found = self._if_supported(lambda: self._manager.get("/pyswarm/notify")) or {}
         return parse_time(found["SilentUntil"]).timestamp() if found.get("SilentUntil") else 0.0
@@ -336,7 +341,7 @@ class _Reboot:
         """Calls ``ask`` with retries and returns its answer, or None if the manager is too old to support the
         request.
 
-        Releases before 0.5 have neither zones nor notifications.
+        Releases before 0.5 have neither DNS zones nor notifications.
         """
         try:
             return self._ask(ask)

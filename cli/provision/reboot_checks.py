@@ -44,7 +44,10 @@ class RebootChecks:
         self._accepted_ids: set[str] = set()
 
     def check_all(self, nodes: Sequence[Node], *, force: bool) -> dict[str, SshHost]:
-        """Checks all hosts, and asks before a loss of the quorum. Returns the hosts by the IDs of their nodes."""
+        """Checks that all hosts can be rebooted, and asks the user to confirm if a reboot would lose the quorum,
+        unless ``force`` is set. Returns the hosts by the IDs of their nodes. Raises CliError if a check fails or
+        the user declines.
+        """
         by_node = examine_members(self._hosts, nodes, self._obstacles)
         needed = [node for node in nodes if node["ID"] in by_node and is_needed_for_quorum(node["ID"], nodes)]
         if needed:

@@ -2,16 +2,18 @@
 
 The rules:
 
-1. Before a node is changed, it is *marked*: a label stores its availability and drain order. The label lets a
-   later run give them back if this run is killed.
-2. A node that is still marked is rebooted first. The other nodes follow in the order of an upgrade.
+1. Before a node is changed, it is *marked*: a label stores its availability and drain order (whether replacement
+   tasks start before the node's tasks stop). The label lets a later run give them back if this run is killed.
+2. A node that is still marked is rebooted first. Then come unhealthy nodes, workers, managers, and the leader
+   last.
 3. The node's DNS records must be gone, also from the caches of resolvers, unless no other host could take its
    visitors.
-4. A volume with a complete standby moves to that standby if it is in use, or if the standby is synchronous.
+4. A volume with a complete standby (a copy on another host) moves there if it is in use, or if the standby is
+   synchronous.
 5. The node is drained start-first.
 6. A reboot may lose the quorum only if the user has accepted that for this node (``reboot_checks.py``).
-7. The next host follows once the swarm has a leader, no new or graver problem, no more missing tasks, and all the
-   complete standbys and DNS records that it had before.
+7. The next host follows once the swarm has a leader, no new or graver problem, no more missing tasks than before,
+   and all the complete standbys and DNS records that it had before.
 """
 
 from __future__ import annotations
@@ -29,8 +31,8 @@ if TYPE_CHECKING:
 
 
 def mark(spec: NodeSpec) -> bool:
-    """Stores the node's availability and drain order in a label of its spec, so that they can be restored after
-    the reboot.
+    """Stores the node's availability and drain order (``stop-first`` or ``start-first``) in its label
+    ``pyswarm.reboot``, so that they can be restored after the reboot.
 
     The label of an earlier run is kept. Returns whether the spec has changed.
     """
@@ -41,15 +43,19 @@ def mark(spec: NodeSpec) -> bool:
 
 
 def drain(spec: NodeSpec) -> bool:
-    """Sets the node's spec to ``drain``, in the order start-first. Always returns True, for a changed spec."""
+    """Sets the availability in the node's spec to ``drain``, with the drain order ``start-first``, in which
+    replacement tasks start before the node's tasks stop. Always returns True, which tells the caller to store the
+    spec.
+    """
     _set(spec, "drain", "start-first")
     return True
 
 
 def restore(spec: NodeSpec) -> bool:
-    """Sets the availability and drain order in the node's spec back to those that its reboot label stores.
+    """Sets the availability and drain order (``stop-first`` or ``start-first``) in the node's spec back to the
+    values that its label ``pyswarm.reboot`` has saved.
 
-    Returns False, and changes nothing, if the spec has no such label.
+    Returns True, or False without any change if the spec has no such label.
     """
     if (before := (spec.get("Labels") or {}).get(REBOOT_LABEL)) is None:
         return False
@@ -59,8 +65,8 @@ def restore(spec: NodeSpec) -> bool:
 
 
 def finish(spec: NodeSpec) -> bool:
-    """Gives the node's spec its settings from before the reboot, and removes the reboot label. Returns whether it
-    had that label.
+    """Restores the availability and drain order that the label ``pyswarm.reboot`` has saved in the node's spec,
+    and removes that label. Returns whether the spec had the label.
     """
     if not restore(spec):
         return False
@@ -69,23 +75,25 @@ def finish(spec: NodeSpec) -> bool:
 
 
 def is_marked(node: Node) -> bool:
-    """Returns whether the node has the reboot label, as a run of ``node reboot`` has begun with it and has not
-    finished.
+    """Returns whether the node has the label ``pyswarm.reboot``, which means that a run of ``node reboot`` has
+    begun with it and has not finished.
     """
     return REBOOT_LABEL in (node["Spec"].get("Labels") or {})
 
 
 def next_node(nodes: Sequence[Node]) -> Node:
-    """Returns the node to reboot next, in the order of an upgrade.
+    """Returns the node to reboot next. Unhealthy nodes come first, then workers, then managers, and the leader
+    last.
 
-    A node that a killed run has left marked comes first, as it may still be drained.
+    A node that still has the label ``pyswarm.reboot`` from a killed run comes before all others, as it may still
+    be drained.
     """
     return min(upgrade_order(nodes), key=lambda node: not is_marked(node))
 
 
 def finish_command(node: Node) -> str:
-    """Returns the command with which the user can give the node its earlier availability back, and remove its
-    reboot label.
+    """Returns the command with which the user can give the node its availability from before the reboot back, and
+    remove its label ``pyswarm.reboot``.
     """
     spec = node["Spec"].copy()
     restore(spec)
@@ -119,8 +127,8 @@ def why_quorum_forbids(node_id: str, nodes: Sequence[Node], accepted_ids: Collec
 
 
 def standby_of(volume: Volume) -> str:
-    """Returns the name of the host with the volume's standby, or an empty text unless the standby has a complete
-    copy.
+    """Returns the name of the host that has the volume's standby, a copy that is ready to take over. Returns "" if
+    there is no standby, or its copy is not complete.
     """
     standby = volume["Pyswarm"].get("Standby", {})
     is_complete = standby["State"] == "current" if standby.get("State") else standby.get("Age") is not None
@@ -128,9 +136,9 @@ def standby_of(volume: Volume) -> str:
 
 
 def should_move(volume: Volume) -> bool:
-    """Returns whether the volume should move to its standby before its host reboots.
+    """Returns whether the volume should move to its standby, a copy on another host, before its own host reboots.
 
-    It should if the standby is complete, and the volume is in use or the standby is synchronous. A synchronous
+    It should if the copy is complete, and the volume is in use or the standby is synchronous. A synchronous
     standby would otherwise take over by a failover, even for a task that only waits for the volume.
     """
     about = volume["Pyswarm"]
@@ -161,13 +169,18 @@ def cached_for_s(node_id: str, zones: Iterable[Any]) -> int:
 
 
 def _records(node_id: str, zones: Iterable[Any]) -> list[tuple[Any, Any]]:
-    """Returns each zone that lists the node, with the node's entry in it."""
+    """Returns each DNS zone that lists the node among its hosts, with that entry, which says for example whether
+    the node's address is published.
+    """
     return [(zone, host) for zone in zones for host in zone["Hosts"] if host["NodeID"] == node_id]
 
 
 class Health(NamedTuple):
-    """A summary of a swarm's health, to compare before and after a reboot: its problems, missing tasks and
-    complete standbys.
+    """A summary of a swarm's health, to compare before and after a reboot.
+
+    ``problems`` are the errors and warnings of ``pyswarm status``. ``missing_tasks`` counts the desired tasks that
+    do not run. ``with_standby`` names the volumes that have a complete copy on another host. ``is_stale`` says
+    that the swarm has no leader.
     """
 
     #: The title of each problem, by its id and severity.
@@ -178,8 +191,8 @@ class Health(NamedTuple):
 
 
 def health_of(status: Any, volumes: Iterable[Volume]) -> Health:
-    """Returns the swarm's health, from its status and its volumes. The problem that a node is being rebooted is
-    left out.
+    """Returns a summary of the swarm's health, from the response of ``GET /pyswarm/status`` and its volumes. The
+    warning that a node is being rebooted is left out.
     """
     problems = (problem for problem in status["Problems"] if not re.fullmatch("node/.+/reboot", problem["ID"]))
     tasks = status["Summary"]["Tasks"]
@@ -208,8 +221,8 @@ def why_worse(now: Health, before: Health) -> str:
 
 
 def why_not_in_dns(node_id: str, zones: Sequence[Any], before: Collection[str]) -> str:
-    """Returns a sentence that names a zone of ``before`` which does not publish the node again yet. Empty if there
-    is none.
+    """Returns a sentence that names a DNS zone which published the node's address before the reboot (``before``),
+    and does not publish it again yet. Returns "" if there is no such zone.
     """
     lacking = {zone["Name"] for zone in zones if zone["Name"] in before} - zones_with(node_id, zones)
     return f"the zone {min(lacking)} does not have its address yet" if lacking else ""

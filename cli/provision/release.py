@@ -32,7 +32,7 @@ class Release(NamedTuple):
 
     @property
     def checksum(self) -> str:
-        """The SHA-256 of the wheel, which the script records on a host after the installation."""
+        """The SHA-256 of the wheel, which ``install.sh`` records on a host after the installation."""
         return hashlib.sha256(self.wheel).hexdigest()
 
 
@@ -64,7 +64,7 @@ def own_release() -> Release:
 def _read(path: Path) -> bytes:
     """Returns a file's bytes with LF line endings.
 
-    Git for Windows checks files out with CRLF, with which Bash cannot run the script.
+    Git for Windows checks files out with CRLF, with which Bash cannot run ``install.sh``.
     """
     return path.read_bytes().replace(b"\r\n", b"\n")
 

@@ -1,3 +1,3 @@
-"""Declares and parses the options of ``service create`` and ``service update``, and some of the swarm's, and puts
-them into specs.
+"""Declares and parses the options of ``service create`` and ``service update``, and some options of the ``swarm``
+commands, and writes them into the service and swarm specs of the API.
 """

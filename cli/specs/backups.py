@@ -1,5 +1,5 @@
-"""Declares and stores the swarm's default interval between backups of volumes, and lists the paths that may lack
-backups.
+"""Declares the option ``--volume-backup-every``, the swarm's default interval between backups of volumes, and
+reads and writes it in the swarm's spec. Also lists a service's bind-mounted host paths that may lack backups.
 """
 
 from collections.abc import Callable, Mapping
@@ -51,9 +51,10 @@ def interval_text(every_s: int) -> str:
 
 
 def writable_paths(spec: Mapping[str, Any]) -> list[str]:
-    """Returns the host paths of a service's writable bind mounts that may hold data.
+    """Returns the host paths of a service's writable bind mounts, except for sockets and system paths such as
+    ``/proc``.
 
-    Such a path gets no backups unless it is recorded as a volume.
+    Such a path may hold data, and gets no backups unless the swarm tracks it like a volume.
     """
     mounts = spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
     sources = (mount["Source"] for mount in mounts if mount.get("Type") == "bind" and not mount.get("ReadOnly"))

@@ -14,8 +14,9 @@ _STAGING_HOST = "acme-staging-v02.api.letsencrypt.org"
 
 
 def warn_if_untrusted(client: Client, specs: Sequence[Mapping[str, Any]]) -> None:
-    """Warns of each public domain in these specs whose certificate browsers will reject. Call it after deploying
-    the services.
+    """Warns of each public DNS name in these services' ``pyswarm.domain`` labels whose HTTPS certificate browsers
+    will reject. Certificates that the user supplies in a secret are not checked. Call it after deploying the
+    services.
     """
     from pyswarm.common.domains.labels import (  # This module is slow to import, and few commands get here.
         is_private_name,
@@ -39,10 +40,11 @@ def warn_if_untrusted(client: Client, specs: Sequence[Mapping[str, Any]]) -> Non
 
 
 def why_untrusted(names: Collection[str], statuses: Sequence[Any], https: Mapping[str, Any]) -> Iterator[str]:
-    """Yields the warnings that say why browsers will reject the certificates of these public domains.
+    """Yields the warnings that say why browsers will reject the HTTPS certificates of the public domains
+    ``names``.
 
-    ``statuses`` are the states of the swarm's domains, and ``https`` are its settings. Domains with a certificate
-    from a secret are left out.
+    ``statuses`` is the response of ``GET /pyswarm/domains``, and ``https`` has the swarm's HTTPS settings, such as
+    ``AcmeEmail``. Domains with a certificate from a secret are left out.
     """
     by_name = {}
     for status in statuses:

@@ -26,11 +26,11 @@ class ImageResolver:
         self._silent: set[str] = set()
 
     def put(self, template: dict[str, Any], image: str, auth: str, *, ask: bool) -> list[str]:
-        """Sets the image in a service's ``template``, in place, and returns a list of warnings.
+        """Sets the image in a service's ``TaskTemplate``, in place, and returns a list of warnings.
 
-        With ``ask``, the image gets its present digest from its registry, and the template gets its platforms. If
-        the registry does not answer, a digest that the template has for the same tag is kept, and the first call
-        for that image returns a warning.
+        With ``ask``, the image's registry is asked: an image without a digest gets its present digest, and the
+        template gets the image's platforms. If that lookup fails, a digest that the template has for the same tag
+        is kept, and the first call for an image without a digest returns a warning.
         """
         container = template["ContainerSpec"]
         present, image = container["Image"], with_tag(image)
@@ -54,12 +54,15 @@ class ImageResolver:
         return []
 
     def has(self, image: str) -> bool:
-        """Returns whether the image's registry has the image, and gives it without the client's credentials."""
+        """Returns whether the image can be found in its registry without the user's credentials. Returns False
+        also if the registry does not answer.
+        """
         return self._look_up(image, "") is not None
 
     def _look_up(self, image: str, auth: str) -> Any:
-        """Asks the image's registry for its digest and platforms, and returns the answer, or None after any
-        failure.
+        """Asks the image's registry, through the daemon, for its digest and platforms, and returns the answer.
+        Returns None if the name is invalid, the daemon reports an error, or the registry does not answer in time
+        or has failed to do so before.
         """
         registry = registry_of(image)
         # An invalid name is refused, with the reason, when the service is created.
@@ -75,8 +78,9 @@ class ImageResolver:
 
 
 def unless_spread(answer: Any, warnings: list[str]) -> list[str]:
-    """Returns the warnings of ``ImageResolver.put``, or none if the daemon's answer says that the swarm
-    distributes the image itself.
+    """Returns the ``warnings`` that an image's digest could not be looked up in a registry. Returns an empty list
+    instead if the daemon's ``answer`` to the creation or update of the service says that the swarm copies the
+    image between its nodes itself.
 
     All nodes then run the same version even without a digest.
     """

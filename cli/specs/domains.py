@@ -1,7 +1,8 @@
-"""Turns the options ``--domain*`` into a service's labels, and shows and checks the service's domains.
+"""Turns the options ``--domain*`` into a service's labels, and shows and checks the service's domains, the DNS
+names under which the swarm serves it over HTTPS.
 
-``common.domains.labels`` is imported only when an option is given, as the stored types make each command start
-slower.
+``common.domains.labels`` is imported only when it is needed, because the types that it imports make a command
+start slower.
 """
 
 from __future__ import annotations
@@ -50,10 +51,11 @@ def _parse_domain(text: str) -> str:
 
 
 def setting_type(name: str, label: str) -> ParsedType:
-    """Returns the click type of an option whose value goes into the domain label ``label``, and is checked as that
-    label is.
+    """Returns the click type of a ``--domain-*`` option whose value goes into the service label ``label``, and is
+    checked as that label is.
 
-    An empty value removes the label. So does 0, except for a label that protects the domain.
+    An empty value removes the label. So does 0, except for the labels that restrict access,
+    ``pyswarm.domain.auth`` and ``pyswarm.domain.allow``.
     """
 
     def parse(text: str) -> str:
@@ -79,11 +81,12 @@ def without_port(domain: str) -> str:
 
 
 def apply_domains(spec: Spec, given: Mapping[str, Any], add: Sequence[str], remove: Collection[str] = ()) -> None:
-    """Adds and removes domains in a service's labels, and sets the labels of the given ``--domain-*`` options, in
-    place.
+    """Adds and removes HTTPS domains in a service's labels, and sets the labels of the given ``--domain-*``
+    options, in place.
 
-    When the last domain is removed, its settings are removed too. Only the protecting settings stay, so that the
-    next domain is not left unprotected. Raises CliError for a setting without a domain.
+    When the last domain is removed, the labels of these options are removed too. Only those of ``--domain-auth``
+    and ``--domain-allow`` stay, so that the next domain is not left unprotected. Raises CliError, for example for
+    a ``--domain-*`` option on a service without a domain.
     """
     changes = {
         label: _value(given[option]) for option, label in _SETTINGS.items() if given[option] not in (None, ())
@@ -143,8 +146,8 @@ def require_protection(client: Client, specs: Iterable[Spec]) -> None:
 
 
 def domains_in(spec: Spec) -> list[str]:
-    """Returns the domains that the labels of a spec ask for, as ``NAME[:PORT][/PATH]``. Raises CliError for an
-    invalid label.
+    """Returns the HTTPS domains in the label ``pyswarm.domain`` of a service's spec, as ``NAME[:PORT][/PATH]``.
+    Raises CliError for an invalid label.
     """
     from pyswarm.common.domains.labels import format_domain, parse_domains
 
@@ -165,7 +168,7 @@ def labels_in(spec: Mapping[str, Any]) -> dict[str, str]:
 
 
 def served_domains(service: Service) -> list[str]:
-    """Returns the domains that the proxy routes to a service, as ``NAME[/PATH]``."""
+    """Returns the domains that the swarm's HTTPS proxy routes to a service, as ``NAME[/PATH]``."""
     return list(_extras(service).get("Domains", ()))
 
 

@@ -1,4 +1,6 @@
-"""Reads the version number of a secret or config from the API's objects."""
+"""Reads the version number of a secret's or config's content from the API's objects. In pyswarm, each update of
+the content makes a new version.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,8 @@ if TYPE_CHECKING:
 
 
 def newest_version(obj: SecretOrConfig | SecretReference | ConfigReference) -> int:
-    """Returns the version number in a secret or config, or in a service's reference to one. It is 1 if the object
-    has none.
+    """Returns the version number of the content (``Pyswarm.Version``) in a secret or config, or in a service's
+    reference to one. Each update of the content makes a new version. The result is 1 if the object has no such
+    field.
     """
     return (obj.get("Pyswarm") or {}).get("Version", 1)

@@ -61,7 +61,9 @@ def _update_options(kind: str, operation: str, actions: list[str]) -> tuple[Decl
 
 
 def _plain_option(option: PlainOption) -> Declare:
-    """Returns the click declaration for a row of the table ``PLAIN_OPTIONS``."""
+    """Returns the click decorator that declares a single-valued service option, such as ``--shm-size``, from its
+    row in the table ``PLAIN_OPTIONS``.
+    """
 
     def parse(text: str) -> int:
         number = parse_size(text) if option.kind == "bytes" else parse_int(text)

@@ -67,7 +67,9 @@ def https_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def given_https(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the fields of the swarm's ``Pyswarm.Https`` that the given options set."""
+    """Returns the HTTPS settings that command-line options such as ``--acme-email`` give, by their field names
+    under ``Pyswarm.Https`` in the swarm's spec, such as ``AcmeEmail``. Options that were not given are left out.
+    """
     fields = {field: given[option] for option, field in _FIELDS.items() if given[option] is not None}
     if given["trusted_proxy"]:
         networks = (part.strip() for text in given["trusted_proxy"] for part in text.split(","))
@@ -81,10 +83,10 @@ def https_of(spec: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def apply_https(spec: dict[str, Any], fields: Mapping[str, Any]) -> None:
-    """Merges fields from ``given_https`` into the settings for HTTPS in a swarm's spec, in place.
+    """Merges ``fields`` such as ``AcmeEmail`` into the settings for HTTPS in a swarm's spec, in place.
 
-    Warns of an ACME directory without an email address, and of a trusted proxy's network that contains every
-    address.
+    Warns if they set an ACME directory while there is no email address, or a trusted proxy's network that contains
+    every address.
     """
     if not fields:
         return

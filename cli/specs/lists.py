@@ -1,5 +1,5 @@
-"""Declares and applies the service options that may be repeated: ``--X`` of create, ``--X-add`` and ``--X-rm`` of
-update.
+"""Declares and applies a table of repeatable service options, such as ``--mount`` and ``--dns``: ``--X`` of
+``service create``, and ``--X-add`` and ``--X-rm`` of ``service update``.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -202,13 +202,17 @@ def _declared(options: Iterable[tuple[str, str, ParsedType | None, str]]) -> Cal
 
 
 def create_options(function: Function) -> Function:
-    """Decorates ``service create`` with all options that may be repeated."""
+    """Decorates ``service create`` with the repeatable options in the table ``OPTIONS``, such as ``--mount`` and
+    ``--dns``.
+    """
     rows = [(option.name, option.metavar, option.type, f"Add {option.what}") for option in OPTIONS]
     return _declared(rows)(function)
 
 
 def update_options(function: Function) -> Function:
-    """Decorates ``service update`` with ``--X-add`` and ``--X-rm`` for all options that may be repeated."""
+    """Decorates ``service update`` with ``--X-add`` and ``--X-rm`` for each repeatable option in the table
+    ``OPTIONS``, such as ``--mount-add`` and ``--mount-rm``.
+    """
     rows = []
     for option in OPTIONS:
         rows.append((f"{option.name}-add", option.metavar, option.type, f"Add or update {option.what}"))
@@ -219,14 +223,18 @@ def update_options(function: Function) -> Function:
 
 
 def apply_created(spec: Spec, given: Mapping[str, Any]) -> None:
-    """Puts the values of the repeatable options of ``service create`` into a new spec, in place."""
+    """Puts the values that ``service create`` was given for the repeatable options in the table ``OPTIONS``, such
+    as ``--mount`` and ``--dns``, into a new service spec, in place.
+    """
     for option in OPTIONS:
         if values := given[option.key]:
             _parent_of_values(spec, option)[option.path[-1]] = option.made(values)
 
 
 def apply_updated(spec: Spec, given: Mapping[str, Any]) -> None:
-    """Applies the ``--X-add`` and ``--X-rm`` options of ``service update`` to a spec, in place."""
+    """Applies ``--X-add`` and ``--X-rm`` of ``service update`` to a service's spec, in place, for the repeatable
+    options in the table ``OPTIONS``, such as ``--mount`` and ``--dns``.
+    """
     for option in OPTIONS:
         add, remove = given[f"{option.key}_add"], given[f"{option.key}_rm"]
         if add or remove:

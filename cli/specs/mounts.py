@@ -122,8 +122,8 @@ def _tmpfs_mode(mount: Mount, key: str, value: str) -> None:
 
 
 def _field(name: str, convert: Callable[[str, str], Any], part: str = "") -> Callable[[Mount, str, str], None]:
-    """Returns a setter that converts an option's value, and stores it as the field ``name`` of the mount or of its
-    ``part``.
+    """Returns a function ``(mount, key, value)`` that converts the value of a ``--mount`` option with ``convert``,
+    and stores it as the field ``name`` of the mount, or of its nested dict ``part``, such as ``BindOptions``.
     """
 
     def put(mount: Mount, key: str, value: str) -> None:

@@ -1,5 +1,5 @@
-"""Checks that the daemon's release is new enough for a label. An older daemon would store the label, and not act
-on it.
+"""Checks that the daemon's pyswarm release is new enough for a feature that a service label turns on, such as a
+schedule. An older daemon would store the label, and not act on it.
 """
 
 import re
@@ -20,7 +20,9 @@ def require_release(client: Client, first: tuple[int, int], would: str) -> None:
 
 
 def is_before(client: Client, first: tuple[int, int]) -> bool:
-    """Asks the daemon for its release, and returns whether that is older than ``first``."""
+    """Asks the daemon for its pyswarm release, and returns whether that is older than ``first``, a major and minor
+    version such as ``(0, 5)``.
+    """
     return tuple(map(int, re.findall(r"\d+", _release_of(client))[:2])) < first
 
 

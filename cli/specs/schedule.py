@@ -38,7 +38,9 @@ def apply_schedule(spec: dict[str, Any], given: Mapping[str, Any], *, is_new: bo
 
 
 def has_schedule(spec: Mapping[str, Any]) -> bool:
-    """Returns whether the spec of a service has the label that asks for a schedule."""
+    """Returns whether the spec of a service has the label ``pyswarm.schedule``, which makes it run at set times,
+    like a cron job.
+    """
     return SCHEDULE_LABEL in (spec.get("Labels") or {})
 
 

@@ -50,9 +50,10 @@ _EXTRAS = (("update_progress_deadline", "ProgressDeadline"), ("volume_placement"
 
 
 def apply_shared(spec: Spec, given: Given) -> None:
-    """Puts the given options that ``service create`` and ``service update`` share into ``spec``, in place.
+    """Puts most of the options that ``service create`` and ``service update`` share into a service's ``spec``, in
+    place: those for the container, health check, resources, restarts, logging, updates and so on.
 
-    The number of tasks is left to ``mode.py``.
+    Other modules apply the rest, such as the number of tasks, the domains and the schedule.
     """
     template = spec.setdefault("TaskTemplate", {})
     container = template.setdefault("ContainerSpec", {})
@@ -77,9 +78,10 @@ def apply_shared(spec: Spec, given: Given) -> None:
 
 
 def _apply_update_configs(spec: Spec, given: Given) -> None:
-    """Puts the options ``--update-*`` and ``--rollback-*`` into the spec, in place.
+    """Puts the options ``--update-*`` and ``--rollback-*`` into the service's spec, in place.
 
-    For a service of a Compose project, a label says that the order is still chosen automatically. A given order
+    If a service of a Compose project gets its first such settings without an order, a label is added so that the
+    managers go on choosing between start-first and stop-first. A given ``--update-order`` or ``--rollback-order``
     removes that label.
     """
     for kind, field, label in _UPDATE_KINDS:

@@ -50,11 +50,11 @@ def received(client: Client, reply: HttpReply) -> Iterator[bytes]:
 
 
 class LogLines:
-    """Converts the frames of the daemon's log stream to lines of output, one for each frame.
+    """Converts the daemon's log stream, in Docker's multiplexed format, to lines of output, one for each frame.
 
-    ``prefix`` makes the text that precedes the lines of an origin. It is called once for each origin, and needs a
-    stream with details. With ``timestamps``, a line's time comes before the prefix, or with ``prefix_first`` after
-    it.
+    ``prefix`` makes the text that precedes the lines from one task. Its results are cached, and it needs a stream
+    that was requested with ``details``. With ``timestamps``, a line's time comes before the prefix, or with
+    ``prefix_first`` after it.
     """
 
     def __init__(
@@ -67,9 +67,11 @@ class LogLines:
         self._heads: dict[bytes, bytes] = {}
 
     def of(self, data: bytes) -> Iterator[tuple[int, bytes]]:
-        """Yields the output for the received ``data`` in order, as pairs of a stream number and text.
+        """Takes the next bytes of the log stream, and yields the output for them in order, as pairs of a stream
+        number and text.
 
-        The daemon's warnings have the stream SYSTEM. Raises CliError if the data has an error of the daemon.
+        The number is 1 for standard output, 2 for standard error, and 3 for the daemon's warnings. Raises CliError
+        if the data has an error of the daemon.
         """
         for stream, frames in groupby(self.frames(data), key=itemgetter(0)):
             texts = [text for _, text in frames]
@@ -81,8 +83,8 @@ class LogLines:
                 yield stream, b"".join([self._formatted(text, self._prefix) for text in texts])
 
     def frames(self, data: bytes) -> list[tuple[int, bytes]]:
-        """Returns the stream number and the text of each frame that ``data`` completes. The rest is kept for the
-        next call.
+        """Takes the next bytes of Docker's multiplexed log stream, and returns the stream number (such as 1 for
+        standard output) and the payload of each frame that is now complete. The rest is kept for the next call.
         """
         data = self._rest + data if self._rest else data
         frames = []
@@ -97,7 +99,9 @@ class LogLines:
         return frames
 
     def _formatted(self, text: bytes, prefix: Callable[[LogOrigin], str]) -> bytes:
-        """Returns a log line with the prefix of its origin in place of its details."""
+        """Returns a log line in which the ``KEY=VALUE,...`` attributes that name its node, service and task are
+        replaced by the text that ``prefix`` makes of them.
+        """
         time_text = b""
         if self._timestamps:
             time_text, _, text = text.partition(b" ")
@@ -110,7 +114,9 @@ class LogLines:
 
 
 def origin_of(context: str) -> LogOrigin:
-    """Returns the origin that the details before a log line's text name. Raises CliError if they name no task."""
+    """Parses the ``KEY=VALUE,...`` attributes before a log line's text into the IDs of its node, service and task,
+    and the other attributes. Raises CliError if one of the three IDs is missing.
+    """
     given = (pair.partition("=")[::2] for pair in context.split(","))
     pairs = {unquote_plus(key): unquote_plus(value) for key, value in given}
     if not {_NODE, _SERVICE, _TASK} <= pairs.keys():

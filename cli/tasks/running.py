@@ -60,8 +60,9 @@ def service_or_task(client: Client, ref: str) -> tuple[str, Any]:
 
 
 def running_tasks(client: Client, ref: str) -> list[RunningTask]:
-    """Returns the running tasks of the service ``ref`` sorted by name, or the one task that ``ref`` names. Raises
-    NotRunning if no such task runs.
+    """Returns the tasks of the service ``ref`` whose desired state is ``running`` and whose container runs, sorted
+    by name, or the one task that ``ref`` names. Raises NotRunning if no such task runs, and CliError if ``ref``
+    names neither a service nor a task.
     """
     kind, found = service_or_task(client, ref)
     if kind == "tasks":
@@ -75,7 +76,9 @@ def running_tasks(client: Client, ref: str) -> list[RunningTask]:
 
 
 def all_running_tasks(client: Client) -> list[RunningTask]:
-    """Returns the running tasks of all services, sorted by name."""
+    """Returns the tasks of all services whose desired state is ``running`` and whose container runs, sorted by
+    name.
+    """
     tasks = map(_running, client.listed("tasks", {"desired-state": ["running"]}))
     return sorted((task for task in tasks if task is not None), key=lambda task: natural(task.name))
 

@@ -1,4 +1,5 @@
-"""Classifies tasks: wanted, ended, failed or waiting. Pure.
+"""Classifies tasks by their desired and actual states: whether the managers want them to run, and whether they
+have ended, have failed or are waiting. Pure.
 
 How long to wait for a task is up to each command.
 """
@@ -26,8 +27,8 @@ def state_of(task: Task) -> str:
 
 
 def rank(state: str) -> int:
-    """Returns the position of a state in a task's life, or -1 for the states of tasks that are about to be
-    deleted.
+    """Returns the position of a task state in the order from ``new`` (0) through ``running`` to ``rejected``.
+    Returns -1 for other states, such as ``remove`` and ``orphaned``, whose tasks are about to be deleted.
     """
     return _ORDER.index(state) if state in _ORDER else -1
 
@@ -50,7 +51,7 @@ def slot_of(task: Task) -> str:
 
 
 def is_stopped(service: Service) -> bool:
-    """Returns whether a user has stopped the service, so that none of its tasks is wanted."""
+    """Returns whether a user has stopped the service, so that it keeps its spec but is to run no tasks."""
     return "StoppedAt" in service.get("Pyswarm", {})
 
 
@@ -63,8 +64,8 @@ def is_wanted(task: Task) -> bool:
 
 
 def is_wanted_running(task: Task) -> bool:
-    """Returns whether the task is to keep running, now or once it is started. A job's task is to complete
-    instead.
+    """Returns whether the task's desired state is ``ready`` or ``running``, so that it is to keep running, now or
+    once it is started. It is False for the desired state ``complete``, which the tasks of jobs have.
     """
     return task["DesiredState"] in ("ready", "running")
 
@@ -75,7 +76,7 @@ def is_being_removed(task: Task) -> bool:
 
 
 def is_live(task: Task) -> bool:
-    """Returns whether the task is wanted and has not ended."""
+    """Returns whether the task has not ended, and the managers have not told it to stop."""
     return is_wanted(task) and not has_ended(task)
 
 
@@ -123,7 +124,9 @@ def has_failed(task: Task) -> bool:
 
 
 def reason_to_stay_ended(task: Task) -> str:
-    """Returns why a task that has ended is not restarted; empty if the task has a successor, or may get one."""
+    """Returns the managers' reason for not restarting a task that has ended. Returns "" if the task has been
+    replaced, or may still be.
+    """
     reason = extras_of(task).get("StopReason", "")
     return reason.removeprefix(NOT_RESTARTED) if reason.startswith(NOT_RESTARTED) else ""
 

@@ -36,7 +36,9 @@ _MAX_ERROR_CHARS = 30
 
 
 def task_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Declares the options of commands that list tasks. All but ``filters`` are for ``print_tasks``."""
+    """Decorates a command that lists tasks with the options ``--filter``, ``--format``, ``--no-resolve``,
+    ``--no-trunc`` and ``--quiet``.
+    """
     return together(*_OPTIONS)(function)
 
 
@@ -56,7 +58,9 @@ def engine_down(node: Node) -> bool:
 
 
 def disk_not_writable(node: Node) -> bool:
-    """Returns whether the node starts no tasks because it cannot record them on its disk."""
+    """Returns whether the node reports that its disk is not writable. It then starts no tasks, because it cannot
+    save their state.
+    """
     return node["Status"].get("Message", "").startswith(DISK_NOT_WRITABLE)
 
 
@@ -88,8 +92,10 @@ def _shown_error(text: str, no_trunc: bool) -> str:
 def print_tasks(
     client: Client, tasks: Iterable[Task], *, no_trunc: bool, quiet: bool, no_resolve: bool, form: str | None
 ) -> None:
-    """Prints a table of the tasks, sorted by name. In each slot the wanted task comes first, and then the others
-    from the newest on, which the default table indents.
+    """Prints a table of the tasks, or with ``quiet`` only their IDs, sorted by name.
+
+    Among the tasks of one replica, the task whose desired state is ``running`` or ``complete`` comes first. The
+    others follow from the newest on, and the default table indents them.
     """
     names: dict[str, str] = {}
     nodes: dict[str, str] = {}

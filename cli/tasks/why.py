@@ -1,4 +1,4 @@
-"""Puts the leader's reasons why tasks do not run into lines of text."""
+"""Formats the output of ``service why``: the leading manager's reasons why a service's tasks do not run."""
 
 from datetime import datetime, timedelta
 from itertools import groupby
@@ -8,10 +8,11 @@ from pyswarm.cli.shared.units import go_duration, parse_time
 
 
 def why_lines(found: Any, asked: str, now: datetime) -> list[str]:
-    """Returns the lines of ``service why`` for the leader's answer ``found``.
+    """Returns the lines of ``service why`` for ``found``, the API's explanation of why tasks do not run.
 
-    They list each task that does not run with the rules that prevent it, and then the copies of volumes and the
-    states of domains. ``asked`` is the service or task that the user has named.
+    They list each such task with the scheduling rules that exclude nodes, then the hosts that have copies of the
+    tasks' volumes, and the states of the service's HTTPS domains. ``asked`` is the service or task that the user
+    has named.
     """
     tasks, text = found.get("Tasks") or [], found.get("Text", "")
     lines = [f"{found.get('ServiceName', '')}: {text}"] if text else []
@@ -52,8 +53,8 @@ def _problem(problem: Any, now: datetime) -> list[str]:
 
 
 def _copies(copies: list[Any]) -> list[str]:
-    """Returns lines that list, for each volume of a slot, the hosts that have a copy of that name, and the command
-    that chooses each copy.
+    """Returns lines that list, for each volume of a replica, the hosts that have a volume of that name, each with
+    a description and with the command that makes the swarm use that copy.
     """
     lines = []
     for (slot, name), group in groupby(copies, lambda copy: (copy["Slot"], copy["Name"])):

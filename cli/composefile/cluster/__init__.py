@@ -1,1 +1,3 @@
-"""Translates a Compose project, which is written for one host, into a stack."""
+"""Translates a Compose project, which is written for one host, into a stack: the services, networks, secrets and
+configs to deploy in a swarm.
+"""

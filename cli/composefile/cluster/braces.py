@@ -20,11 +20,11 @@ _SWARM_FIELD = re.compile(r"\.(?:Service|Node|Task)\b")
 
 
 def escape_braces(name: str, spec: dict[str, Any], notices: Notices) -> None:
-    """Escapes the double braces in the hostname, variables and mounts of a service's spec, in place, so that the
-    swarm keeps them as text.
+    """Escapes the double braces in the hostname, environment variables and mounts of a service's API spec, in
+    place, so that the swarm keeps them as text instead of reading them as Go templates.
 
-    Valid templates that are meant for the swarm stay, and so does any valid template in a mount. ``name`` is the
-    service's name for notices.
+    Template actions that use the swarm's fields, such as ``{{.Task.Slot}}``, stay, and so does any valid template
+    in a mount. ``name`` is the service's name in the Compose file, for the notices to the user.
     """
 
     def is_valid(text: str) -> bool:
@@ -55,13 +55,15 @@ def escape_braces(name: str, spec: dict[str, Any], notices: Notices) -> None:
 
 
 def is_template(text: str) -> bool:
-    """Returns whether the swarm would fill in a template if a mount had this text."""
+    """Returns whether the swarm would treat this text in a mount as a Go template: it contains ``{{``, and it
+    mentions ``.Service``, ``.Node`` or ``.Task`` or is a valid template.
+    """
     return "{{" in text and (bool(_SWARM_FIELD.search(text)) or _is_valid(text, "", {}))
 
 
 def _escaped(text: str) -> str:
-    """Returns the text with its double braces escaped, except for the template actions that are meant for the
-    swarm.
+    """Returns the text with its double braces escaped, so that a Go template prints them literally. Template
+    actions that use the swarm's fields, such as ``{{.Task.Slot}}``, stay as they are.
     """
     parts = _SWARM_ACTION.split(text)
     parts[:-1:2] = map(escaped_before_action, parts[:-1:2])
@@ -69,7 +71,9 @@ def _escaped(text: str) -> str:
 
 
 def _is_valid(text: str, service_name: str, labels: Mapping[str, str]) -> bool:
-    """Returns whether the text is a valid template, by filling it in with sample values as the managers do."""
+    """Returns whether the text is a valid Go template for this service, by filling it in with sample values as the
+    managers do.
+    """
     # Imported here, as few projects have such text, and commands start faster.
     from pyswarm.common.docker.templates import sample_values, try_expand
     from pyswarm.common.gotemplate import StepBudget

@@ -9,10 +9,11 @@ _SERVICE_PREFIX = "service:"
 
 
 class Build(NamedTuple):
-    """The build of one image for a service.
+    """The build of one container image for a service of a Compose project.
 
-    ``image`` is the image's name with a tag. ``options`` is the service's ``build`` in the project's model, with
-    the service's platform. Each entry of ``options["secrets"]`` has an ``id``, and a ``file`` or ``content``.
+    ``image`` is the image's name with a tag. ``options`` is the service's ``build`` section, with the service's
+    ``platform`` as ``platforms``. Each entry of ``options["secrets"]`` has an ``id``, and a ``file`` or
+    ``content``.
     """
 
     service: str
@@ -44,8 +45,8 @@ class Build(NamedTuple):
 
 
 def builds_of(project: Project) -> list[Build]:
-    """Returns one build for each image that the selected services build. Raises ComposeError, for example if two
-    services build the same image differently.
+    """Returns one build for each image that is built by a service which profiles and the command line have
+    selected. Raises ComposeError, for example if two services build the same image differently.
     """
     builds: dict[str, Build] = {}
     for key, service in project.model["services"].items():
@@ -60,8 +61,8 @@ def builds_of(project: Project) -> list[Build]:
 
 
 def build_of(project: Project, image: str) -> Build | None:
-    """Returns the build that makes an image, or None. Services that were not selected count too. Raises
-    ComposeError.
+    """Returns the build of the first service that builds this image, or None if no service does. Services that
+    profiles or the command line have left out count too. Raises ComposeError for invalid build settings.
     """
     for key, service in project.all_services.items():
         if "build" in service and with_tag(project.image_of(key)) == with_tag(image):
@@ -70,8 +71,8 @@ def build_of(project: Project, image: str) -> Build | None:
 
 
 def is_remote(context: str) -> bool:
-    """Returns whether a build context is a URL or an image instead of a directory. The paths in a project's model
-    are always absolute.
+    """Returns whether a build context is a URL or an image instead of a local directory. Loading a project makes
+    its paths absolute, so any context that does not start with ``/`` is remote.
     """
     return not context.startswith("/")
 
@@ -87,8 +88,9 @@ def _tag(project: Project, key: str) -> str:
 
 
 def _options(project: Project, key: str) -> dict[str, Any]:
-    """Returns the service's ``build`` options without empty values, with its platform, its secrets and its
-    additional contexts resolved.
+    """Returns the ``build`` section of the service ``key`` without empty values. The service's ``platform``
+    replaces ``platforms``, each secret gets its file or content, and each additional context ``service:NAME``
+    becomes a reference to that service's image.
     """
     service = project.all_services[key]
     given = service["build"]

@@ -39,7 +39,9 @@ _NO_DRIVERS = KeySupport("refused", "the swarm stores secrets itself; use file o
 
 
 def _all(decision: KeySupport, keys: str) -> dict[str, KeySupport]:
-    """Returns a table that gives the same decision to each of the ``keys``, which are separated by spaces."""
+    """Returns a dict that maps each of the Compose ``keys``, which are separated by spaces, to the same
+    ``decision`` about how a swarm treats the key.
+    """
     return dict.fromkeys(keys.split(), decision)
 
 
@@ -140,8 +142,10 @@ _UNKNOWN = KeySupport("refused", "leave it out")
 
 
 def check_keys(model: Config, notices: Notices) -> None:
-    """Adds a notice for each key of the model that a swarm ignores. Raises InvalidValue for the first key that it
-    refuses.
+    """Checks the keys of a loaded Compose project (``model``) against what a swarm supports. Adds a notice to the
+    user for each key that a swarm ignores, and raises InvalidValue for the first key that it refuses.
+
+    A key passes if its value is empty, or needs no support, such as ``isolation: default``.
     """
     for pattern, decisions in KEYS.items():
         for path, mapping in _matching(model, pattern.split(".") if pattern else [], ()):

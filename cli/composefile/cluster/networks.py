@@ -53,8 +53,9 @@ def network(key: str, given: Config, notices: Notices) -> Config:
 
 
 def _options(key: str, given: Config, notices: Notices) -> dict[str, str]:
-    """Returns the network's ``driver_opts`` that overlay networks have, and adds a notice for unknown options.
-    Raises InvalidValue for an option that isolates containers.
+    """Returns those of a Compose network's ``driver_opts`` that overlay networks support, and adds a notice to the
+    user for unknown options. Raises InvalidValue if the bridge option ``enable_icc`` or ``enable_ip_masquerade``
+    is false, because an overlay network cannot isolate containers in that way.
     """
     options = given.get("driver_opts", {})
     for option, value in options.items():
@@ -86,8 +87,9 @@ def _subnets(key: str, given: Config, notices: Notices) -> list[Config]:
 
 
 def network_mode(name: str, model: Config, notices: Notices) -> str:
-    """Returns the engine's own network, such as ``host`` or ``none``, that the service uses instead of the swarm's
-    networks. Empty if it uses none. Raises InvalidValue.
+    """Returns Docker Engine's predefined network, such as ``host`` or ``none``, that the service uses instead of
+    overlay networks. Returns "" if it uses no such network. Raises InvalidValue for ``network_mode:
+    container:NAME``.
     """
     service = model["services"][name]
     mode = str(service.get("network_mode", ""))
@@ -103,10 +105,11 @@ def network_mode(name: str, model: Config, notices: Notices) -> str:
 
 
 def links(project: Project, notices: Notices) -> Links:
-    """Returns the network aliases that the services' ``links`` ask for. Raises InvalidValue if two linked services
-    share no network.
+    """Returns the network aliases that the services' ``links`` ask for, by the linked service and the network's
+    name in the file. Raises InvalidValue if two linked services that are both selected share no network.
 
-    The links of services that are left out count too, so that starting a service alone does not change its spec.
+    The links of services that profiles or the command line have left out count too, so that starting a service
+    alone does not change its aliases.
     """
     services = project.model["services"]
     found: Links = {}
@@ -132,9 +135,11 @@ def links(project: Project, notices: Notices) -> Links:
 def attachments(
     name: str, services: dict[str, Config], further_aliases: dict[str, list[str]], notices: Notices
 ) -> dict[str, Config]:
-    """Returns the translated ``networks`` of the service ``name``: its aliases and driver options on each network.
+    """Returns the aliases and driver options of the service ``name`` on each of its networks, by the network's
+    name in the Compose file.
 
-    ``further_aliases`` are added, by the key of the network. Raises InvalidValue.
+    Its ``container_name`` and the ``further_aliases``, which are by network too, become aliases. Raises
+    InvalidValue.
     """
     service, found = services[name], {}
     for key, settings in service.get("networks", {}).items():
@@ -153,8 +158,9 @@ def attachments(
 
 
 def _check_unused(address: str, services: dict[str, Config], *where: str) -> None:
-    """Raises InvalidValue for the value under the keys ``where`` if any service's settings mention this fixed IP
-    address, which a swarm would not assign.
+    """Raises InvalidValue if this fixed IP address, which a swarm would not assign, appears in any service's
+    command, entry point, DNS servers, environment, extra hosts, health check or labels. ``where`` are the keys in
+    the file that the error points to.
     """
     pattern = re.compile(rf"(?<![0-9.]){re.escape(address)}(?![0-9])")
     for name, service in services.items():

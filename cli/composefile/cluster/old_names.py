@@ -1,5 +1,5 @@
-"""Lets the services of a project that has moved in from Docker Compose keep the DNS names of their containers.
-Pure.
+"""Lets the services of a project that the swarm has taken over from Docker Compose keep the DNS names of their
+containers. Pure.
 
 A name such as ``shop-db-1`` becomes an alias of the service. The names of several replicas become the host names
 of their tasks, so that ``shop-web-2`` still means the second replica. If the service needs another host name,
@@ -30,8 +30,8 @@ class OldNames(NamedTuple):
 
 
 def old_names_of(project: Project, name: str) -> OldNames:
-    """Returns the DNS names that the containers of the service ``name`` had before the project moved in from
-    Docker Compose. There are none if the project has not moved in.
+    """Returns the DNS names, beside those in the Compose files, that the containers of the service ``name`` had
+    before the swarm took the project over from Docker Compose. There are none if the project was not taken over.
     """
     recorded = {} if project.moved_in is None else project.moved_in.aliases.get(name, {})
     by_key = {}
@@ -45,8 +45,11 @@ def old_names_of(project: Project, name: str) -> OldNames:
 
 
 def add_replica_names(name: str, given: Config, translated: Config, names: list[str], notices: Notices) -> None:
-    """Makes the ``translated`` service reachable under the ``names`` of its former containers, in place: by a
-    hostname for each replica if possible, or else by aliases. ``given`` is the service in the project's model.
+    """Makes a service reachable under the ``names`` that its containers had under Docker Compose, such as
+    ``shop-web-2``: by a hostname for each replica if possible, or else by network aliases.
+
+    ``translated`` is the service's definition for the swarm, and is changed in place. ``given`` is its definition
+    in the Compose files.
     """
     if not names:
         return
@@ -64,6 +67,6 @@ def add_replica_names(name: str, given: Config, translated: Config, names: list[
 
 
 def _split(container_name: str) -> tuple[str, str]:
-    """Returns the part before a container's number, and the number."""
+    """Splits a container name such as ``shop-web-2`` into ``shop-web-`` and ``2``."""
     prefix = container_name.rstrip("0123456789")
     return prefix, container_name.removeprefix(prefix)

@@ -16,8 +16,11 @@ _BEFORE_PORT = re.compile(r"(?<![\w./-])([\w.-]+)(?=:[0-9]{2,5}(?![\w.@]))")
 
 
 def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
-    """Makes a service's own name or alias resolve to its own container, if its command, variables or health check
-    use that name as a host. Sets ``hostname`` or adds to ``extra_hosts`` of the translated service, in place.
+    """Makes a service's own name or alias resolve to its own container instead of its virtual IP, if its command,
+    variables or health check use that name as a host. Changes ``service`` in place.
+
+    The first such name becomes the ``hostname``, unless the service has one. Other names that the health check
+    uses are mapped to 127.0.0.1 in ``extra_hosts``.
     """
     if not service["networks"]:
         return

@@ -20,7 +20,8 @@ _WILDCARDS = "wildcards"
 
 
 def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list[Config]:
-    """Returns the translated ``ports`` of the service ``name``, each for the routing mesh or for the task's host.
+    """Returns the ports that the Compose service ``name`` publishes in a swarm, each in mode ``ingress`` (the
+    routing mesh) or ``host``. The list is empty if Docker would ignore the ports, as with ``network_mode: host``.
     Raises InvalidValue.
     """
     service = model["services"][name]
@@ -87,8 +88,9 @@ def _with_engine_address(port: Config) -> Config:
 
 
 def _port(name: str, given: Config, has_mesh: bool, notices: Notices) -> Config:
-    """Translates one published port. A port on a specific address, or of a service without the routing mesh, gets
-    the mode ``host``. Raises ValueError.
+    """Converts one published port of a Compose service to its form for a swarm. A port on a specific address gets
+    the mode ``host``, and so does any port if the service cannot use the routing mesh (``has_mesh`` is false).
+    Raises ValueError.
     """
     protocol, mode = given.get("protocol", "tcp").lower(), given.get("mode", "ingress")
     if protocol not in ("tcp", "udp"):
@@ -111,10 +113,10 @@ def _port(name: str, given: Config, has_mesh: bool, notices: Notices) -> Config:
 
 
 def _merged_bindings(name: str, first: Config, second: Config, notices: Notices) -> Config:
-    """Merges two bindings of the same published port, because a service in a swarm publishes a port only once.
+    """Merges two entries that publish the same port, because a service in a swarm publishes a port only once.
 
-    Raises ValueError unless they have the same target, and are both on unspecified addresses or on the loopback
-    addresses of IPv4 and IPv6.
+    Raises ValueError unless they have the same target and mode, and either both are on wildcard addresses such as
+    ``0.0.0.0``, or one is on ``127.0.0.1`` and the other on ``::1``.
     """
     if _WILDCARDS in first and _WILDCARDS in second and first == {**second, _WILDCARDS: first[_WILDCARDS]}:
         return {**first, _WILDCARDS: first[_WILDCARDS] | second[_WILDCARDS]}

@@ -1,4 +1,6 @@
-"""Translates what runs in a service's containers, and its access to the host. Pure."""
+"""Translates the keys of a Compose service that describe its containers' process and its access to the host, such
+as ``command`` and ``devices``, into their form for a stack. Pure.
+"""
 
 import re
 
@@ -17,8 +19,8 @@ _SECCOMP_FILE = re.compile(r"seccomp[=:](?!unconfined$)")
 
 
 def process(name: str, service: Config, notices: Notices) -> Config:
-    """Returns the translated keys of a service that describe its containers' process and its access to the host,
-    such as command, variables, health check and devices. Raises InvalidValue.
+    """Returns the keys of a Compose service that describe its containers' process and its access to the host, such
+    as command, variables, health check and devices, converted to their form for a stack. Raises InvalidValue.
     """
     found = with_nanoseconds(picked(service, _UNCHANGED), "stop_grace_period")
     found["environment"] = service.get("environment", {})

@@ -1,4 +1,6 @@
-"""Translates a service's limits and reservations, in their short and long forms. Pure."""
+"""Translates a Compose service's resource limits and reservations, from ``deploy.resources`` and from keys such as
+``mem_limit``, into their form for a stack. Pure.
+"""
 
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.values import picked
@@ -27,8 +29,8 @@ def host_limits(name: str, service: Config) -> Config:
 
 
 def resources(name: str, service: Config, notices: Notices) -> Config:
-    """Returns the translated ``deploy.resources`` of a service, which includes its short forms such as
-    ``mem_limit``, ``cpus`` and ``gpus``. Raises InvalidValue.
+    """Returns a Compose service's ``deploy.resources`` in the form for a stack, with the values of keys such as
+    ``mem_limit``, ``cpus`` and ``gpus`` merged in. Raises InvalidValue.
     """
     given = service.get("deploy", {}).get("resources", {})
     limits, reserved = given.get("limits", {}), given.get("reservations", {})
@@ -62,8 +64,9 @@ def _cpus(cpus: float) -> str:
 
 
 def _gpus(name: str, service: Config, notices: Notices) -> list[Config]:
-    """Returns a list with the generic resource ``gpu`` for the GPUs that the service asks for, or an empty list.
-    Raises InvalidValue for other reserved devices.
+    """Returns a list with one reservation of the swarm's generic resource ``gpu``, for the number of GPUs that the
+    service asks for, or an empty list if it asks for none. Raises InvalidValue for a reserved device that is no
+    GPU, or has the driver ``cdi``.
     """
     devices = service.get("deploy", {}).get("resources", {}).get("reservations", {}).get("devices", [])
     for index, device in enumerate(devices):

@@ -1,4 +1,6 @@
-"""Translates where, when and how often a service's tasks run. Pure."""
+"""Translates the keys of a Compose service that say where, when and how often its tasks run, such as ``deploy``,
+``restart`` and ``depends_on``, into their form for a stack. Pure.
+"""
 
 from collections.abc import Collection
 
@@ -17,9 +19,11 @@ _UPDATES = ("update_config", "rollback_config")
 
 
 def awaited(project: Project) -> set[str]:
-    """Returns the names of the services for whose successful completion another service waits. They run as jobs.
+    """Returns the names of the services for which another service waits with ``service_completed_successfully``.
+    They run as swarm jobs, whose tasks run to completion.
 
-    Services that are left out count too, so that starting a job alone does not make it a long-running service.
+    Waiting services that profiles or the command line have left out count too, so that starting a job alone does
+    not make it a long-running service.
     """
     return {
         name
@@ -30,8 +34,9 @@ def awaited(project: Project) -> set[str]:
 
 
 def deploy(name: str, service: Config, jobs: Collection[str], notices: Notices) -> Config:
-    """Returns the translated ``deploy`` of a service, without its resources. A service that has a schedule or is
-    among ``jobs`` becomes a job. Raises InvalidValue.
+    """Returns a Compose service's ``deploy`` section in the form for a stack, without its resources. A service
+    that has a ``pyswarm.schedule`` label or is among ``jobs`` gets the mode ``replicated-job`` or ``global-job``.
+    Raises InvalidValue.
     """
     given = service.get("deploy", {})
     found = picked(given, ("endpoint_mode", "labels", "replicas"))
@@ -58,8 +63,10 @@ def deploy(name: str, service: Config, jobs: Collection[str], notices: Notices) 
 
 
 def _restart_policy(name: str, service: Config, notices: Notices) -> Config:
-    """Returns the service's translated ``restart_policy``. Empty if ``convert`` is to derive the policy from
-    ``restart``.
+    """Returns a Compose service's ``deploy.restart_policy`` in the form for a stack.
+
+    Without that section, the condition is ``on-failure`` if ``restart`` is not set, and ``none`` for ``restart:
+    "no"``. For other values of ``restart`` the result is empty, and a later step derives the policy from that key.
     """
     policy = with_nanoseconds(service.get("deploy", {}).get("restart_policy", {}), "delay", "window")
     if policy:
@@ -89,8 +96,9 @@ def _placement(name: str, service: Config, notices: Notices) -> Config:
 
 
 def depends_on(name: str, services: dict[str, Config], notices: Notices) -> Config:
-    """Returns the translated ``depends_on`` of the service ``name``, without services that are left out or have no
-    replicas. Raises InvalidValue if it waits for a scheduled job to complete.
+    """Returns the services on which the service ``name`` depends, each with its ``condition``. Dependencies that
+    are not in ``services`` or have no replicas are dropped. Raises InvalidValue if the service waits for the
+    completion of a service that runs on a schedule.
     """
     service, found = services[name], {}
     # Compose adds these dependencies itself, with restart.

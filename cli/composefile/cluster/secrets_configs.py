@@ -1,4 +1,6 @@
-"""Translates a project's secrets and configs, and the references to them. Pure."""
+"""Translates a Compose project's secrets and configs, and the services' references to them, into their form for a
+stack. Pure.
+"""
 
 from pyswarm.cli.composefile.cluster.values import check_at, picked
 from pyswarm.cli.composefile.convert.domains import domain_secrets
@@ -19,8 +21,9 @@ def _with_numeric_mode(reference: Config) -> Config:
 
 
 def objects(kind: str, project: Project) -> dict[str, Config]:
-    """Returns the translated secrets or configs (``kind``) that the project's services use, by key. Secrets that
-    only builds use stay out of the swarm. Raises InvalidValue.
+    """Returns the definitions of the secrets or configs (``kind``) that the project's services use, in the form
+    for a stack and by their names in the Compose file. Secrets that only builds use stay out of the swarm. Raises
+    InvalidValue.
     """
     services = project.model["services"].values()
     used = {reference["source"] for service in services for reference in service.get(kind, [])}
@@ -30,8 +33,8 @@ def objects(kind: str, project: Project) -> dict[str, Config]:
 
 
 def _object(kind: str, key: str, project: Project) -> Config:
-    """Translates one top-level secret or config. Unless it is external, the result has a ``file`` or its
-    ``content``.
+    """Returns the definition of the top-level secret or config ``key`` in the form for a stack. Unless it is
+    external, the result has a ``file``, or its ``content`` as bytes.
     """
     given = project.model[kind][key]
     if given.get("external"):

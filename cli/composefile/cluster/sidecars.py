@@ -1,4 +1,6 @@
-"""Translates ``network_mode: service:NAME``. The service whose network a sidecar uses is its owner. Pure."""
+"""Resolves and checks ``network_mode: service:NAME``. A service with that key is called a *sidecar*, and the
+service whose network namespace it uses is its *owner*. Pure.
+"""
 
 from collections.abc import Collection
 
@@ -12,8 +14,9 @@ _OWNER_ONLY_KEYS = ("dns", "expose", "extra_hosts", "hostname", "ports")
 
 
 def owner_of(name: str, services: dict[str, Config]) -> str:
-    """Returns the service whose network namespace the service ``name`` uses, also through other sidecars. That is
-    ``name`` itself if it has its own. Raises InvalidValue for a cycle or an undefined service.
+    """Returns the service whose network namespace the service ``name`` uses, by following ``network_mode:
+    service:NAME`` to the end of the chain. That is ``name`` itself if its ``network_mode`` names no service.
+    Raises InvalidValue for a cycle or an undefined service.
     """
     chain = [name]
     while other := _named_by_network_mode(services[chain[-1]], services):
@@ -43,8 +46,9 @@ def has_health_check(service: Config) -> bool:
 
 
 def check_sidecar(name: str, owner: str, services: dict[str, Config], jobs: Collection[str]) -> None:
-    """Raises InvalidValue if the service ``name`` cannot run in the network of ``owner``, because it has keys such
-    as ``ports``, or because the modes or replicas of the two do not fit.
+    """Raises InvalidValue if the service ``name`` cannot run in the network namespace of the service ``owner``,
+    because it has keys such as ``ports``, or because the deploy modes or replica counts of the two do not fit.
+    ``jobs`` are the services that run to completion because others wait for that.
     """
     service = services[name]
     keys = [(key, key) for key in _OWNER_ONLY_KEYS if service.get(key)]
@@ -58,8 +62,8 @@ def check_sidecar(name: str, owner: str, services: dict[str, Config], jobs: Coll
 
 
 def _mismatch(name: str, owner: str, services: dict[str, Config], jobs: Collection[str]) -> str:
-    """Returns why the mode or the replicas of the sidecar ``name`` do not fit those of its owner. Empty if they
-    fit.
+    """Returns why the deploy mode or the replica count of the service ``name`` does not fit that of ``owner``, the
+    service whose network namespace it is to use. Returns "" if they fit.
     """
     sidecar_mode = str(services[name].get("deploy", {}).get("mode") or "")
     owner_mode = str(services[owner].get("deploy", {}).get("mode") or "")

@@ -1,4 +1,6 @@
-"""Translates a Compose project into a stack. Everything that can be refused without a daemon is refused here."""
+"""Translates a Compose project into a stack, the API specs to deploy in a swarm. What a swarm cannot do is refused
+here, as far as that is known without asking the swarm.
+"""
 
 from typing import NamedTuple
 
@@ -33,8 +35,11 @@ _RESOLVE_IMAGE = {"": "changed", "missing": "changed", "always": "always", "neve
 class Translation(NamedTuple):
     """A Compose project translated into a stack, with what ``compose up`` needs to deploy it.
 
-    ``resolve_image`` says for each service, by its name in the swarm, when to ask a registry for a digest, as
-    ``stack deploy --resolve-image`` does. ``needs`` has the permissions that the swarm's policy must grant.
+    - ``resolve_image`` says for each service, by its name in the swarm, when to ask a registry for a digest, as
+      ``stack deploy --resolve-image`` does.
+    - ``notices`` tell the user where the swarm differs from Docker Compose.
+    - ``needs`` has the permissions, such as for bind mounts, that the swarm must allow its services.
+    - ``storage`` describes the project's volumes and bind mounts.
     """
 
     stack: Stack
@@ -74,7 +79,9 @@ def translate(project: Project) -> Translation:
 
 
 def _config(project: Project, notices: Notices) -> Config:
-    """Returns the project's configuration in the form that ``convert`` takes, still without its mounts."""
+    """Returns the Compose project as a dict in the form of a loaded stack file, with its services, networks,
+    volumes, secrets and configs. The services have no mounts yet.
+    """
     model = project.model
     services = model["services"]
     _check_names(project)
@@ -101,7 +108,12 @@ def _check_names(project: Project) -> None:
 
 
 def _service(project: Project, name: str, jobs: set[str], linked: networks.Links, notices: Notices) -> Config:
-    """Returns the service ``name`` in the form that ``convert`` takes, still without its mounts."""
+    """Returns the Compose service ``name`` as a dict in the form of a service of a loaded stack file, still
+    without its mounts.
+
+    ``jobs`` are the services that run to completion because others wait for that, and ``linked`` has the network
+    aliases from ``links``.
+    """
     services = project.model["services"]
     service = services[name]
     mode, owner = _network_mode(project, name, jobs, notices)
@@ -138,8 +150,11 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
 
 
 def _network_mode(project: Project, name: str, jobs: set[str], notices: Notices) -> tuple[str, str]:
-    """Returns the engine's own network that the service uses, such as ``host``, and the service whose network
-    namespace it joins as a sidecar. Each is empty if there is none.
+    """Returns the service's network mode, such as ``host``, and the name of the service whose network namespace it
+    joins. Each is "" if there is none.
+
+    For ``network_mode: service:NAME`` the mode is ``none``, except that the result is ``("host", "")`` if the
+    other service uses the host's network.
     """
     services = project.all_services
     if (owner := sidecars.owner_of(name, services)) == name:

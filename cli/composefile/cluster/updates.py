@@ -1,4 +1,6 @@
-"""Makes the service labels from which the managers choose whether an update starts or stops a task first. Pure."""
+"""Makes the service labels from which the managers choose whether a rolling update starts the new task first, or
+stops the old task first. Pure.
+"""
 
 from pyswarm.cli.composefile.cluster.sidecars import owner_of
 from pyswarm.cli.composefile.convert.schedule import schedule_labels
@@ -16,10 +18,11 @@ _ORDER_LABELS = {"update_config": UPDATE_ORDER_LABEL, "rollback_config": ROLLBAC
 
 
 def update_labels(project: Project, name: str, deploy: Config) -> dict[str, str]:
-    """Returns the labels from which the managers choose the order of a service's updates: whether the file leaves
-    the order open, the ports that it exposes, and whether it has sidecars.
+    """Returns the service labels from which the managers choose between start-first and stop-first updates. They
+    say whether ``update_config`` or ``rollback_config`` is given without an ``order``, which ports the service
+    exposes, and whether other services run in its network namespace.
 
-    ``deploy`` is translated already. A job gets no labels.
+    ``deploy`` is the service's ``deploy`` section in the form for a stack. A service in a job mode gets no labels.
     """
     if deploy["mode"].endswith("-job"):
         return {}  # a change of its labels would run it again
@@ -34,9 +37,11 @@ def update_labels(project: Project, name: str, deploy: Config) -> dict[str, str]
 
 
 def _runs_with_owner(project: Project, name: str) -> bool:
-    """Returns whether a sidecar normally runs beside its owner: it has no schedule, and no inactive profile.
+    """Returns whether the service ``name``, which uses another service's network namespace, normally runs all the
+    time beside that service: it has no ``pyswarm.schedule`` label, and it is selected or has no profiles.
 
-    A sidecar that only the command line has left out counts, so that ``up OWNER`` gives the same labels.
+    A service without profiles counts even if the command line has left it out, so that starting the other service
+    alone gives the same result.
     """
     service = project.all_services[name]
     is_active = name in project.model["services"] or not service.get("profiles")

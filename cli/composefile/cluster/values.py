@@ -1,4 +1,6 @@
-"""Converts values from the form in Compose's model to the form that ``convert`` takes. Pure."""
+"""Small helpers for translating a loaded Compose project into a stack: they pick keys, validate names, and convert
+durations to nanoseconds. Pure.
+"""
 
 from collections.abc import Callable, Collection
 

@@ -1,4 +1,4 @@
-"""Converts a service of a configuration to the ``ContainerSpec`` of Docker's API. Pure."""
+"""Converts a service of a loaded stack file or Compose project to the ``ContainerSpec`` of Docker's API. Pure."""
 
 from typing import Any
 

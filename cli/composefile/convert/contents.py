@@ -17,8 +17,9 @@ MAX_CONTENTS_BYTES = 128 * MIB
 
 
 def read_contents(stack: Stack, files: list[Value]) -> Iterator[tuple["FileKind", FileObject, bytes]]:
-    """Yields the kind, the object and the content of each secret and config of the stack. ``files`` are the parsed
-    stack files, for the positions in errors. Raises ComposeError.
+    """Yields the kind (``secret`` or ``config``), the definition and the content of each secret and config of the
+    stack that is not external. ``files`` are the parsed stack files, for the positions in errors. Raises
+    ComposeError.
     """
     objects: dict[FileKind, list[FileObject]] = {"secret": stack.secrets, "config": stack.configs}
     total_bytes = 0

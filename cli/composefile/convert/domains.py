@@ -1,4 +1,6 @@
-"""Reads the labels that give the services of a stack or Compose file their domains. Pure."""
+"""Reads the ``pyswarm.domain*`` labels of a stack or Compose file, which give services the DNS names under which
+the swarm serves them over HTTPS. Pure.
+"""
 
 from pyswarm.cli.composefile.convert.names import scoped
 from pyswarm.cli.composefile.syntax.merge import Config
@@ -15,13 +17,16 @@ from pyswarm.common.errors import InvalidArgument
 
 
 def without_domain_labels(labels: dict[str, str]) -> dict[str, str]:
-    """Returns the labels without those that configure domains."""
+    """Returns the labels without ``pyswarm.domain`` and its companions, such as ``pyswarm.domain.port``, which
+    configure a service's HTTPS domains.
+    """
     return {name: value for name, value in labels.items() if name not in DOMAIN_LABELS}
 
 
 def domain_labels(stack: str, service: Config, secrets: dict[str, Config]) -> dict[str, str]:
-    """Returns the domain labels for the service's spec, from both ``labels`` and ``deploy.labels``. On the
-    containers, a change of such a label would restart them.
+    """Returns the ``pyswarm.domain*`` labels, which configure a service's HTTPS domains, from both ``labels`` and
+    ``deploy.labels``. They belong on the service, because on its containers a change of a label would restart
+    them.
 
     A label that names one of the file's ``secrets`` gets that secret's name in the swarm. Any other name is taken
     to be a secret that the swarm has already.
@@ -34,8 +39,9 @@ def domain_labels(stack: str, service: Config, secrets: dict[str, Config]) -> di
 
 
 def domain_secrets(service: Config) -> dict[str, str]:
-    """Returns the secrets that a service's domain labels name, by label and as the file names them. Empty if the
-    service has no domain.
+    """Returns the names of the secrets that a service's labels ``pyswarm.domain.certificate`` and
+    ``pyswarm.domain.auth`` refer to, by label and as they are written. Empty if the service has no
+    ``pyswarm.domain``.
     """
     labels = {label: text.strip() for label, text in written_domain_labels(service).items()}
     return {
@@ -44,8 +50,8 @@ def domain_secrets(service: Config) -> dict[str, str]:
 
 
 def check_domains(services: dict[str, Config]) -> None:
-    """Raises InvalidValue for a domain label that a manager would refuse, and for a domain that two services
-    have.
+    """Raises InvalidValue for a label about HTTPS domains or access restrictions (``pyswarm.domain*``,
+    ``pyswarm.ports.allow``) that a manager would refuse, and for a domain that two services have.
     """
     owners: dict[str, str] = {}
     for key, service in services.items():
@@ -58,8 +64,9 @@ def check_domains(services: dict[str, Config]) -> None:
 
 
 def _checked_domains(key: str, service: Config) -> dict[str, str]:
-    """Validates the service's labels about domains and their protection, and returns its domains, each with the
-    label that names it. Raises InvalidValue.
+    """Validates the service's labels about HTTPS domains and access restrictions (``pyswarm.domain*``,
+    ``pyswarm.ports.allow``), and returns a dict from each of its domains to the label that names it. Raises
+    InvalidValue.
     """
     # These are imported only now, because the stored types make a command start slower.
     from pyswarm.common.domains.labels import DomainLabels, read_labels
@@ -89,7 +96,9 @@ def _labels(service: Config) -> dict[str, str]:
 
 
 def written_domain_labels(service: Config) -> dict[str, str]:
-    """Returns the service's labels about domains as they are written, from ``labels`` and ``deploy.labels``."""
+    """Returns the service's ``pyswarm.domain*`` labels, which configure its HTTPS domains, from ``labels`` and
+    ``deploy.labels`` and with their values unchanged.
+    """
     labels = _labels(service)
     return {name: labels[name] for name in DOMAIN_LABELS if name in labels}
 

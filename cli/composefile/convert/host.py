@@ -45,8 +45,9 @@ _OPTIONS: dict[str, tuple[str, Callable[[Any], Any]]] = {
 
 
 def host_options(key: str, service: Config) -> Spec:
-    """Returns the task template's ``Pyswarm`` part for the service called ``key``: engine options that Docker's
-    services lack, such as devices and CPU shares. Raises InvalidValue.
+    """Returns the value for ``TaskTemplate.Pyswarm``, pyswarm's extension of Docker's API, for the service called
+    ``key``. It has container options that Docker's services lack, such as devices and CPU shares. Raises
+    InvalidValue.
     """
     found: Spec = {}
     for given, (field, read) in _OPTIONS.items():
@@ -59,8 +60,8 @@ def host_options(key: str, service: Config) -> Spec:
 
 
 def apply_plain_options(template: Spec, key: str, service: Config) -> None:
-    """Writes the service's plain options into its task template, in place. These are the keys of ``PLAIN_KEYS``,
-    each of which sets a single field of the API. Raises InvalidValue.
+    """Writes those keys of the service that each set a single field of the API, such as ``privileged`` and
+    ``shm_size``, into its ``TaskTemplate``, in place. ``PLAIN_KEYS`` lists them. Raises InvalidValue.
     """
     for given, plain_option in PLAIN_KEYS.items():
         if given not in service:
@@ -108,7 +109,9 @@ def dependencies(stack: str, service: Config, services: dict[str, Config]) -> li
 
 
 class NeededPermission(NamedTuple):
-    """A permission of the swarm's policy that a key of a service needs."""
+    """A permission, such as ``cap-add``, that the swarm must allow (``swarm update --allow``) because a service
+    has a key, such as ``cap_add``.
+    """
 
     service: str
     key: str
@@ -116,7 +119,9 @@ class NeededPermission(NamedTuple):
 
 
 def needs(config: Config) -> list[NeededPermission]:
-    """Returns the permissions of the swarm's policy that the configuration's services need."""
+    """Returns the permissions, such as ``bind`` or ``cap-add``, that the swarm must allow (``swarm update
+    --allow``) for the services of a loaded stack, each with the service and key that need it.
+    """
     return [
         NeededPermission(name, *pair)
         for name, service in config["services"].items()
@@ -125,8 +130,8 @@ def needs(config: Config) -> list[NeededPermission]:
 
 
 def check_policy(found: Collection[NeededPermission], files: list[Value], allowed: Collection[str]) -> None:
-    """Raises ComposeError for the first needed permission that the swarm's policy does not grant. Call it before
-    anything is created.
+    """Raises ComposeError for the first needed permission in ``found``, such as ``bind`` for a bind mount, that is
+    not among those that the swarm has ``allowed`` for services. Call it before anything is created.
     """
     for need in found:
         if need.permission not in allowed:
@@ -139,7 +144,9 @@ def check_policy(found: Collection[NeededPermission], files: list[Value], allowe
 
 
 def _permissions(service: Config) -> list[tuple[str, str]]:
-    """Returns the keys of a service that need a permission of the swarm's policy, each with that permission."""
+    """Returns the keys of a service that the swarm accepts only with a permission (``swarm update --allow``), each
+    with that permission, such as ``("cap_add", "cap-add")``.
+    """
     found = [("devices", "device")] if service.get("devices") else []
     found += [
         (key, option.permission) for key, option in PLAIN_KEYS.items() if option.needs_permission(service.get(key))

@@ -1,4 +1,6 @@
-"""Converts a service's volumes to mounts, with the settings that the top level has for named volumes. Pure."""
+"""Converts a service's ``volumes`` and ``tmpfs`` to the mounts of Docker's API, using the file's top-level
+definitions of named volumes. Pure.
+"""
 
 import re
 from typing import Any
@@ -79,8 +81,9 @@ def _tmpfs_options(given: Config) -> Spec:
 
 
 def _named(stack: str, source: str, given: Config, volumes: dict[str, Config]) -> Spec:
-    """Returns the fields of a named volume's mount: the volume's name in the swarm, and the options with which a
-    node creates it. Raises ValueError for an undefined volume.
+    """Returns ``Source`` and ``VolumeOptions`` for the mount of a named volume: the volume's name in the swarm,
+    the mount's own options, and, unless the volume is external, the labels and driver options with which a node
+    creates it. Raises ValueError for an undefined volume.
     """
     if source not in volumes:
         raise ValueError(f'undefined volume "{source}"')

@@ -19,5 +19,5 @@ def service_name(project: str, service: str) -> str:
 
 
 def labelled(stack: str, labels: dict[str, str] | None) -> dict[str, str]:
-    """Returns the labels with the label added that names the stack."""
+    """Returns the labels with ``com.docker.stack.namespace`` added, whose value is the stack's name."""
     return {**(labels or {}), STACK_LABEL: stack}

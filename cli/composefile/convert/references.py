@@ -34,7 +34,9 @@ def _defined_names(files: list[Value], kind: str) -> set[str]:
 
 
 def _services(files: list[Value]) -> Iterator[tuple[str, Value, str]]:
-    """Yields the dotted path, the value and the name of each service in each file."""
+    """Yields the dotted path (``services.NAME``), the parsed definition and the name of each service in each file.
+    For a file without the key ``services``, it yields the file's top-level entries instead.
+    """
     for file in files:
         for name, service in (file.get("services") or file).items():
             yield member("services", name), service, name

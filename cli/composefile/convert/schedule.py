@@ -1,4 +1,6 @@
-"""Reads the labels that give a service of a stack or Compose file its schedule. Pure."""
+"""Reads the ``pyswarm.schedule*`` labels, which make a service of a stack or Compose file run at set times, like a
+cron job. Pure.
+"""
 
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
@@ -8,13 +10,13 @@ from pyswarm.common.services.schedules import read_schedule
 
 
 def without_schedule_labels(labels: dict[str, str]) -> dict[str, str]:
-    """Returns the labels without those that configure a schedule."""
+    """Returns the labels without the ``pyswarm.schedule*`` labels, which make a service run at set times."""
     return {name: value for name, value in labels.items() if not name.startswith(SCHEDULE_LABEL)}
 
 
 def schedule_labels(key: str, service: Config) -> dict[str, str]:
-    """Returns the service's labels that configure its schedule, from ``labels`` and ``deploy.labels``. Raises
-    InvalidValue if a manager would refuse them.
+    """Returns the service's ``pyswarm.schedule*`` labels, which make it run at set times, from ``labels`` and
+    ``deploy.labels``. Raises InvalidValue if a manager would refuse them.
     """
     of_deploy = service.get("deploy", {}).get("labels", {})
     written = {**service.get("labels", {}), **of_deploy}

@@ -1,4 +1,5 @@
-"""Converts a configuration to the networks, secrets, configs and services of Docker's API. Pure.
+"""Converts a loaded stack file or translated Compose project to the networks, secrets, configs and services of
+Docker's API. Pure.
 
 The same files always give the same result, so that deploying them again changes nothing.
 """
@@ -60,8 +61,8 @@ class Stack(NamedTuple):
 
 
 def convert(name: str, config: Config, files: list[Value]) -> Stack:
-    """Converts a configuration to the stack called ``name``. Raises CliError, with the position in ``files``, from
-    which ``config`` was read.
+    """Converts the merged content of stack files (``config``) to the API specs of the stack called ``name``.
+    Raises CliError, which for a wrong value names its file and line in the parsed ``files``.
     """
     try:
         return stack_of(name, config)
@@ -70,8 +71,8 @@ def convert(name: str, config: Config, files: list[Value]) -> Stack:
 
 
 def stack_of(name: str, config: Config) -> Stack:
-    """Converts a configuration to the stack called ``name``. Raises InvalidValue for a wrong value, or CliError
-    for an invalid stack name.
+    """Converts the merged content of stack or Compose files (``config``) to the API specs of the stack called
+    ``name``. Raises InvalidValue for a wrong value, or CliError for an invalid stack name.
     """
     check_name(name)
     check_domains(config["services"])

@@ -25,8 +25,11 @@ def options_of(key: str, volume: Config) -> dict[str, str]:
 
 
 def _setting(label: str, text: str, volume: Config) -> Mapping[str, str]:
-    """Returns the volume option that a label stands for, as a mapping that is empty for other labels. Raises
-    InvalidArgument for a misspelt label, an invalid value, or a conflict with ``driver_opts``.
+    """Returns ``{option: text}`` if a volume's label stands for one of pyswarm's volume options, such as its size,
+    and an empty dict for other labels.
+
+    Raises InvalidArgument for a misspelt label, an invalid value, or a conflict with the volume's ``driver`` or
+    ``driver_opts``.
     """
     if not label.lower().startswith("py"):
         return {}
@@ -52,8 +55,8 @@ def _setting(label: str, text: str, volume: Config) -> Mapping[str, str]:
 
 
 def check_cache_label(key: str, service: Config) -> None:
-    """Raises InvalidValue if a service has a misspelling or a wrong value of the label that marks its image's
-    volumes as a cache.
+    """Raises InvalidValue if a service has a misspelling or a wrong value of the label ``pyswarm.image-volumes:
+    cache``, which declares the data in the volumes of its image (``VOLUME``) disposable.
     """
     for under, part in (((), service), (("deploy",), service.get("deploy", {}))):
         for label, text in part.get("labels", {}).items():

@@ -57,7 +57,9 @@ def _problems(project: Project) -> Iterator[_Problem]:
 
 
 def _object_problems(project: Project) -> Iterator[_Problem]:
-    """Yields the problems of the top-level volumes, secrets and configs."""
+    """Yields the errors in the project's top-level volumes, secrets and configs, each as the keys that lead to the
+    wrong value, and a message.
+    """
     for name, volume in project.model.get("volumes", {}).items():
         for key in ("driver", "driver_opts", "labels"):
             if "external" in volume and key in volume:
@@ -77,8 +79,11 @@ def _is_empty(value: Value | None) -> bool:
 
 
 def _reference_problems(project: Project, service: dict[str, Any]) -> Iterator[_Problem]:
-    """Yields a problem for each object or service that the service refers to, and that is undefined, has an empty
-    name, or is not enabled.
+    """Yields an error for each wrong reference of the service, as the keys that lead to the reference within the
+    service, and a message.
+
+    Examples are a network, volume, secret or config that is undefined or has an empty name, and a required
+    dependency whose profile is not active.
     """
     services = project.model["services"]
     for kind, name, keys in references(service):
@@ -100,8 +105,8 @@ def _reference_problems(project: Project, service: dict[str, Any]) -> Iterator[_
 
 
 def _setting_problems(service: dict[str, Any]) -> Iterator[_Problem]:
-    """Yields the problems of a service's own keys: keys that are missing, are invalid, or contradict each
-    other.
+    """Yields an error for each of a service's own settings that is missing, is invalid, or contradicts another. An
+    error is the keys that lead to the setting within the service, and a message.
     """
     build = service.get("build", {})
     if not service.keys() & {"image", "build", "provider"}:
@@ -125,7 +130,9 @@ def _setting_problems(service: dict[str, Any]) -> Iterator[_Problem]:
 
 
 def _mount_problems(service: dict[str, Any]) -> Iterator[_Problem]:
-    """Yields a problem for each bind mount without a source, and for each target that is mounted twice."""
+    """Yields an error for each bind mount without a source, and for each target that is mounted twice. An error is
+    the keys that lead to the mount within the service, and a message.
+    """
     targets = [(("tmpfs", index), text.partition(":")[0]) for index, text in enumerate(service.get("tmpfs", ()))]
     for index, mount in enumerate(service.get("volumes", ())):
         targets.append((("volumes", index), mount["target"]))

@@ -1,4 +1,6 @@
-"""Adds to a model what Compose's files imply: names, the default network, and dependencies. Pure."""
+"""Adds to a loaded Compose project what its files only imply, such as the names of objects, the default network,
+and dependencies. Pure.
+"""
 
 import posixpath
 from collections.abc import Iterator
@@ -12,8 +14,8 @@ _NAMESPACES = ("network_mode", "ipc", "pid", "uts")
 
 
 def add_defaults(project: Project) -> None:
-    """Adds what the Compose files imply to the project's model, in place: the names of objects, the default
-    network and Dockerfile, and implied dependencies. Raises ComposeError.
+    """Adds to the project's merged content (``project.model``) what the Compose files only imply, in place, such
+    as the names of objects, the default network and Dockerfile, and implied dependencies. Raises ComposeError.
     """
     model = project.model
     for name, service in model["services"].items():

@@ -34,8 +34,8 @@ class ProjectLocation(NamedTuple):
 
 
 def locate(options: ProjectOptions, environment: Mapping[str, str], budget: SizeBudget) -> ProjectLocation:
-    """Finds the project's Compose files and directory, and reads its env files. Raises CliError if no file is
-    named and none is found.
+    """Finds the project's Compose files and directory, and reads its env files. Raises CliError, for example if no
+    Compose file is named and none is found, or if an env file is invalid.
     """
     named = options.env_files or listed(environment.get("COMPOSE_ENV_FILES", ""))
     has_default = not named and environment.get("COMPOSE_DISABLE_ENV_FILE", "").lower() not in ("1", "t", "true")
@@ -111,8 +111,8 @@ def _working_directory() -> str:
 
 
 def _directory(options: ProjectOptions, files: list[str]) -> Path:
-    """Returns the project's directory: the directory that the options name, or else that of the first file, or
-    else the working directory.
+    """Returns the project's directory: the directory that the options name, or else that of the first file other
+    than standard input, or else the working directory.
     """
     first = next((os.path.dirname(file) for file in files if file != STDIN), ".")
     return Path(_from_working_directory(options.directory or first))

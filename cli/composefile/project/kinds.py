@@ -1,5 +1,8 @@
-"""Defines the shapes (see ``syntax/shapes.py``) that several keys of a Compose file share. Their results are what
-Compose prints as JSON: sizes and durations are text, and a number or boolean may be written in quotes.
+"""Defines the *shapes* that several keys of a Compose file share. A shape validates one YAML value and converts it
+to plain data (``syntax/shapes.py``).
+
+Their results are what Compose prints as JSON: sizes and durations are text. In the file, a number or boolean may
+be written in quotes.
 """
 
 import math
@@ -32,10 +35,11 @@ _HOURS = {"d": 24, "w": 7 * 24}
 
 
 class Struct(Fields):
-    """The shape of a mapping with known keys in a Compose file. Extension keys (``x-...``) are accepted and
-    dropped.
+    """Validates and converts a mapping with known keys in a Compose file. Extension keys (``x-...``) are accepted
+    and dropped.
 
-    The mapping must have the ``required`` keys, and ``defaults`` stand in for missing or empty keys.
+    The mapping must have the ``required`` keys. ``defaults`` stand in for keys that are missing, or were dropped
+    because their value is empty.
     """
 
     def __init__(
@@ -59,8 +63,8 @@ class Struct(Fields):
 
 
 def kept(shape: Shape) -> Field:
-    """Returns a field that stays in the model even if its value is empty, zero or false, because that differs from
-    a missing key.
+    """Returns a schema entry for a key that is read with ``shape``, and that stays in the result even if its value
+    is empty, zero or false, because that differs from a missing key.
     """
     return Field(shape, keep=True)
 
@@ -117,8 +121,8 @@ def _hosts(given: list[str]) -> list[str]:
 
 
 def _texts(without: str | None) -> Shape:
-    """Returns the shape of a mapping whose values become text, sorted by key. A key without a value gets
-    ``without``.
+    """Returns a validator (``Shape``) for a mapping of scalars, which converts the values to text and sorts the
+    mapping by key. A key without a value gets ``without``.
     """
 
     def convert(given: Any) -> str | None:

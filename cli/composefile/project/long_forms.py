@@ -1,6 +1,7 @@
-"""Rewrites a file's short forms as long ones, so that files can be merged key by key. Pure.
+"""Rewrites the short syntax in a Compose file, such as the port ``8080:80``, as the long syntax with named keys,
+so that files can be merged key by key. Pure.
 
-A value of the wrong kind is left as it is, for the schema to report.
+A value of the wrong type is left as it is, for the schema to report.
 """
 
 from collections.abc import Callable
@@ -45,8 +46,8 @@ def located(data: Any, where: Value) -> Value:
 
 
 def _from_text(convert: Callable[[str], Any]) -> Rewrite:
-    """Returns a rewrite rule that replaces a text with the result of ``convert``, and leaves other values
-    alone.
+    """Returns a function that takes a parsed YAML value and its dotted path. It replaces a string with the result
+    of ``convert``, and returns other values unchanged.
     """
 
     def rewrite(value: Value, path: str) -> Value:
@@ -58,8 +59,11 @@ def _from_text(convert: Callable[[str], Any]) -> Rewrite:
 
 
 def _from_list(entry: Callable[[str], tuple[str, Any]], tag: str = "") -> Rewrite:
-    """Returns a rewrite rule that turns a list of texts into a mapping. ``entry`` gives the name and value for
-    each text. If a name is repeated, its last value counts.
+    """Returns a function that turns a parsed YAML list of strings into a mapping, and returns other values
+    unchanged.
+
+    ``entry`` gives the name and value for each string, and each value gets the YAML ``tag``. If a name is
+    repeated, its last value counts.
     """
 
     def rewrite(value: Value, path: str) -> Value:
@@ -83,7 +87,9 @@ def _pair(text: str) -> tuple[str, str | None]:
 
 
 def _variable(text: str) -> tuple[str, str | None]:
-    """Splits ``NAME=value`` as ``_pair`` does. Raises ValueError if a space follows the name."""
+    """Splits ``NAME=value`` into the name and the value, which is None without ``=``. Raises ValueError if a space
+    follows the name.
+    """
     name, value = _pair(text)
     if name != name.rstrip():
         raise ValueError(f"the name of the variable {name.strip()} is followed by a space; write NAME=value")
@@ -112,8 +118,8 @@ def _hosts(value: Value, _path: str) -> Value:
 
 
 def _ports(budget: SizeBudget, value: Value, path: str) -> Value:
-    """Rewrites the short forms in a list of ports as long forms, with ranges expanded and counted against the
-    budget.
+    """Rewrites the short syntax in a list of ports, such as ``8080:80``, as mappings, one for each container port
+    of a range. Counts them against ``budget``, the limit on the project's expanded size.
     """
     if not isinstance(value.data, list):
         return value
@@ -157,7 +163,9 @@ def _date(warnings: list[str], value: Value, path: str) -> Value:
 
 
 def _under(key: str) -> Rewrite:
-    """Returns a rewrite rule that turns a text into the mapping ``{key: text}``."""
+    """Returns a function that turns a parsed YAML string into the mapping ``{key: string}``, and returns other
+    values unchanged.
+    """
     return _from_text(lambda text: {key: text})
 
 
@@ -199,8 +207,8 @@ _RULES: dict[str, Rewrite] = {
 
 
 def in_long_form(document: Value, budget: SizeBudget, warnings: list[str]) -> Value:
-    """Returns the document with all short forms rewritten as long forms, and adds to ``warnings``. Raises
-    ComposeError.
+    """Returns a parsed Compose file with its short syntax, such as the port ``8080:80``, rewritten as the long
+    syntax. Adds to ``warnings`` where Compose reads a value in a surprising way. Raises ComposeError.
     """
     growing: dict[str, Rewrite] = {
         "services.*.ports": partial(_ports, budget),

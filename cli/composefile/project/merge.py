@@ -34,8 +34,8 @@ def merged(base: Value, over: Value, *keys: str) -> Value:
 
 
 def settled(value: Value) -> Value:
-    """Returns the value as it is after the last merge: members with the tag ``!reset`` are removed, and the tag
-    ``!override`` is dropped.
+    """Returns a parsed YAML value with Compose's merge tags resolved, for use after the last merge: members with
+    the tag ``!reset`` are removed, and the tag ``!override`` is dropped.
     """
     data = value.data
     if isinstance(data, dict):
@@ -79,8 +79,8 @@ def _replace(_base: Value, over: Value) -> Value:
 
 
 def _append(base: Value, over: Value) -> Value:
-    """Merges two lists by concatenating them. Equal items are kept too, because the last item counts, even if
-    another item came between.
+    """Merges two lists by concatenating them. Equal items are kept too, because the later removal of duplicates
+    lets the last item win, even if a conflicting item came between.
     """
     if isinstance(base.data, list) and isinstance(over.data, list):
         return over._replace(data=base.data + over.data)

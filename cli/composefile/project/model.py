@@ -15,7 +15,8 @@ OBJECT_KINDS = ("networks", "volumes", "secrets", "configs")
 class ProjectOptions(NamedTuple):
     """The command-line options that choose a Compose project and its services.
 
-    With ``services``, the project has only these services and what they depend on, whatever their profiles.
+    With ``services``, the project has only these services, whatever their profiles, and the services that they
+    depend on.
     """
 
     files: tuple[str, ...] = ()
@@ -27,7 +28,9 @@ class ProjectOptions(NamedTuple):
 
 
 class MovedIn(NamedTuple):
-    """What a project keeps from the server on which Docker Compose ran it, after it has moved into the swarm."""
+    """What a project keeps from the server on which Docker Compose ran it, such as paths, volumes and DNS names,
+    after the swarm has taken it over with ``compose up --move-in``.
+    """
 
     #: The server's paths that the services go on using, by their spelling such as ``./data``.
     paths: Mapping[str, str]
@@ -49,7 +52,9 @@ class MovedIn(NamedTuple):
     node_id: str = ""
 
     def server_path(self, spelling: str) -> str:
-        """Returns where the server has a path such as ``./certs``, or an empty text if that is not known."""
+        """Returns the absolute path that a project's path such as ``./certs`` has on the server on which Docker
+        Compose ran the project. Returns "" if that is not known.
+        """
         if spelling in self.copied_paths:
             return self.copied_paths[spelling]
         directory = self.directory
@@ -64,13 +69,16 @@ class MovedIn(NamedTuple):
 class Project(NamedTuple):
     """A loaded Compose project.
 
-    - ``model`` has the shape of ``docker compose config --format json``, without ``$`` escaped.
-    - ``source`` is all files merged, in long form. It has the file and line of the model's values.
+    - ``model`` is its content as plain data, as ``docker compose config --format json`` prints it, but without
+      ``$`` escaped.
+    - ``source`` is all files merged, in Compose's long syntax. It has the file and line of the model's values.
     - ``environment`` has the project's variables, including those of ``.env``.
     - ``disabled`` are the services that profiles or the command line have left out. Their env files are not read.
     - ``written_binds`` has the sources of bind mounts that were written relative or with ``~``, by their absolute
       path.
     - ``environments`` has the variables for each file, because an included project has its own ``.env``.
+    - ``moved_in`` is set if the swarm has taken the project over from Docker Compose, and has what it keeps from
+      there.
     """
 
     name: str
@@ -86,12 +94,14 @@ class Project(NamedTuple):
 
     @property
     def all_services(self) -> dict[str, Any]:
-        """All services by name: the selected services, and then the services that were left out."""
+        """All services by name: the selected services, and then those that profiles or the command line have left
+        out.
+        """
         return {**self.model["services"], **self.disabled}
 
     def position(self, *keys: str | int) -> Value:
-        """Returns the value, with its file and line, that is written under ``keys`` of the model. If not all of
-        the keys are written, returns the value under as many of them as are.
+        """Returns the parsed value, with its file and line, that the merged Compose files have under the nested
+        ``keys``. If not all of the keys are written, returns the value under as many of them as are.
         """
         found = self.source
         for key in keys:
@@ -102,8 +112,8 @@ class Project(NamedTuple):
         return found
 
     def error(self, *keys: str | int, message: str) -> ComposeError:
-        """Returns an error with the file, line and key of the model's value under ``keys``. Items of lists are
-        named by their index.
+        """Returns an error with the file, line and key of the value that the Compose files have under the nested
+        ``keys``. Items of lists are named by their index.
         """
         return ComposeError(self.position(*keys), ".".join(map(str, keys)), message)
 

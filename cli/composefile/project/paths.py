@@ -1,4 +1,4 @@
-"""Makes the paths in a file absolute."""
+"""Makes the relative paths in a Compose file absolute, such as build contexts and the sources of bind mounts."""
 
 import os
 import re

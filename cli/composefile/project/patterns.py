@@ -1,4 +1,6 @@
-"""Looks up rules for the values of a file by patterns for their path, and applies rewrite rules. Pure."""
+"""Looks up rules for the values of a parsed YAML file by patterns such as ``services.*.ports``, and applies rules
+that are functions which replace a value. Pure.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Generic, TypeVar
@@ -29,13 +31,16 @@ class Patterns(Generic[_Rule]):
         self._members = {key: Patterns(below) for key, below in grouped.items()}
 
     def below(self, key: str | int) -> "Patterns[_Rule] | None":
-        """Returns the rules for the member with this key or index. None if no pattern reaches that member."""
+        """Returns the subtree of patterns for the mapping key or list index ``key``, or else the subtree for
+        ``*``. None if there is neither.
+        """
         return self._members.get(str(key)) or self._members.get("*")
 
 
 def rewritten(value: Value, rules: Patterns[Rewrite] | None, path: str = "") -> Value:
-    """Returns the value with the rewrite rules applied, first to the value itself and then to its members. A value
-    with the tag ``!reset`` is left alone.
+    """Returns a parsed YAML value in which each part that matches a pattern of ``rules`` is replaced by the result
+    of that pattern's function. A value is rewritten before its members. A value with the tag ``!reset`` is left
+    alone.
     """
     if rules is None or value.tag == RESET:
         return value

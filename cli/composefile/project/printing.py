@@ -1,4 +1,6 @@
-"""Writes a project's model as ``docker compose config`` does. Loading the text gives the same model again."""
+"""Writes a loaded Compose project as JSON or YAML, as ``docker compose config`` does. Loading the text gives the
+same project again.
+"""
 
 import json
 from collections.abc import Callable
@@ -15,13 +17,13 @@ from pyswarm.cli.composefile.syntax.value import Value
 
 
 def as_json_text(project: Project) -> str:
-    """Returns the project's model as JSON, with ``$`` escaped as ``$$`` and a final newline."""
+    """Returns the project's merged content as JSON, with ``$`` escaped as ``$$`` and a final newline."""
     return _escaped(json.dumps(project.model, indent=2, sort_keys=True)) + "\n"
 
 
 def as_yaml_text(project: Project) -> str:
-    """Returns the project's model as the text of a Compose file. Unlike the JSON, it has the extensions
-    (``x-...``) of services and objects.
+    """Returns the project's merged content as the YAML text of one Compose file, with ``$`` escaped as ``$$``.
+    Unlike the JSON output, it has the extensions (``x-...``) of services, networks, volumes, secrets and configs.
     """
     model = plain(settled(rewritten(located(project.model, project.source), _FOR_YAML)))
     for name, service in model["services"].items():
@@ -38,12 +40,16 @@ def _escaped(text: str) -> str:
 
 
 def _omitted_if(nothing: Any) -> Rewrite:
-    """Returns a rewrite rule that marks a value for removal if it equals ``nothing``."""
+    """Returns a function that tags a parsed YAML value with ``!reset`` if it equals ``nothing``, so that it is
+    removed before printing.
+    """
     return lambda value, _path: value._replace(tag=RESET) if plain(value) == nothing else value
 
 
 def _changed(change: Callable[[Any], Any]) -> Rewrite:
-    """Returns a rewrite rule that applies ``change`` to a value's plain data."""
+    """Returns a function that replaces a parsed YAML value with ``change(data)``, where ``data`` is the value as
+    plain dicts, lists and scalars.
+    """
     return lambda value, _path: located(change(plain(value)), value)
 
 

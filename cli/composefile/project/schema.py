@@ -42,7 +42,9 @@ _PULL_POLICY = re.compile(r"always|never|build|missing|refresh|daily|weekly|ever
 
 
 def _by_name(shape: Shape) -> Shape:
-    """Returns the shape of a mapping from names to values of ``shape``, whose result is sorted by name."""
+    """Returns a validator (``Shape``) for a mapping from names to values, which reads each value with ``shape``
+    and sorts the result by name.
+    """
     return ConvertedShape(MappingOf(shape, named=True), lambda found: dict(sorted(found.items())))
 
 
@@ -59,8 +61,8 @@ def _address(text: str) -> str:
 
 
 def _without_if_true(key: str, shape: Shape) -> Shape:
-    """Returns ``shape`` changed so that its result lacks ``key`` if that is true. Compose prints such a key only
-    when it is false.
+    """Returns a validator that reads a mapping with ``shape``, and then drops ``key`` if its value is true.
+    Compose prints such a key only when it is false.
     """
     return ConvertedShape(shape, lambda found: {k: v for k, v in found.items() if (k, v) != (key, True)})
 

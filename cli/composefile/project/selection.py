@@ -13,7 +13,8 @@ REFERABLE = (*OBJECT_KINDS, "models")
 
 def with_profiles(project: Project, profiles: Collection[str], named: Collection[str]) -> Project:
     """Returns the project with the services whose profiles are not active moved to ``disabled``. A service that is
-    ``named`` on the command line activates its profiles. Raises CliError for an unknown name.
+    ``named`` on the command line activates its profiles, unless one of them is among ``profiles`` already. Raises
+    CliError for an unknown name.
     """
     services = project.model["services"]
     active = set(profiles)
@@ -60,7 +61,7 @@ def without_unused_objects(project: Project) -> Project:
 
 def references(service: dict[str, Any]) -> Iterator[tuple[str, str, tuple[str | int, ...]]]:
     """Yields the kind and name of each top-level object that the service uses, with the keys in the service that
-    refer to it.
+    refer to it, such as ``("volumes", "data", ("volumes", 0))``.
     """
     for kind in ("networks", "models"):
         for name in service.get(kind, ()):

@@ -1,4 +1,6 @@
-"""Reads a project's files, with all that they include and extend, into one value in long form."""
+"""Reads a project's Compose files, with all that they include and extend, and merges them into one YAML tree in
+Compose's long syntax.
+"""
 
 import os
 import re
@@ -95,8 +97,8 @@ class SourceReader:
         return with_absolute_paths(result, scope.directory, scope.environment, self.written_binds)
 
     def _prepared(self, path: str, scope: FileScope, named_at: tuple[Value, str] | None) -> list[Value]:
-        """Returns a file's documents with their variables replaced and in long form. Counts them against the
-        project's limits.
+        """Returns a Compose file's YAML documents with their variables replaced and in Compose's long syntax.
+        Counts them against the limits on the project's size and number of files.
         """
         is_repeated = path in self._parsed and named_at is not None
         interpolation = ComposeInterpolation(scope.environment, self._budget)
@@ -211,8 +213,8 @@ def _without(mapping: Value, key: str) -> Value:
 
 
 def _with_own_variables(document: Value, environment: Mapping[str, str], budget: SizeBudget) -> Value:
-    """Returns the document with a value for each variable that its services list by name alone, if ``environment``
-    has that variable.
+    """Returns the document with ``NAME=value`` for each item ``NAME`` in a service's ``environment`` list, if the
+    argument ``environment`` has that variable.
 
     This is for included files. They cannot get these values later, because an included project has variables of
     its own.

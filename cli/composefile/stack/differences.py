@@ -94,7 +94,9 @@ def in_file(file: Value, environment: Mapping[str, str]) -> Iterator[str]:
 
 
 def _tags(value: Value, path: str) -> Iterator[_Finding]:
-    """Yields a finding for each unquoted date and each YAML tag, such as ``!reset``, in the value."""
+    """Yields the dotted path, the value and a warning text for each unquoted date and each YAML tag, such as
+    ``!reset``, in ``value``. Compose treats these differently from the stack commands.
+    """
     if value.tag == DATE_TAG:
         yield path, value, "Compose would reformat this date; put it in quotes"
     elif value.tag:
@@ -104,7 +106,9 @@ def _tags(value: Value, path: str) -> Iterator[_Finding]:
 
 
 def _commands(file: Value) -> Iterator[_Finding]:
-    """Yields a finding for each command or entry point that Compose would split into other words."""
+    """Yields the dotted path, the value and a warning text for each command or entry point that Compose would
+    split into other words than the stack commands do.
+    """
     for path, value in (*matching(file, "services.*.command"), *matching(file, "services.*.entrypoint")):
         if isinstance(value.data, str):
             with suppress(ValueError):  # not a command for Compose at all
@@ -113,8 +117,8 @@ def _commands(file: Value) -> Iterator[_Finding]:
 
 
 def _empty_variables(file: Value, environment: Mapping[str, str]) -> Iterator[_Finding]:
-    """Yields a finding for each empty variable of a service that the stack commands fill from this shell's
-    environment.
+    """Yields the dotted path, the value and a warning text for each empty variable of a service that the stack
+    commands fill from this shell's environment. Compose would leave it empty.
     """
     for path, variables in matching(file, "services.*.environment"):
         empty = [(name, item) for name, item in variables.items() if item.data == ""]

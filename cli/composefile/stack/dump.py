@@ -1,4 +1,6 @@
-"""Writes a configuration as YAML, for ``stack config``. No other module uses PyYAML to write."""
+"""Writes the merged content of stack files as YAML, for ``stack config``, and has the YAML writer that ``compose
+config`` uses too.
+"""
 
 from typing import Any
 
@@ -45,8 +47,8 @@ _StackDumper.add_representer(str, _text)
 
 
 def dump(config: Config) -> str:
-    """Returns the configuration as YAML text with a final newline, in the order in which ``docker stack config``
-    prints it.
+    """Returns the merged content of stack files as YAML text with a final newline, in the order in which ``docker
+    stack config`` prints it.
     """
     ordered = {key: config[key] for key in schema.FILE.keys if key in config}
     ordered["services"] = {name: _service(config["services"][name]) for name in sorted(config["services"])}

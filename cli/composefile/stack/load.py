@@ -1,4 +1,4 @@
-"""Reads stack files into one configuration."""
+"""Reads, checks and merges stack files into one dict of plain data, as ``docker stack deploy`` does."""
 
 import os
 from collections.abc import Callable, Mapping
@@ -129,8 +129,8 @@ class _Loader:
             service["environment"] = dict(sorted(variables.items()))
 
     def _env_file(self, path: str, spend: Callable[..., None]) -> dict[str, str]:
-        """Returns the variables of an env file, read as ``docker run --env-file`` does, and counts them against
-        the budget with ``spend``.
+        """Returns the variables of an env file, read as ``docker run --env-file`` does. Calls ``spend`` to count
+        them against the limit on the stack's size.
         """
         content = read_environment_file(path)
         spend(chars=len(content))

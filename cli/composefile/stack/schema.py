@@ -82,8 +82,8 @@ _HEALTHCHECK = Fields(
 
 
 def _update_config(order_since: int) -> Shape:
-    """Returns the shape of ``update_config`` or ``rollback_config``, whose key ``order`` exists from the minor
-    version ``order_since`` on.
+    """Returns the validator (``Shape``) for ``update_config`` or ``rollback_config``, whose key ``order`` exists
+    from file format 3.``order_since`` on.
     """
     return Fields(
         {
@@ -222,8 +222,8 @@ _PLAIN_SHAPES: dict[str, Shape] = {
 
 
 def _with_plain_options(fields: dict[str, Field | Shape]) -> dict[str, Field | Shape]:
-    """Returns a service's fields with the keys of ``PLAIN_OPTIONS`` added, each before the first key that follows
-    it in the alphabet.
+    """Returns the schema of a service's keys with the single-valued options of ``PLAIN_OPTIONS`` added, such as
+    ``privileged`` and ``shm_size``. Each goes before the first key that follows it in the alphabet.
     """
     items = list(fields.items())
     for option in PLAIN_OPTIONS:
@@ -334,7 +334,9 @@ _VOLUME = Fields(
 
 
 def _file_object(of_secret: bool) -> Shape:
-    """Returns the shape of a top-level secret, or of a config."""
+    """Returns the validator (``Shape``) for the definition of a top-level secret, or of a config if ``of_secret``
+    is false.
+    """
     fields: dict[str, Field | Shape] = {
         "name": Field(STRING, since=5),
         "file": STRING,

@@ -1,7 +1,8 @@
 """Limits the size of a stack's files after expansion.
 
-A few lines can stand for gigabytes: through aliases, variables, port ranges, environment files, and
-definitions that are copied into each service. Each step spends from one budget before it makes more.
+A few lines can stand for gigabytes: through YAML aliases, variables, port ranges, environment files, and
+definitions that are copied into each service. Each step that expands something counts its output against one
+shared limit.
 """
 
 from collections.abc import Callable
@@ -36,7 +37,9 @@ class SizeBudget:
         self._chars = 0
 
     def spend(self, where: Value, path: str, *, values: int = 0, chars: int = 0) -> None:
-        """Counts more values and characters. Raises ComposeError at ``where`` if the total exceeds a limit."""
+        """Adds to the counts of YAML values and characters that the files have expanded to. Raises ComposeError,
+        with the position of ``where``, if a total exceeds its limit.
+        """
         self._values += values
         self._chars += chars
         if self._values > MAX_VALUES or self._chars > MAX_CHARS:
@@ -45,8 +48,9 @@ class SizeBudget:
             raise ComposeError(where, path, f"the stack exceeds the limit of {limit}, with {expanded}")
 
     def spend_on_copy(self, value: Value, where: Value, path: str) -> None:
-        """Counts ``value`` and all its members once more, because ``where`` makes another use of it. Raises
-        ComposeError if that exceeds a limit.
+        """Counts ``value`` and all its members once more against the limits on the files' expanded size, because
+        the file makes another use of it at ``where``, for example with ``extends``. Raises ComposeError if that
+        exceeds a limit.
         """
         self.spend(where, path, values=1, chars=len(value.data) if isinstance(value.data, str) else 0)
         for key, item in value.items():
@@ -78,7 +82,9 @@ class SizeBudget:
                     self._spend_on(definition if kind == "volumes" else definition.get("name"), where, path)
 
     def _spend_on(self, data: Any, where: Value, path: str) -> None:
-        """Counts the members and texts of plain data, which is a text or nested mappings."""
+        """Counts the keys and strings of ``data``, which is a string or nested mappings, against the limits on the
+        files' expanded size.
+        """
         if isinstance(data, dict):
             for key, item in data.items():
                 self.spend(where, path, values=1, chars=len(key))

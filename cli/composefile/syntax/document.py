@@ -73,10 +73,14 @@ class _Nodes(LenientScanner, Parser, Composer):
         return ""
 
     def descend_resolver(self, *_: Any) -> None:
-        """Does nothing, as tags do not depend on the path."""
+        """Overrides PyYAML's hook for entering a node, and does nothing, because a node's tag does not depend on
+        its path here.
+        """
 
     def ascend_resolver(self) -> None:
-        """Does nothing, as tags do not depend on the path."""
+        """Overrides PyYAML's hook for leaving a node, and does nothing, because a node's tag does not depend on
+        its path here.
+        """
 
 
 def _check_depth(depth: int, where: Value) -> None:
@@ -88,7 +92,8 @@ def documents(content: bytes, file: str, budget: SizeBudget | None = None) -> li
     """Parses a YAML file, and returns the top-level mapping of each document that is not empty. There is at least
     one.
 
-    Raises CliError, mostly with file, line and key. The files of a stack share a ``budget``.
+    Raises CliError, mostly with file, line and key. ``budget`` limits the expanded size of all files of a stack
+    together.
     """
     try:
         text = text_of(content)

@@ -53,7 +53,9 @@ class EnvFiles:
 
     @property
     def missing(self) -> set[str]:
-        """The names of the variables that values have referred to, and that nothing defines."""
+        """The names of the variables that values in the env files have referred to without a default, and that
+        were not defined.
+        """
         return self._interpolation.missing
 
     def read(self, path: str, *, raw: bool = False) -> None:
@@ -122,7 +124,9 @@ def _match(pattern: re.Pattern[str], text: str, position: int) -> re.Match[str]:
 
 
 def _name(head: re.Match[str], here: Value) -> str:
-    """Returns the variable's name from a match of ``_NAME``. Raises ComposeError for an invalid name."""
+    """Returns the variable's name from ``head``, the regular expression's match of the start of a ``NAME=value``
+    line. Raises ComposeError for an invalid name.
+    """
     name, following = head["name"].rstrip(), head["next"]
     if following == "\0" or _UNDECODED.match(following):
         raise ComposeError(here, "", "the text is not encoded in UTF-8; save the file as UTF-8")

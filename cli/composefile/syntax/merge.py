@@ -69,8 +69,10 @@ def _member(key: str, base: Any, over: Any) -> Any:
 
 
 def _lists(key: str, base: list[Any], over: list[Any]) -> list[Any]:
-    """Merges the two lists under ``key``. They are concatenated, except that ports, secrets, configs and volumes
-    replace earlier items with the same identity, and are sorted by it.
+    """Merges the lists that two stack files have under a service's ``key``, by concatenating them.
+
+    Four lists differ: a later item replaces an earlier item with the same published port (``ports``), source
+    (``secrets``, ``configs``) or target (``volumes``), and the result is sorted by that value.
     """
     key_of = _KEYED.get(key)
     if key_of is None:

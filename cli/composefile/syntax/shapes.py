@@ -37,8 +37,8 @@ class Shape(Protocol):
     def kinds(self) -> tuple[str, ...]: ...
 
     def read(self, value: Value, path: str, version: FormatVersion) -> Any:
-        """Checks the value and returns it as plain data. ``path`` is its dotted key, for errors. Raises
-        ComposeError.
+        """Checks a parsed YAML value and returns it as plain data. ``path`` is its dotted key, for errors, and
+        ``version`` is the version of the file's format. Raises ComposeError.
         """
 
 
@@ -62,7 +62,9 @@ def _with_article(kind: str) -> str:
 
 
 def _wrong_kind(value: Value, path: str, kinds: tuple[str, ...]) -> ComposeError:
-    """Returns the error for a value that is of none of the expected ``kinds``."""
+    """Returns the error for a YAML value that has none of the expected types (``kinds``), such as "must be a
+    string or a list, not a mapping".
+    """
     wanted = [_with_article(kind) for kind in kinds]
     text = " or ".join(filter(None, (", ".join(wanted[:-1]), wanted[-1])))
     found = kind_of(value.data)
@@ -71,8 +73,8 @@ def _wrong_kind(value: Value, path: str, kinds: tuple[str, ...]) -> ComposeError
 
 
 class Scalar:
-    """The shape of a single value that is of one of ``kinds``. ``convert`` transforms the value, and may refuse it
-    with a ValueError.
+    """Validates a single YAML value, whose type must be one of ``kinds``, such as "string" or "integer".
+    ``convert`` transforms the value, and may refuse it with a ValueError.
     """
 
     def __init__(self, *kinds: str, convert: Callable[[Any], Any] | None = None) -> None:
@@ -114,8 +116,8 @@ NUMBER = Scalar("number")
 
 
 class Items:
-    """The shape of a list whose items all have the shape ``item``. ``unique`` refuses duplicates. With ``flat``,
-    each item is converted to a list, and these lists are concatenated.
+    """Validates and converts a YAML list, by reading each item with the validator ``item``. ``unique`` refuses
+    duplicates. With ``flat``, each item is converted to a list, and these lists are concatenated.
     """
 
     kinds = ("list",)
@@ -145,9 +147,9 @@ class Items:
 
 
 class Field(NamedTuple):
-    """One key in the schema of a mapping, with the shape of its value.
+    """One key in the schema of a YAML mapping. ``shape`` validates and converts its value.
 
-    ``since`` is the minor version of the format that introduced the key. ``keep`` keeps an empty value in the
+    ``since`` is the minor version of file format 3 that introduced the key. ``keep`` keeps an empty value in the
     result, because it differs from a missing key.
     """
 
@@ -157,10 +159,10 @@ class Field(NamedTuple):
 
 
 class Fields:
-    """The shape of a mapping with known keys, which are read in the order of ``fields``.
+    """Validates and converts a YAML mapping with known keys, which are read in the order of ``fields``.
 
-    ``extra`` is the minor version from which on users may add keys ``x-...``. With ``any_other``, unknown keys are
-    ignored instead of refused.
+    ``extra`` is the minor version of file format 3 from which on users may add keys ``x-...``. With ``any_other``,
+    unknown keys are ignored instead of refused.
     """
 
     kinds = ("mapping",)
@@ -217,8 +219,8 @@ def _suggestion(key: str, known: Mapping[str, Any]) -> str:
 
 
 class MappingOf:
-    """The shape of a mapping whose keys the user chooses, and whose values all have the shape ``item``. With
-    ``named``, the keys must be valid names of objects.
+    """Validates and converts a YAML mapping whose keys the user chooses, by reading each value with the validator
+    ``item``. With ``named``, a key may only have letters, digits, ``.``, ``_`` and ``-``.
     """
 
     kinds = ("mapping",)
@@ -239,8 +241,8 @@ class MappingOf:
 
 
 class Either:
-    """A shape that reads a value with the first of several shapes that accepts its kind, such as a string or a
-    list.
+    """Validates and converts a YAML value with the first of several validators (``shapes``) that accepts its type,
+    such as a string or a list.
     """
 
     def __init__(self, *shapes: Shape) -> None:
@@ -248,7 +250,7 @@ class Either:
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        """The kinds of values that any of the shapes accepts."""
+        """The YAML types, such as "string" or "list", that any of the alternatives accepts."""
         return tuple(kind for shape in self._shapes for kind in shape.kinds)
 
     def read(self, value: Value, path: str, version: FormatVersion) -> Any:
@@ -263,7 +265,9 @@ class Either:
 
 
 class ConvertedShape:
-    """A shape that passes the result of another shape to ``convert``, which may refuse it with a ValueError."""
+    """Reads a YAML value with the validator ``shape``, and passes the result to ``convert``, which may refuse it
+    with a ValueError.
+    """
 
     def __init__(self, shape: Shape, convert: Callable[[Any], Any]) -> None:
         self._shape = shape
@@ -271,7 +275,7 @@ class ConvertedShape:
 
     @property
     def kinds(self) -> tuple[str, ...]:
-        """The kinds of values that the wrapped shape accepts."""
+        """The YAML types, such as "string" or "list", that the wrapped validator accepts."""
         return self._shape.kinds
 
     def read(self, value: Value, path: str, version: FormatVersion) -> Any:

@@ -1,4 +1,6 @@
-"""Defines the shapes (see ``shapes.py``) that several keys of a stack file share."""
+"""Defines the *shapes* that several keys of a stack file share. A shape validates one YAML value and converts it
+to plain data (``shapes.py``).
+"""
 
 from collections.abc import Callable
 from typing import Any
@@ -13,15 +15,16 @@ STRINGS = Items(STRING, unique=True)
 
 
 def or_nothing(shape: Shape) -> Shape:
-    """Returns a shape that accepts what ``shape`` accepts, and also an empty value, which it reads as an empty
-    mapping.
+    """Returns a validator that accepts what the validator ``shape`` accepts, and also YAML's null, which it reads
+    as an empty mapping.
     """
     return Either(shape, ConvertedShape(NOTHING, lambda _nothing: {}))
 
 
 def pairs(separator: str, without: str | None) -> Shape:
-    """Returns the shape of names with values, written as a mapping or as a list of ``name=value``. Its result is a
-    sorted dict, in which a name without a value gets ``without``.
+    """Returns a validator (``Shape``) for names with values, written as a mapping or as a list of strings such as
+    ``name=value``, which are split at ``separator``. Its result is a sorted dict, in which a name without a value
+    gets ``without``.
     """
 
     def from_mapping(given: dict[str, Any]) -> dict[str, str | None]:
@@ -62,7 +65,9 @@ def _host(name: str, ip: str) -> str:
 
 
 def one_or_more(single: Callable[[str], Any]) -> Shape:
-    """Returns a shape that accepts a list of texts, or a single text, which ``single`` converts to a list."""
+    """Returns a validator (``Shape``) that accepts a list of strings, or a single string, which ``single``
+    converts to a list.
+    """
     return Either(ConvertedShape(STRING, single), Items(STRING))
 
 
@@ -88,7 +93,9 @@ def having(key: str) -> Callable[[dict[str, Any]], dict[str, Any]]:
 
 
 def one_of(*allowed: str) -> Shape:
-    """Returns a shape that accepts only one of these words, or an empty text, which counts as not set."""
+    """Returns a validator (``Shape``) that accepts only one of these words, or an empty string, which counts as
+    not set.
+    """
 
     def check(text: str) -> str:
         if text and text not in allowed:

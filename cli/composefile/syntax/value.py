@@ -15,7 +15,8 @@ class Value(NamedTuple):
     - ``line`` is the line of the value's key or list item.
     - ``substituted`` says that variables were replaced in the text, so it may also stand for a number or a
       boolean.
-    - ``tag`` is a tag that YAML itself does not define, such as Compose's ``!reset``, or the tag of a date.
+    - ``tag`` is a tag that YAML itself does not define, such as Compose's ``!reset``, or the tag of a date, or
+      ``listed`` for a value that was written as the list item ``name=value``.
     """
 
     data: Any
@@ -46,8 +47,8 @@ class ComposeError(CliError):
 
 
 class InvalidValue(Exception):
-    """An error about the value under ``keys`` in a configuration of plain data. The caller finds the file and line
-    of that value, and reports a ``ComposeError``.
+    """An error about a value of a stack or Compose file, raised by code that has only plain data without line
+    numbers. ``keys`` lead to the value. The caller finds its file and line, and reports a ``ComposeError``.
     """
 
     def __init__(self, message: str, *keys: str) -> None:

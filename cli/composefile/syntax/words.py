@@ -125,7 +125,9 @@ def _consume_character(character: str, closing: str, word: list[str]) -> str:
 
 
 def _escaped(character: str) -> str:
-    """Returns the character after a backslash. Raises ValueError if the line ends there."""
+    """Returns ``character``, which follows a backslash, unchanged. Raises ValueError if it is empty, which means
+    that the line ends with the backslash.
+    """
     if not character:
         raise ValueError("nothing follows the backslash at the end")
     return character

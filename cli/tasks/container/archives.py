@@ -34,10 +34,11 @@ _KERNEL_MOUNTS = ("/dev", "/proc", "/sys")
 
 
 class TmpfsMounts:
-    """Knows the paths of a container that are on a tmpfs, and refuses to copy to or from them.
+    """Knows the paths of a container that are on a tmpfs, and refuses to copy to or from them. ``/dev``, ``/proc``
+    and ``/sys`` count as such paths.
 
-    An engine copies through a view of the container that has its volumes and bind mounts, but no tmpfs. There it
-    would read and write the directory that the tmpfs covers, and report success.
+    Docker Engine copies through a view of the container that has its volumes and bind mounts, but no tmpfs. There
+    it would read and write the directory that the tmpfs covers, and report success.
 
     ``mounts`` are the ``Mounts`` of an inspected container. Paths are absolute, with their symbolic links
     resolved.
@@ -54,22 +55,26 @@ class TmpfsMounts:
         return sorted(path for path in found if PurePosixPath(directory) in PurePosixPath(path).parents)
 
     def check_read(self, path: str) -> None:
-        """Raises CliError if the path is on a tmpfs."""
+        """Raises CliError if the container's path is on a tmpfs, or in ``/dev``, ``/proc`` or ``/sys``, where
+        Docker Engine cannot read it for a copy.
+        """
         if mount := self._mount_of(path):
             tar = command_line("pyswarm service exec", self._task_name, "tar")
             command = f"{tar} c {option('-C', mount)} . | tar x"
             raise CliError(f"{mount} is a file system in memory, which the engine cannot read; use: {command}")
 
     def check_write(self, path: str) -> None:
-        """Raises CliError if a file at this path would be covered by a tmpfs."""
+        """Raises CliError if the directory that contains this path of the container is on a tmpfs, or in ``/dev``,
+        ``/proc`` or ``/sys``. A file that Docker Engine copied there would be hidden by that mount.
+        """
         if mount := self._mount_of(posixpath.dirname(posixpath.normpath(path))):
             tar = command_line("pyswarm service exec -i", self._task_name, "tar")
             command = f"tar c FILE | {tar} x {option('-C', mount)}"
             raise CliError(f"{mount} is a file system in memory, which the engine cannot write to; use: {command}")
 
     def _mount_of(self, path: str) -> str:
-        """Returns the mount point of the tmpfs that the path is on; empty if the innermost mount is of another
-        type, or there is none.
+        """Returns the mount point of the tmpfs that the path is on, where ``/dev``, ``/proc`` and ``/sys`` count
+        as a tmpfs. Returns "" if the innermost mount is of another type, or there is none.
         """
         paths = map(str, (PurePosixPath(path), *PurePosixPath(path).parents))
         mount = next((candidate for candidate in paths if candidate in self._is_tmpfs), "")
@@ -121,7 +126,9 @@ def target_of(
 
 
 def renamed(name: str, target: Target) -> str:
-    """Returns the name of an archive's entry once the outermost entry has the target's name."""
+    """Returns the name of a tar archive's entry with its first path component replaced by ``target.name``. If that
+    is empty, the component stays.
+    """
     first, slash, rest = name.partition("/")
     return posixpath.normpath(posixpath.join(target.name or first, rest)) if slash else target.name or first
 
@@ -130,7 +137,9 @@ def renamed(name: str, target: Target) -> str:
 
 
 def archive(client: Client, task: RunningTask, path: str) -> HttpReply:
-    """Requests the archive of a file or directory in a container, and returns the reply that streams it."""
+    """Requests a file or directory of the task's container as a tar archive, and returns the HTTP reply that
+    streams it.
+    """
     return client.stream(f"/containers/{quote(task.container)}/archive", {"path": path})
 
 
@@ -151,7 +160,9 @@ class _Reader:
 
 
 def unpack(client: Client, reply: HttpReply, path: str, *, content_only: bool, keep_owner: bool) -> None:
-    """Writes the files of an archive to ``path`` on this host."""
+    """Unpacks the tar archive that ``reply`` streams from a container to ``path`` on this machine, as ``cp`` would
+    copy it. With ``content_only``, only the content of the outermost directory is copied. Raises CliError.
+    """
     reader: Any = _Reader(client, reply)
     try:
         with tarfile.open(fileobj=reader, mode="r|") as files:
@@ -270,10 +281,10 @@ def pack(
     keep_owner: bool,
     check: Callable[[str], None] = lambda _name: None,
 ) -> None:
-    """Makes the archive of a file or directory of this host, and passes it to ``send`` piece by piece.
+    """Makes a tar archive of a file or directory of this machine, and passes it to ``send`` piece by piece.
 
-    ``check`` gets all names before anything is sent. Raises CliError for a file that cannot be read, and the
-    errors of ``check`` and ``send``.
+    ``check`` is called with each name in the archive before anything is sent. Raises CliError for a file that
+    cannot be read. ``check`` and ``send`` may raise too.
     """
     try:
         for _, name in _entries(source, target):

@@ -29,7 +29,8 @@ _RESIZE_PAUSES_S = (0.01, 0.02, 0.05, 0.1, 0.2, 0.5)
 
 
 class OutputSplitter:
-    """Splits the framed output of a process without a terminal into standard output and standard error.
+    """Splits Docker's multiplexed output stream of a process without a terminal into standard output and standard
+    error. The stream consists of frames, each with an 8-byte header.
 
     The beginning of a frame is passed on at once, as its rest may come much later.
     """
@@ -39,7 +40,9 @@ class OutputSplitter:
         self._left = 0
 
     def feed(self, data: bytes) -> Iterator[tuple[int, memoryview]]:
-        """Yields the stream number and the text of each frame, or part of a frame, in the received ``data``."""
+        """Takes the next bytes of Docker's multiplexed output stream, and yields the stream number (1 for standard
+        output, 2 for standard error) and the payload of each frame, or part of a frame, in them.
+        """
         view, at = memoryview(data), 0
         while at < len(data):
             if not self._left:
@@ -62,7 +65,7 @@ class OutputSplitter:
 
 def attach(client: Client, exec_id: str, *, with_input: bool, with_tty: bool) -> None:
     """Starts the exec process ``exec_id``, connects this command's input and output with it, and returns at the
-    end of its output. Signals that this command receives are passed on to the process.
+    end of its output. Signals such as SIGINT and SIGTERM that this command receives are passed on to the process.
     """
     with raw_terminal(with_tty and with_input), _signals_passed_on(client.host, exec_id):
         connection = client.hijack(f"/exec/{exec_id}/start", {"Detach": False, "Tty": with_tty})
@@ -72,7 +75,12 @@ def attach(client: Client, exec_id: str, *, with_input: bool, with_tty: bool) ->
 def relay(
     client: Client, connection: tuple[HttpReply, SocketLike], resize_path: str, *, with_input: bool, with_tty: bool
 ) -> None:
-    """Copies input and output over a hijacked connection, until the output ends."""
+    """Copies the output of a process in a container to standard output and standard error until it ends, and with
+    ``with_input`` copies standard input to the process.
+
+    ``connection`` is the HTTP connection that Docker's API has turned into a raw stream. With ``with_tty``, the
+    local terminal's size is sent to the API path ``resize_path`` whenever it changes.
+    """
     reply, sock = connection
     if with_tty:
         _follow_size(client.host, resize_path)
@@ -115,8 +123,9 @@ def raw_terminal(wanted: bool) -> Iterator[None]:
 
 @contextmanager
 def _signals_passed_on(host: DaemonHost, exec_id: str) -> Iterator[None]:
-    """Forwards this command's signals to the exec process during the ``with`` block. The third Ctrl-C raises
-    KeyboardInterrupt instead, so that the user can leave a process that does not end.
+    """Forwards SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 to the exec process during the ``with``
+    block. The third Ctrl-C raises KeyboardInterrupt instead, so that the user can leave a process that does not
+    end.
     """
     interrupts = 0
 
@@ -139,10 +148,11 @@ def _signals_passed_on(host: DaemonHost, exec_id: str) -> Iterator[None]:
 
 
 def send_signal(host: DaemonHost, exec_id: str, name: str) -> None:
-    """Sends the signal ``name`` to an exec process, and prints a message if that fails.
+    """Sends the signal ``name`` to an exec process, and prints a message if that fails, unless the process has
+    ended.
 
-    It retries for a while, as the process may not have started yet, or a manager may be away. If an answer is
-    lost, the process may get the signal twice.
+    It retries for a while, as the process may not have started yet, or a manager may be unreachable. If an answer
+    is lost, the process may get the signal twice.
     """
     for pause_s in (*_SIGNAL_PAUSES_S, None):
         try:

@@ -1,1 +1,3 @@
-"""Shows the progress of services, drains, image copies and long operations while a command waits for them."""
+"""Shows progress while a command waits: for a service's tasks, a node's drain, the copy of an image to nodes, or
+long work on volumes such as a backup.
+"""

@@ -1,4 +1,5 @@
-"""Waits until a service has converged, and shows its progress in Docker's words.
+"""Waits until a service has converged, which means that its tasks run with its current spec, and shows the
+progress with the texts of Docker's CLI.
 
 On a terminal, lines are updated in place; otherwise each change is a line of its own.
 ``common/services/readiness.py`` compares this wait with that of ``compose up``.
@@ -81,13 +82,13 @@ def wait_converged(
     is_forced: bool = False,
     last_lines: Sequence[str] = (),
 ) -> bool:
-    """Shows a service's progress, and returns True once every wanted task of the current spec has run for the
-    monitor period, or a job is complete.
+    """Shows a service's progress, and returns True once its tasks have run with the current spec for the monitor
+    period (``--update-monitor``), the managers report its update as completed, or a job is complete.
 
-    Raises CliError for tasks that failed for good, for an update that is paused or leaves tasks failing, and for
-    an update that is rolled back, unless the user has ``asked_back`` for a rollback. ``last_lines`` are shown
-    after success, unless the service's domains are unavailable. A scheduled job is waited for only after an update
-    that ``is_forced``.
+    Raises CliError, for example for tasks that failed for good, for a service that is removed meanwhile, for an
+    update that is paused or leaves tasks failing, and for an update that is rolled back, unless the user has
+    requested the rollback (``asked_back``). ``last_lines`` are shown after success, unless the service's HTTPS
+    domains are unavailable. A job that runs on a schedule is waited for only after an update that ``is_forced``.
 
     Ctrl-C ends the wait, as with Docker, and returns False; the service goes on converging.
     """
@@ -120,8 +121,9 @@ def wait_all_converged(client: Client, services: dict[str, str], quiet: bool = F
 
 
 def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOutcome, is_forced: bool) -> Service:
-    """Polls the service and shows its progress until it has converged, and returns the service as it was last
-    seen. Raises CliError if the service or its update fails.
+    """Polls the service and shows its progress until its tasks run stably, or its update or job is complete.
+    Returns the service as it was last seen, and does so at once for a job with a schedule unless ``is_forced``.
+    Raises CliError if the service or its update fails.
     """
     view: ProgressView | None = None
     run = None

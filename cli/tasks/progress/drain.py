@@ -54,8 +54,8 @@ class _Progress(NamedTuple):
 
 
 def tasks_on(client: Client, node: Node) -> list[Task]:
-    """Returns the node's tasks that have not ended. On a node that is down only wanted tasks count, as such a node
-    cannot report that a task has ended.
+    """Returns the node's tasks that have not ended. On a node that is down, tasks that the managers have told to
+    stop are left out too, as such a node cannot report that a task has ended.
     """
     is_down = node["Status"]["State"] == "down"
     return [
@@ -138,10 +138,11 @@ def _progress(client: Client, drained: Sequence[Task], remaining: Mapping[str, T
 
 
 def _reason(task: Task | None, successors: Sequence[Task], obstacle: str) -> tuple[int, str]:
-    """Returns a rank and the reason why the drain waits for a slot. The rank is lowest for the reason that holds
-    up the other slots.
+    """Returns a priority from 0 to 3 and the reason why a node's drain still waits for one replica, such as "its
+    replacement is starting". A lower number means that the reason is more likely to hold up the other replicas.
 
-    ``task`` is the slot's task on the drained node, or None if that task has ended.
+    ``task`` is the replica's task on the drained node, or None if that task has ended. ``successors`` are its
+    replacement tasks, and ``obstacle`` says why the newest of them cannot start, if it cannot.
     """
     is_replaced = bool(successors) and _has_started(successors[-1])
     if task is not None and (is_replaced or not is_wanted(task)):
@@ -169,7 +170,9 @@ def _service(client: Client, service_id: str) -> tuple[str, dict[str, list[Task]
 
 
 def _successors(task: Task, of_slot: Sequence[Task]) -> list[Task]:
-    """Returns the tasks of the slot that are newer than ``task`` and not on its node, oldest first."""
+    """Returns the replacements of ``task``, oldest first: those tasks of the same replica (``of_slot``) that are
+    newer, are not on its node, and are not being removed.
+    """
     created_at = parse_time(task["CreatedAt"])
     later = (
         other

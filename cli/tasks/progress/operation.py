@@ -1,4 +1,4 @@
-"""Follows a long operation until it ends, and shows its progress."""
+"""Waits for an *operation*, which is long work on volumes such as a backup or a move, and shows its progress."""
 
 import math
 import time
@@ -19,10 +19,11 @@ _UNFINISHED = ("running", "aborting")
 
 
 def follow(client: Client, operation: Any, *, detach: bool = False, quiet: bool = False) -> Any:
-    """Shows an operation's progress and warnings, and returns the operation once it has completed. Raises CliError
-    if it fails or is cancelled.
+    """Shows the progress and warnings of an operation (long work on volumes, such as a backup), and returns its
+    final description from the API once it has completed. Raises CliError if it fails or is cancelled, and Detached
+    after Ctrl-C.
 
-    With ``detach``, only the operation's id is printed and None is returned.
+    With ``detach``, only the operation's ID is printed and None is returned.
     """
     if detach:
         emit(operation["ID"])
@@ -35,8 +36,9 @@ def follow(client: Client, operation: Any, *, detach: bool = False, quiet: bool 
 
 
 def wait_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
-    """Shows an operation's progress and warnings, and returns the operation once it has ended in any way. Raises
-    Detached after Ctrl-C.
+    """Shows the progress and warnings of an operation (long work on volumes, such as a backup), and returns its
+    final description from the API once it has ended in any way. After Ctrl-C it raises Detached, and the operation
+    goes on.
     """
     display, title = Display(quiet), f"{operation['Kind']} of {operation['Name']}"
     path, short_id = f"/pyswarm/operations/{operation['ID']}", truncated_id(operation["ID"])
@@ -62,8 +64,8 @@ def wait_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
 
 
 def described(operation: Any) -> str:
-    """Returns a line about an operation: its step with its bytes and rate or, once it has ended, its error or
-    result.
+    """Returns a line about an operation (long work on volumes, such as a backup). While it runs, that is its step,
+    with what it waits for or with its bytes and rate. Once it has ended, that is its error or result.
     """
     if operation["State"] not in _UNFINISHED:
         return str(operation["Error"] or operation["Result"])

@@ -1,4 +1,6 @@
-"""Shows the progress of a service's tasks, for each mode, as lines of a display."""
+"""Shows the progress of a service's tasks as lines that are updated while a command waits. There is a class for
+each service mode: replicated, global, replicated job and global job.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,9 @@ Key = TypeVar("Key", int, str)
 
 
 class Lines(Protocol):
-    """A display of lines, each with a key."""
+    """The interface of a progress display that shows lines of the form ``key: text``, in which a new text replaces
+    the earlier text of the same key.
+    """
 
     @property
     def is_terminal(self) -> bool:
@@ -77,17 +81,23 @@ def _iteration(version: Version | None) -> int:
 
 
 class ProgressView(Protocol):
-    """Shows the tasks of a service of one mode."""
+    """The interface of the classes that show the progress of a service's tasks, and say whether they have
+    succeeded or failed. There is one class for each service mode, such as replicated or global.
+    """
 
     def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
-        """Shows the progress; returns True when all wanted tasks run or are complete."""
+        """Writes the progress of the service's tasks in ``seen`` to ``lines``. Returns True when all tasks that
+        the service should have run or are complete.
+        """
 
     def failure(self, seen: ServiceSnapshot) -> str:
         """Returns why the tasks will never all run or be complete; empty while they still may."""
 
 
 def view_of(service: Service) -> ProgressView:
-    """Returns a new progress view for the service's mode."""
+    """Returns a new object that shows the progress of the service's tasks, of the class for the service's mode,
+    such as replicated or global.
+    """
     views: dict[str, Callable[[], ProgressView]] = {
         "global": GlobalProgress, "replicated-job": ReplicatedJobProgress, "global-job": GlobalJobProgress,
     }  # fmt: skip
@@ -132,8 +142,9 @@ class GlobalProgress:
     """Shows the progress of a global service: a sum, and a line for each node."""
 
     def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
-        """Shows the progress, and returns whether the task of each node runs or has ended for good without an
-        error. Only the tasks show which nodes are to have a task.
+        """Shows the progress, and returns whether there are tasks, and each node that has one is not down and has
+        a task that runs or has ended for good without an error. Only the tasks show which nodes are to have a
+        task.
         """
         current = _newest(seen.tasks, _node)
         if not current:
@@ -281,7 +292,9 @@ def _newest(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[Key, Task
 
 
 def _preference(task: Task) -> tuple[int, int]:
-    """Returns the key by which a slot's tasks are compared. The task with the lowest key is shown."""
+    """Returns the sort key that decides which of a replica's tasks is shown: the positions of its desired state
+    and of its actual state in a task's life cycle. The task with the lowest key is shown.
+    """
     return rank(task["DesiredState"]), rank(task["Status"]["State"])
 
 
@@ -317,7 +330,9 @@ def _last_errors(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[Key,
 
 
 def _show_commonest_error(current: dict[Key, Task], errors: dict[Key, str], lines: Lines) -> None:
-    """Shows the most frequent reason why tasks of a large service do not run."""
+    """Shows the most frequent reason why tasks do not run, with their number. This is for a service with too many
+    tasks for a line each.
+    """
     waiting = [obstacle_of(task) or errors.get(key, "") for key, task in current.items() if not is_running(task)]
     reasons = [one_line(error) for error in waiting if error]
     if reasons:
@@ -326,10 +341,11 @@ def _show_commonest_error(current: dict[Key, Task], errors: dict[Key, str], line
 
 
 def _show_task(key: str, task: Task, last_error: str, lines: Lines, ends: bool = False) -> None:
-    """Shows the task's state, or why the task does not run: its own error, or else ``last_error`` of the previous
-    attempt.
+    """Sets the progress line ``key`` to why the task does not run: its error, what it waits for, or else
+    ``last_error`` of the previous attempt. Without such a reason, the line shows the task's state.
 
-    With ``ends``, the task is supposed to end, so its end is shown too.
+    The state of a task that has ended or was told to stop is shown only with ``ends``, which is for the tasks of
+    jobs.
     """
     error = obstacle_of(task) or ("" if is_running(task) else last_error)
     state = state_of(task)

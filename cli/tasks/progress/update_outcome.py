@@ -67,8 +67,8 @@ class UpdateOutcome:
         return state == "completed" and not converged
 
     def tell(self, converged: bool, lines: Lines) -> None:
-        """Shows how the update has ended. Raises CliError, with the reason of a failed task, if the update was
-        rolled back unasked or leaves tasks failing.
+        """Shows how the update has ended. Raises CliError if the update was rolled back although the user had not
+        requested that, or if it leaves tasks failing. The message has a failed task's error, if there is one.
         """
         undone = self.is_going_back and not self._asked_back
         if converged:

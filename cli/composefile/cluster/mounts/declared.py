@@ -16,8 +16,10 @@ _MODE = re.compile(r"0?[0-7]{1,4}")
 
 
 class Declared(NamedTuple):
-    """A mount that a Compose file declares, in long form and with a normalized target. It is written under
-    ``keys``, in the service ``owner``.
+    """A mount that a Compose file declares, in Compose's long syntax and with a normalized target.
+
+    ``owner`` is the service that declares the mount, and ``keys`` is its position in the file, such as
+    ``("services", "web", "volumes", "0")``.
     """
 
     mount: Config

@@ -1,4 +1,6 @@
-"""Decides which of the client's directories become volumes."""
+"""Decides which of the directories that a Compose project bind-mounts from the client, the machine on which the
+command runs, become volumes in the swarm.
+"""
 
 import os
 from collections.abc import Iterable
@@ -14,8 +16,8 @@ MAX_VOLUME_NAME_CHARS = 128
 
 
 def client_path(declared: Declared, paths: ClientPaths) -> str:
-    """Returns the source of a bind mount if it is a path of the client, which means that it was written relative
-    or with ``~``. Empty for any other mount.
+    """Returns the absolute source of a bind mount if the Compose file writes it as a relative path or with ``~``.
+    Such a path is on the client, the machine on which the command runs. Returns "" for any other mount.
     """
     source: str = declared.mount.get("source", "")
     return source if declared.mount["type"] == "bind" and source in paths.written else ""
@@ -37,11 +39,12 @@ def missing(project: Project, declared: Declared) -> ComposeError | None:
 
 
 def directories(project: Project, paths: ClientPaths, mounts: Iterable[Declared]) -> dict[str, Directory]:
-    """Returns the client's mounted directories that become volumes, by path. These are the directories that any
-    service can write to, also through a mount of a directory above.
+    """Returns, by absolute path, the directories that become volumes, among those that services mount from the
+    client (the machine on which the command runs). These are the directories that any service can write to, also
+    through a mount of a directory above.
 
-    A nested directory is a volume of its own, because engines before version 26 cannot mount a part of a volume.
-    Raises InvalidValue if a symbolic link gives such a directory two paths.
+    A nested directory is a volume of its own, because Docker Engine before version 26 cannot mount a part of a
+    volume. Raises InvalidValue if a symbolic link gives such a directory two paths.
     """
     client_directories = []
     for declared in mounts:

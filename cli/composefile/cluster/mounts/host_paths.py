@@ -1,4 +1,6 @@
-"""Decides which of the hosts' paths are to be kept like volumes, from the mounts and their labels. Pure."""
+"""Decides which of the host paths that a Compose project bind-mounts the swarm is to track and back up like
+volumes, from the mounts and the services' ``pyswarm.path.TARGET`` labels. Pure.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
@@ -18,11 +20,14 @@ _SETTINGS = ("backup-every", "backup-keep", "backup-to", "backup-max-pause", "ca
 
 
 class HostPath(NamedTuple):
-    """A service's mount of a path of its host, with what decides whether the swarm keeps that path like a volume.
+    """A service's bind mount of a path of its host, with the facts that decide whether the swarm tracks and backs
+    up that path like a volume.
 
-    ``has_data`` says that the service writes to the path, or that its label includes the path. ``left_out`` says
-    why the path gets no record in the swarm, as words that follow "it", and is otherwise empty. ``options`` are
-    the path's settings from the labels of all services.
+    - ``has_data`` says that the service may write to the path, or that the user wants it backed up anyway, for
+      example with a ``pyswarm.path.TARGET`` label.
+    - ``left_out`` says why the swarm does not track the path, as words that follow "it", such as "is a socket". It
+      is empty if there is no such reason.
+    - ``options`` are the path's settings, such as ``backup-every``, from the labels of all services.
     """
 
     service: str
@@ -34,26 +39,29 @@ class HostPath(NamedTuple):
 
     @property
     def is_wanted(self) -> bool:
-        """Whether the swarm is to keep the path like a volume."""
+        """Whether the swarm is to track and back up this bind-mounted host path like a volume."""
         return self.has_data and not self.left_out
 
     @property
     def is_excluded(self) -> bool:
-        """Whether only a label keeps the path from having a record in the swarm."""
+        """Whether a ``pyswarm.path.TARGET: exclude`` label, and no other reason, forbids the swarm to track and
+        back up this host path.
+        """
         return self.left_out == _EXCLUDED
 
     @property
     def is_cache(self) -> bool:
-        """Whether a label says that the path's data may be lost."""
+        """Whether a ``pyswarm.path.TARGET`` label declares the path's data disposable, with ``cache=true``."""
         return self.options.get("cache") == "true"
 
 
 class Mounted(NamedTuple):
-    """The facts about one of a service's mounts from which ``host_paths`` decides.
+    """The facts about one of a service's mounts that decide whether the swarm backs up its source like a volume.
 
-    ``path`` is empty unless the mount shows a path of the host. ``is_of_client`` says that its source is a path of
-    the client. ``is_live`` says that the move from Docker Compose has kept the path, which is then backed up as if
-    a label included it.
+    - ``path`` is the host's path that is mounted, and is empty for other kinds of mounts.
+    - ``is_of_client`` says that the source is a path of the machine on which the command runs.
+    - ``is_live`` says that the services have gone on using this path on the server since the swarm took the
+      project over from Docker Compose. The path is then backed up even if they only read it.
     """
 
     path: str
@@ -63,8 +71,9 @@ class Mounted(NamedTuple):
 
 
 class _Label(NamedTuple):
-    """A service's parsed label about a host path, which excludes the path or includes it with ``options``. It is
-    written under ``keys``.
+    """A service's parsed ``pyswarm.path.TARGET`` label. It excludes a bind-mounted host path from the swarm's
+    backups, or includes it with ``options`` such as ``backup-every``. ``keys`` lead to the label in the Compose
+    file.
     """
 
     service: str
@@ -74,8 +83,8 @@ class _Label(NamedTuple):
 
 
 def host_path_of(mount: Config, volumes: Mapping[str, Config]) -> str:
-    """Returns the host's path that a translated bind mount, or a volume with ``o: bind``, shows. Empty for any
-    other mount.
+    """Returns the path of the host that a mount makes available: the source of a bind mount, or the ``device`` of
+    a local volume with ``o: bind``. Returns "" for any other mount, and for a path that is not absolute.
     """
     path = mount["source"] if mount["type"] == "bind" else ""
     if mount["type"] == "volume":
@@ -87,8 +96,8 @@ def host_path_of(mount: Config, volumes: Mapping[str, Config]) -> str:
 
 
 def without_path_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """Returns the labels without those about host paths. On a container, a change of such a label would restart
-    the task.
+    """Returns the labels without the ``pyswarm.path.*`` labels, which configure the backups of bind-mounted host
+    paths. On a container, a change of such a label would restart the task.
     """
     return {name: text for name, text in labels.items() if not name.startswith(PATH_LABEL_PREFIX)}
 
@@ -96,10 +105,11 @@ def without_path_labels(labels: Mapping[str, str]) -> dict[str, str]:
 def host_paths(
     services: Mapping[str, Config], mounts: Mapping[str, Mapping[str, Mounted]], spread: set[str], notices: Notices
 ) -> list[HostPath]:
-    """Returns each service's mounts of host paths, with the labels about these paths applied.
+    """Returns all services' bind mounts of host paths, each with whether and how the swarm is to back the path up
+    according to the ``pyswarm.path.TARGET`` labels.
 
-    ``mounts`` are by service and target. The ``spread`` services run on several hosts. Raises InvalidValue for a
-    label that is invalid, cannot take effect, or contradicts another label.
+    ``mounts`` are by service and target. ``spread`` names the services that run on several hosts. Raises
+    InvalidValue for a label that is invalid, cannot take effect, or contradicts another label.
     """
     labels: dict[str, list[_Label]] = {}
     for name, own in mounts.items():
@@ -131,8 +141,11 @@ def host_paths(
 def _labels(
     name: str, service: Config, mounts: Mapping[str, Mounted], notices: Notices
 ) -> Iterator[tuple[str, _Label]]:
-    """Yields the service's labels about host paths, parsed, each with the host's path that it is about. Raises
-    InvalidValue for an invalid value, or if no such path is mounted at the label's target.
+    """Yields the service's ``pyswarm.path.TARGET`` labels, parsed, each after the host's path that is mounted at
+    TARGET.
+
+    If TARGET is mounted from the machine on which the command runs, the label only causes a notice to the user.
+    Raises InvalidValue for an invalid value, or if neither kind of path is mounted at TARGET.
     """
     for under, part in (((), service), (("deploy",), service.get("deploy", {}))):
         for label, text in part.get("labels", {}).items():
@@ -156,8 +169,8 @@ def _labels(
 
 
 def _no_such_target_message(target: str, mounts: Mapping[str, Mounted]) -> str:
-    """Returns the error message for a label whose target has no mount of a host's path, with the labels that may
-    have been meant.
+    """Returns the error message for a ``pyswarm.path.TARGET`` label whose ``target`` is not the mount point of any
+    host path. The message suggests the labels that may have been meant.
     """
     # The user may have written the host's path instead of the path in the container.
     candidates = [other for other, mount in mounts.items() if mount.path == target]
@@ -169,8 +182,8 @@ def _no_such_target_message(target: str, mounts: Mapping[str, Mounted]) -> str:
 
 
 def _options(text: str) -> dict[str, str]:
-    """Parses the value of a path's label into volume settings, which are empty for a plain include or exclude.
-    Raises InvalidArgument.
+    """Parses the value of a ``pyswarm.path.TARGET`` label, such as ``backup-every=6h``, into a dict of volume
+    settings. The dict is empty for the values ``include`` and ``exclude``. Raises InvalidArgument.
     """
     if text.strip() in (INCLUDE, EXCLUDE):
         return {}
@@ -190,7 +203,9 @@ def _options(text: str) -> dict[str, str]:
 
 
 def _require_agreement(path: str, label: _Label, other: _Label) -> None:
-    """Raises InvalidValue if two labels about the same path contradict each other."""
+    """Raises InvalidValue if two ``pyswarm.path.*`` labels about the same host path contradict each other: only
+    one excludes the path from backups, or they give a setting different values.
+    """
     differs = any(other.options.get(name, text) != text for name, text in label.options.items())
     if differs or label.is_excluded != other.is_excluded:
         raise InvalidValue(

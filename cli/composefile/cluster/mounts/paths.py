@@ -1,6 +1,7 @@
-"""Spells the client's paths portably, and derives the names of volumes and secrets from them. Pure.
+"""Writes paths of the machine on which the command runs in a form that is the same in every clone of a project,
+such as ``./data``, and derives the names of volumes and secrets from them. Pure.
 
-Stored volumes are found by these names, so they must never change.
+Existing volumes are found by these names, so the way in which they are derived must never change.
 """
 
 import hashlib
@@ -13,9 +14,11 @@ from pyswarm.common.docker.recorded_paths import is_within
 
 
 class ClientPaths(NamedTuple):
-    """Converts between the client's absolute paths and their portable spelling, such as ``./data`` or ``~/data``.
+    """Converts between absolute paths of the machine on which the command runs and their portable spelling, such
+    as ``./data`` or ``~/data``.
 
-    ``directory`` is the project's directory, and ``home`` the user's. ``written`` is ``Project.written_binds``.
+    ``directory`` is the Compose project's directory, and ``home`` the user's home directory. ``written`` maps the
+    absolute sources of bind mounts to the relative or ``~`` form in which the Compose files write them.
     """
 
     directory: str
@@ -23,8 +26,9 @@ class ClientPaths(NamedTuple):
     written: Mapping[str, str]
 
     def portable(self, path: str) -> str:
-        """Returns the spelling of a client's path that stays the same in another clone of the project: relative to
-        the project's directory, or to ``~``.
+        """Returns a spelling of a bind mount's absolute source that stays the same in another clone of the
+        project. It is relative to ``~`` if the Compose file writes it so and it lies outside the project's
+        directory, and otherwise relative to that directory.
         """
         if self.written[path].startswith("~") and not is_within(path, self.directory):
             return f"~/{os.path.relpath(path, self.home)}"

@@ -1,4 +1,6 @@
-"""Turns the client's files and read-only directories into secrets."""
+"""Turns the files and read-only directories that services mount from the machine on which the command runs into
+swarm secrets, so that they reach any host.
+"""
 
 import os
 import stat
@@ -19,9 +21,11 @@ _MAX_NAME_CHARS = 58
 
 
 class Sent(NamedTuple):
-    """The secrets that carry one file or directory of the client to a service.
+    """The swarm secrets that carry one local file or directory to a service, in place of a bind mount.
 
-    ``secrets`` has their contents by name. ``file`` is set if the path is a single file that needs no archive.
+    ``secrets`` has their contents by name. ``entries`` is the number of files, directories and links in them, and
+    ``size_bytes`` their unpacked size. ``file`` is set if the path is a single file that is sent as it is, instead
+    of in a tar archive.
     """
 
     secrets: dict[str, bytes]
@@ -40,12 +44,14 @@ class Sent(NamedTuple):
 
 
 class TooLargeToSend(ValueError):
-    """A path, or all paths of a service or a project together, exceed what secrets can carry."""
+    """The local files that are to be sent to services as swarm secrets exceed the size limit for one service, or
+    for a whole project.
+    """
 
 
 class SentPaths:
-    """Turns a project's files and directories on the client into secrets, and collects these secrets. It reads a
-    path only once for all services that mount it in the same way.
+    """Turns the local files and directories that a project's services mount into swarm secrets, and collects these
+    secrets. It reads a path only once for all services that mount it in the same way.
     """
 
     def __init__(self, project: str) -> None:
@@ -53,15 +59,19 @@ class SentPaths:
         self._sent: dict[str, Sent] = {}
 
     def objects(self) -> dict[str, Config]:
-        """Returns all collected secrets, in the form of the top-level key ``secrets``."""
+        """Returns all collected secrets by name, each as a dict with ``name`` and ``content``, to be added to the
+        project's top-level ``secrets``.
+        """
         secrets = (item for sent in self._sent.values() for item in sent.secrets.items())
         return {name: {"name": name, "content": content} for name, content in secrets}
 
     def send(self, path: str, portable: str, mount_points: Mapping[str, int], earlier: list[Sent]) -> Sent:
-        """Returns the secrets that carry a file or directory of the client, and adds them to the collection.
+        """Packs the local file or directory ``path`` into swarm secrets, remembers them for ``objects``, and
+        returns them. Nothing is transmitted yet.
 
-        ``mount_points`` are the names inside it that other mounts cover, with their modes. ``earlier`` is what the
-        same service gets already, and counts towards its limit. Raises TooLargeToSend or another ValueError.
+        ``portable`` is the path in a form such as ``./conf``, from which the secrets are named. ``mount_points``
+        are the names inside the path that other mounts cover, with their file modes. ``earlier`` is what the same
+        service gets already, and counts towards its size limit. Raises TooLargeToSend or another ValueError.
         """
         unique = repr(sorted(mount_points.items())) if mount_points else ""
         # The name tells ``up`` whether a service has an empty directory already, or would lose its files.
@@ -106,8 +116,8 @@ def _content(found: Found) -> bytes:
 
 
 def _secrets(name: str, entries: list[FileInMemory]) -> Sent:
-    """Returns the secrets for these entries: one plain secret for a small, non-empty file that is not executable,
-    or else the parts of an archive.
+    """Returns the swarm secrets that carry these files and directories: one plain secret for a small, non-empty
+    file that is not executable, or else a tar archive that is split into one or more secrets.
     """
     top, size_bytes = entries[0], sum(len(entry.data) for entry in entries)
     if 0 < len(top.data) <= MAX_SECRET_BYTES and not top.mode & 0o111:

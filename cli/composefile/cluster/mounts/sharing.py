@@ -1,4 +1,4 @@
-"""Finds the data that a service needs on its host. Pure."""
+"""Finds the volumes and bind-mounted paths that tie a Compose service to one host. Pure."""
 
 from collections.abc import Iterable, Mapping
 
@@ -32,10 +32,11 @@ def group_of(
     volumes: Mapping[str, Config],
     of_host: list[HostPath],
 ) -> ServiceGroup:
-    """Returns a group with only this service, and with the volumes and host paths that it needs on its host.
+    """Returns a ``ServiceGroup`` (services that must run on one host) with only this service, and with the volumes
+    and host paths that it needs on its host.
 
-    ``mounts`` are the service's translated mounts, and ``volumes`` is the top-level key. ``of_host`` has the host
-    paths of all services.
+    ``mounts`` are the service's mounts as they will be in the swarm, and ``volumes`` has the project's volume
+    definitions. ``of_host`` has the bind-mounted host paths of all services.
     """
     is_single = _replicas(service) <= 1
     names: list[str] = []

@@ -1,5 +1,5 @@
-"""Describes a project's data for ``compose up``: which volumes it fills from the client's directories, and which
-services need the same host. Pure.
+"""Describes a project's data for ``compose up``: which volumes it fills from directories of the machine on which
+it runs, and which services need the same host. Pure.
 
 ``common/services/colocation.py`` has the rules for services on one host.
 """
@@ -23,10 +23,12 @@ IsApart = Callable[[str, str], bool]
 
 
 class Directory(NamedTuple):
-    """A directory of the client that becomes the volume ``volume``.
+    """A bind-mounted directory of the machine on which the command runs, which becomes the volume ``volume`` in
+    the swarm.
 
-    ``inner`` has the relative names of the directories below it that are volumes themselves. ``missing`` is the
-    error to report if the directory must exist, and does not.
+    ``path`` is absolute, and ``portable`` is the same path in a form such as ``./data``. ``inner`` has the
+    relative names of the directories below it that are volumes themselves. ``missing`` is the error to report if
+    the directory must exist, and does not.
     """
 
     path: str
@@ -37,13 +39,15 @@ class Directory(NamedTuple):
 
 
 class ServiceGroup(NamedTuple):
-    """Services of a project that have to run on one host, with the data that they need there.
+    """Services of a Compose project that have to run on one host, with the data that they need there.
 
     - ``services`` are their names in the project.
-    - ``paths`` are the host's paths that they mount, each with whether it is written to.
+    - ``paths`` are the host's paths that they mount, each with whether it is written to or is to be backed up
+      anyway.
     - ``is_shared`` says that several tasks use the group's data or network.
     - ``has_tmpfs`` says that one of the ``volumes`` is in the host's memory, and so unknown to the managers.
-    - ``owners`` are the services in whose network namespaces they run.
+    - ``owners`` are the services whose network namespaces they use. That is the service itself, unless it has
+      ``network_mode: service:NAME``.
     """
 
     services: tuple[str, ...]
@@ -54,7 +58,10 @@ class ServiceGroup(NamedTuple):
     owners: frozenset[str] = frozenset()
 
     def shares_data(self, other: "ServiceGroup", is_apart: IsApart) -> bool:
-        """Returns whether the groups mount the same volume, or overlapping paths of which one is written to."""
+        """Returns whether two groups of services mount the same volume, or equal or nested host paths of which at
+        least one holds data (is written to or backed up). Nested paths do not count if ``is_apart(outer, inner)``
+        is true.
+        """
         if not set(self.volumes).isdisjoint(other.volumes):
             return True
         for path, is_written in self.paths.items():
@@ -67,14 +74,16 @@ class ServiceGroup(NamedTuple):
 
 
 def _overlap(outer: str, inner: str, is_apart: IsApart) -> bool:
-    """Returns whether two paths are equal, or ``inner`` lies below ``outer`` and ``is_apart`` does not separate
-    them.
+    """Returns whether two paths are equal, or ``inner`` lies below ``outer`` and ``is_apart(outer, inner)`` is
+    false.
     """
     return outer == inner or (is_below(inner, outer) and not is_apart(outer, inner))
 
 
 class Absent(NamedTuple):
-    """A service's mount of a path that the client does not have."""
+    """A service's bind mount whose source does not exist on the machine on which the command runs. ``portable`` is
+    that source, in a form such as ``./data``.
+    """
 
     service: str
     target: str
@@ -82,15 +91,19 @@ class Absent(NamedTuple):
 
 
 class ProjectStorage(NamedTuple):
-    """Everything that ``compose up`` has to know about a project's volumes and paths.
+    """Everything that ``compose up`` has to know about a project's volumes and bind mounts. The *client* is the
+    machine on which the command runs.
 
-    - ``directories`` are the client's directories that become volumes, by the volume's name. Services that are
-      left out count too.
-    - ``groups`` are the groups of services that have volumes or host paths.
+    - ``paths`` converts between the client's absolute paths and forms such as ``./data``.
+    - ``directories`` are the client's directories that become volumes, by the volume's name. Services that
+      profiles or the command line have left out count too.
+    - ``groups`` are the sets of services that must share a host, and have volumes or host paths.
     - ``sent`` are the client's paths that are sent as secrets, and ``missing`` has an error for each of them that
       must exist and does not.
+    - ``absent`` are the mounts of paths that the client does not have.
     - ``singles`` has a group for each service alone, by name, without the services that run on several hosts.
-    - ``home`` is the id of the node that has all data, while the project moves in from Docker Compose.
+    - ``host_paths`` are the bind mounts of paths of the swarm's hosts.
+    - ``home`` is the ID of the node that has all data, while the swarm takes the project over from Docker Compose.
     """
 
     paths: ClientPaths
@@ -107,10 +120,11 @@ class ProjectStorage(NamedTuple):
 def merged(
     singles: Iterable[ServiceGroup], is_apart: IsApart = lambda _outer, _inner: False
 ) -> list[ServiceGroup]:
-    """Merges groups that share data or a network namespace, directly or through other groups, and returns the
-    resulting groups.
+    """Merges groups of services that share data or a network namespace, directly or through other groups, and
+    returns the resulting groups, each of which must run on one host.
 
-    They are ordered by their last member in ``singles``. ``is_apart`` can exempt a pair of nested paths.
+    They are ordered by their last member in ``singles``. Two nested host paths do not count as shared data if
+    ``is_apart(outer, inner)`` is true.
     """
     groups: list[ServiceGroup] = []
     for single in singles:
@@ -119,7 +133,10 @@ def merged(
 
 
 def _with_service(earlier: list[ServiceGroup], single: ServiceGroup, is_apart: IsApart) -> list[ServiceGroup]:
-    """Returns the groups after one more service is added. The group that has this service comes last."""
+    """Adds the one-service group ``single`` to the ``earlier`` groups of services that must share a host, and
+    returns the new list. All groups that share data or a network namespace with it are merged with it, and that
+    group comes last.
+    """
     groups = dict(enumerate([*earlier, single]))
 
     def network_peers(index: int) -> set[int]:
@@ -137,7 +154,7 @@ def _with_service(earlier: list[ServiceGroup], single: ServiceGroup, is_apart: I
 
 
 def _joined(groups: list[ServiceGroup]) -> ServiceGroup:
-    """Returns one group with the services and the data of all these groups."""
+    """Returns one ``ServiceGroup`` with the services, volumes and host paths of all these groups."""
     paths: dict[str, bool] = {}
     for group in groups:
         for path, is_written in group.paths.items():

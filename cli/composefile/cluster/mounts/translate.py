@@ -1,4 +1,6 @@
-"""Rewrites a project's mounts into the volumes and secrets that ``convert`` takes."""
+"""Rewrites a Compose project's mounts so that they work in a swarm. Bind mounts from the machine on which the
+command runs become volumes or secrets, and anonymous volumes get names.
+"""
 
 import os
 import posixpath
@@ -35,8 +37,11 @@ from pyswarm.common.docker.recorded_paths import is_below, is_within
 
 
 def add_mounts(project: Project, config: Config, notices: Notices) -> ProjectStorage:
-    """Adds the translated mounts to the services in ``config``, and the volumes and secrets that they need to its
-    top level, in place. Returns what ``compose up`` has to know about the project's data. Raises InvalidValue.
+    """Rewrites the project's mounts for a swarm, and adds them to the services in the stack configuration
+    ``config``, in place, along with the top-level volumes and secrets that they need.
+
+    Returns what ``compose up`` has to know about the project's data, such as which services need the same host.
+    Raises InvalidValue.
     """
     mounts = _Mounts(project, config["volumes"])
     for name, service in config["services"].items():
@@ -47,14 +52,15 @@ def add_mounts(project: Project, config: Config, notices: Notices) -> ProjectSto
 
 
 def anonymous_name(project: str, service: str, target: str) -> str:
-    """Returns the name that a service's anonymous volume at ``target`` gets, without the slot number that is
-    appended to it.
+    """Returns the name that a service's anonymous volume at ``target`` gets in the swarm, without the replica's
+    number that is appended to it.
     """
     return derived_name(project, f"{service} {target}", max_chars=MAX_VOLUME_NAME_CHARS)
 
 
 class _Mounts:
-    """Translates the mounts of a project's services, and collects the volumes and secrets that they need.
+    """Rewrites the mounts of a Compose project's services for a swarm, and collects the volumes and secrets that
+    they need.
 
     Services that profiles or the command line have left out count too. Whether a directory is a volume, and on
     which host, must not depend on what is started today.
@@ -73,8 +79,8 @@ class _Mounts:
         self.volumes = dict(volumes)
 
     def _declared_by(self, name: str) -> list[Declared]:
-        """Returns a service's declared mounts. Invalid mounts raise InvalidValue, unless the service is left out:
-        it then has none.
+        """Returns the mounts that the Compose files give the service. An invalid mount raises InvalidValue, unless
+        profiles or the command line have left the service out: the result is then empty.
         """
         try:
             return declared_mounts(name, self._services)
@@ -84,8 +90,8 @@ class _Mounts:
             raise
 
     def add_to(self, name: str, service: Config, notices: Notices) -> None:
-        """Sets the service's ``volumes`` in the form that ``convert`` takes, adds the secrets that carry the
-        client's files, and removes the labels about host paths.
+        """Sets the service's ``volumes`` to its mounts for the swarm, adds the secrets that carry the files which
+        it mounts from this machine, and removes its ``pyswarm.path.*`` labels, all in place. Raises InvalidValue.
         """
         for declared in self._declared[name]:
             for text in self._notices(declared):
@@ -105,8 +111,8 @@ class _Mounts:
             part["labels"] = without_path_labels(part.get("labels", {}))
 
     def storage(self, notices: Notices) -> ProjectStorage:
-        """Returns what ``compose up`` has to know about the project's data. Call it after ``add_to`` for all
-        services.
+        """Returns what ``compose up`` has to know about the project's data, such as the directories that become
+        volumes and the services that need the same host. Call it after ``add_to`` for all services.
         """
         of_host = self._host_paths(notices)
         singles = {}
@@ -129,7 +135,9 @@ class _Mounts:
         )
 
     def _absent_mounts(self) -> list[Absent]:
-        """Returns the mounts of paths that the client does not have, also of services that are left out."""
+        """Returns the bind mounts whose relative or ``~`` source does not exist on this machine, also those of
+        services that profiles or the command line have left out.
+        """
         absent = []
         for name, declared in self._all_declared:
             path = client_path(declared, self._paths)
@@ -138,7 +146,9 @@ class _Mounts:
         return absent
 
     def _host_paths(self, notices: Notices) -> list[HostPath]:
-        """Returns the mounts of host paths of all services, with their labels applied."""
+        """Returns all services' bind mounts of host paths, each with whether and how the swarm is to back the path
+        up according to the ``pyswarm.path.TARGET`` labels.
+        """
         mounts: dict[str, dict[str, Mounted]] = {}
         live_paths = () if self._project.moved_in is None else self._project.moved_in.live_paths
         for name in self._services:
@@ -159,21 +169,22 @@ class _Mounts:
         return host_paths(self._services, mounts, spread, notices)
 
     def _is_sent(self, declared: Declared) -> bool:
-        """Returns whether the mount is of a client's path that is sent as secrets, instead of becoming a
-        volume.
+        """Returns whether this is a bind mount of a path of this machine whose content is sent to the service as
+        secrets, instead of becoming a volume.
         """
         path = client_path(declared, self._paths)
         return bool(path) and path not in self._directories
 
     def _volume_labels(self, mount: Config) -> dict[str, str]:
-        """Returns the labels of the volume that a translated mount names. Empty for other kinds of mounts."""
+        """Returns the labels of the volume that the mount names. Empty for a bind or tmpfs mount."""
         return self.volumes[mount["source"]].get("labels", {}) if mount["type"] == "volume" else {}
 
     def _translated_mounts(self, name: str) -> Iterator[tuple[Config, Declared]]:
-        """Yields the service's translated mounts, each with the declared mount that it comes from.
+        """Yields the service's mounts as they will be in the swarm, each with the mount in the Compose file that
+        it comes from.
 
-        A client's path that is sent as secrets yields no mount for itself. Each directory in a client's path that
-        is a volume yields a mount, unless another mount covers it.
+        A bind mount of a path of this machine yields a volume mount for each directory at or below that path which
+        becomes a volume, unless another mount covers it. What is sent as secrets yields no mount.
         """
         targets = [declared.target for declared in self._declared[name]]
         for declared in self._declared[name]:
@@ -189,16 +200,16 @@ class _Mounts:
                         yield self._directory_mount(directory, target, declared), declared
 
     def _directory_mount(self, directory: Directory, target: str, declared: Declared) -> Config:
-        """Returns the mount of the volume that stands for a client's directory, and adds that volume to
-        ``volumes``.
+        """Returns the mount of the volume that replaces a bind-mounted directory of this machine, and adds that
+        volume to ``self.volumes``.
         """
         self.volumes[directory.volume] = {"name": directory.volume, "labels": {SOURCE_LABEL: directory.portable}}
         mount = {"type": "volume", "source": directory.volume, "target": target, "volume": {"nocopy": True}}
         return mount if declared.is_writable else {**mount, "read_only": True}
 
     def _translated(self, declared: Declared) -> Config:
-        """Returns the translation of a mount that is not of a client's path. An anonymous volume gets a name, and
-        a volume that ``volumes`` lacks is added there.
+        """Returns the swarm's form of a tmpfs mount, a volume mount, or a bind mount of a host's absolute path. An
+        anonymous volume gets a name, and a volume that ``self.volumes`` lacks is added there.
         """
         mount = declared.mount
         if mount["type"] == "bind":
@@ -219,8 +230,8 @@ class _Mounts:
         return {**mount, "source": name}
 
     def _add_sent_paths(self, name: str, service: Config) -> None:
-        """Adds to the service the secrets that carry the files and read-only directories which it mounts from the
-        client. Raises InvalidValue if they are too large or cannot be read.
+        """Adds to the service the secrets that carry the files and read-only directories which it mounts from this
+        machine. Raises InvalidValue if they are too large or cannot be read.
         """
         sent_mounts = [declared for declared in self._declared[name] if self._is_sent(declared)]
         modes = {
@@ -249,7 +260,9 @@ class _Mounts:
                 service.setdefault("secret_archives", []).append(declared.target)
 
     def _remedy_for_size(self, name: str, portable: str) -> str:
-        """Returns what to do about a path that is too large to send to the service called ``name``."""
+        """Returns the advice for an error message about the local path ``portable``, such as ``./conf``, which is
+        too large to be sent as secrets to the service called ``name``.
+        """
         moved_in = self._project.moved_in
         server_path = "" if moved_in is None else moved_in.server_path(portable)
         if server_path and not sharing.is_spread(self._services[name]):
@@ -275,7 +288,9 @@ class _Mounts:
                 yield f"{mount['source']} is a path of the host; write ./{relative} for the one on this machine"
 
     def _client_notices(self, declared: Declared, path: str) -> Iterator[str]:
-        """Yields the notices about how the mount of a client's path differs in a swarm from Docker Compose."""
+        """Yields the notices to the user about how a bind mount of ``path``, a path of this machine, differs in a
+        swarm from Docker Compose.
+        """
         shown = self._paths.portable(path)
         if propagation := declared.mount.get("bind", {}).get("propagation"):
             yield f"the propagation {propagation} of {shown} is ignored: it needs an absolute path of the host"

@@ -1,4 +1,4 @@
-"""Lists a directory of the client as a container would see it through a bind mount."""
+"""Lists a local directory tree as a container would see it through a bind mount."""
 
 import os
 import stat
@@ -12,10 +12,11 @@ FILE_MODE = stat.S_IFREG | 0o644
 
 
 class Found(NamedTuple):
-    """A file, directory or link that ``walk`` has found.
+    """A file, directory or symbolic link in a local directory tree, as ``walk`` yields it.
 
-    ``name`` is relative to the top of the walk, and empty for the top itself. ``status`` is None for an entry that
-    is not read from the client's disk, such as a mount point. Such an entry is empty and belongs to root.
+    ``name`` is relative to the top of the tree, and empty for the top itself. ``status`` is the result of
+    ``stat``, or None for an entry that is not read from the disk, such as a mount point. Such an entry is empty
+    and belongs to root.
     """
 
     name: str
@@ -35,11 +36,12 @@ class Found(NamedTuple):
 
 
 def walk(top: str, mount_points: Mapping[str, int], missing_mode: int = DIRECTORY_MODE) -> Iterator[Found]:
-    """Yields ``top`` and everything below it, in a fixed order. Only a link at ``top`` itself is followed.
+    """Yields ``top`` and the files, directories and symbolic links below it, in a fixed order. Only a link at
+    ``top`` itself is followed. Sockets and pipes below it are skipped.
 
-    ``mount_points`` has the names that other mounts cover, with their modes. They are yielded empty, whether they
-    exist or not. A ``top`` that does not exist is a directory with ``missing_mode``. Raises OSError, or ValueError
-    for what cannot be sent to another host.
+    ``mount_points`` has the relative names that other mounts cover, with their file modes. They are yielded empty,
+    whether they exist or not. A ``top`` that does not exist is a directory with ``missing_mode``. Raises OSError,
+    or ValueError for what cannot be sent to another host, such as a device.
     """
     try:
         status = os.stat(top)
@@ -54,8 +56,9 @@ def walk(top: str, mount_points: Mapping[str, int], missing_mode: int = DIRECTOR
 
 
 def _below(found: Found, mount_points: Mapping[str, int]) -> Iterator[Found]:
-    """Yields ``found`` and, if it is a directory, everything below it, including the directories that lead to
-    mount points.
+    """Yields ``found`` and, if it is a directory, the entries below it recursively, except sockets and pipes. The
+    ``mount_points`` and the directories that lead to them are yielded even if they do not exist. Raises ValueError
+    for a device, or for a tree that is too deep.
     """
     yield found
     if not stat.S_ISDIR(found.mode):
