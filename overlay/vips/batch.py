@@ -82,8 +82,8 @@ class TableJob(msgspec.Struct):
     """A work item for the worker thread, together with its result: to bring one container's nftables table for
     virtual IPs to ``want``, which maps each virtual IP to its tasks' addresses.
 
-    - ``doubts`` is how often `VipService` had been asked to read all tables again when the item was created. If
-      that count has grown since, the table has to be read once more.
+    - ``resync_count`` is how often `VipService` had been asked to read all tables again when the item was created.
+      If that count has grown since, the table has to be read once more.
     - ``recreated`` says that the table was loaded whole.
     - ``withdrawn`` has the virtual IPs that have lost a task, and ``lost`` the addresses of such tasks that have
       ended.
@@ -93,7 +93,7 @@ class TableJob(msgspec.Struct):
     client_id: str
     client: ClientContainer
     want: VipTable
-    doubts: int
+    resync_count: int
     namespace: Namespace | None = None
     have: VipTable | None = None
     quiet_at: int | None = None

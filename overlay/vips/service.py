@@ -397,7 +397,7 @@ class VipService:
             self._failed_again.set()
         before = client.have
         client.namespace, client.have = job.namespace, job.have
-        client.known = not job.error and job.doubts == self._resync_count
+        client.known = not job.error and job.resync_count == self._resync_count
         client.quiet_at = job.quiet_at
         if job.flows_error:
             client.stale = job.withdrawn or frozenset(job.want), job.lost

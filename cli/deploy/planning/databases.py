@@ -22,5 +22,6 @@ def require_one_writer(specs: Iterable[Mapping[str, Any]], deployed: Mapping[str
     for spec in specs:
         present = deployed.get(spec["Name"])
         before = msgspec.convert(present["Spec"], ServiceSpec) if present is not None else None
-        for refusal in shared_database_warnings(msgspec.convert(spec, ServiceSpec), before):
-            raise CliError(refusal)
+        refusals = list(shared_database_warnings(msgspec.convert(spec, ServiceSpec), before))
+        if refusals:
+            raise CliError(refusals[0])

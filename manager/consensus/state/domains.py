@@ -70,9 +70,11 @@ def domain_clash(view: View, service: Service) -> TransactionOutcome | None:
     for secret_id in (service.endpoint.domain_certificate, service.endpoint.domain_options.auth):
         if secret_id and secret_id not in view.secrets:
             return TransactionOutcome("conflict", message=f"secret {secret_id} is gone")
-    for domain, other in taken_domains(view, service):
+    if taken := list(taken_domains(view, service)):
+        domain, other = taken[0]
         return TransactionOutcome("conflict", message=f"domain {domain} is taken by service {other.id}")
-    for port, publisher, _ in port_conflicts(view, service, "ingress"):
+    if conflicts := list(port_conflicts(view, service, "ingress")):
+        port, publisher, _ = conflicts[0]
         return TransactionOutcome(
             "conflict", message=f"the proxy's port {port.published_port} is published by service {publisher.id}"
         )

@@ -75,16 +75,15 @@ def _in_use(file: Secret | Config, users: Iterable[Service]) -> TransactionOutco
     """Returns a transaction outcome with the status ``conflict``, which says that the secret or config ``file`` is
     in use by the first service in ``users``. Returns None if ``users`` is empty.
     """
-    for service in users:
-        return TransactionOutcome(
-            "conflict", message=f"{kind_of(file)} {file.id} is in use by service {service.id}"
-        )
-    return None
+    service = next(iter(users), None)
+    if service is None:
+        return None
+    return TransactionOutcome("conflict", message=f"{kind_of(file)} {file.id} is in use by service {service.id}")
 
 
 def _service_clash(view: LiveView, service: Service) -> TransactionOutcome | None:
-    for use in missing_files(view, service.spec):
-        return TransactionOutcome("conflict", message=f"{use.kind} {use.id} is gone")
+    if missing := missing_files(view, service.spec):
+        return TransactionOutcome("conflict", message=f"{missing[0].kind} {missing[0].id} is gone")
     before = view.services.get(service.id)
     if before is not None and before.endpoint == service.endpoint:
         return None

@@ -91,7 +91,8 @@ class StatusWriter:
             self._committed = asyncio.get_running_loop().create_future()
         # Several reports wait for one commit; one caller that hangs up must not cancel it for the others.
         refused = await asyncio.shield(self._committed)
-        for task_id in observed.keys() & refused.keys():
+        if refused_ids := observed.keys() & refused.keys():
+            task_id = refused_ids.pop()
             raise type(refused[task_id])(f"task {task_id}: {refused[task_id]}")
 
     async def run(self) -> None:

@@ -368,7 +368,8 @@ def _describe_stuck_task(planning: PlanContext, waiting: Iterable[PlannedSlot]) 
     or an empty string if there is none. REASON is for example the task's error.
     """
     for slot in waiting:
-        for task in _made_and_wanted(planning, slot):
+        if tasks := list(_made_and_wanted(planning, slot)):
+            task = tasks[0]
             status, held = task.status, held_for(task)
             cause = status.err or task.waiting_for or (held and f"held for {held}") or status.message
             return f"; {task.name}: {cause or status.state.value}"

@@ -84,8 +84,8 @@ def _first_missing(view: View, spec: ServiceSpec) -> str:
     """Names the first secret, config or network of a spec that no longer exists; returns an empty string if all
     exist.
     """
-    for use in missing_files(view, spec):
-        return f"{use.kind} {use.name}"
+    if missing := missing_files(view, spec):
+        return f"{missing[0].kind} {missing[0].name}"
     for attachment in spec.task_template.networks:
         if attachment.target not in ENGINE_NETWORKS and view.networks.get(attachment.target) is None:
             return f"network {attachment.target}"

@@ -171,7 +171,7 @@ class GroupNodes:
             node = find(node_id)
             hostname = ""
             if node:
-                hostname = node.description.hostname
+                hostname = node.display_name
             elif volume.removed_node:
                 hostname = volume.removed_node.hostname
             place = f"{volume.spec.name} is on {hostname or node_id}"

@@ -166,16 +166,17 @@ class BackupLoop(StoreLoop):
         """Starts one backup that is due, and returns the IDs of its volumes. Returns no IDs if nothing is due any
         more.
         """
-        for start in self._plan(tx.view, tx.now).starts.values():
-            if isinstance(start, SetStart):
-                return create.begin_set(tx, start.members, start.max_pause_s).spec.volumes
-            volume, survey, size_bytes = start
-            max_pause_s = volume.settings.backup_max_pause_s if survey is None else defaults.max_pause_s(volume)
-            op = create.begin(
-                tx, volume, max_pause_s=max_pause_s, is_scheduled=True, survey=survey, size_bytes=size_bytes
-            )
-            return op.spec.volumes
-        return ()
+        start = next(iter(self._plan(tx.view, tx.now).starts.values()), None)
+        if start is None:
+            return ()
+        if isinstance(start, SetStart):
+            return create.begin_set(tx, start.members, start.max_pause_s).spec.volumes
+        volume, survey, size_bytes = start
+        max_pause_s = volume.settings.backup_max_pause_s if survey is None else defaults.max_pause_s(volume)
+        op = create.begin(
+            tx, volume, max_pause_s=max_pause_s, is_scheduled=True, survey=survey, size_bytes=size_bytes
+        )
+        return op.spec.volumes
 
 
 def _matters(event: Event) -> bool:

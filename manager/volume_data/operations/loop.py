@@ -189,7 +189,7 @@ class OperationLoop(StoreLoop):
             if exc.retryable and op.retries < MAX_RETRIES:
                 self._progress[op.id] = StepProgress(f"another attempt ({reason})")
                 await self.clock.sleep(RETRY_S * 2**op.retries)
-                await self._save(op, lambda _tx: steps.repeated(op))
+                await self._save(op, lambda _tx: steps.with_step_retried(op))
             else:
                 await self._save(op, lambda _tx: on_error(reason))
         except Exception:

@@ -192,7 +192,7 @@ def advanced(op: Operation, step: str, data: msgspec.Struct | None = None, **fie
     return replace(op, step=step, data=stored, sequence=op.sequence + 1, retries=0, **fields)
 
 
-def repeated(op: Operation) -> Operation:
+def with_step_retried(op: Operation) -> Operation:
     """Returns the operation set up to retry its present step."""
     return replace(op, sequence=op.sequence + 1, retries=op.retries + 1)
 

@@ -124,23 +124,24 @@ def wait_until_switched(view: View, volume_ids: Iterable[str]) -> WaitForChange 
     """Returns what to wait for until the synchronous standbys have taken over these volumes, and None once the
     volumes have left their node. Raises FailedPrecondition if they will stay.
     """
-    for volume in filter(None, map(view.volumes.get, volume_ids)):
-        state, standby = state_of(volume), view.nodes.display_name(standby_id(volume))
-        if is_gone(view, standby_id(volume)):
-            raise FailedPrecondition(f"{standby} is down")
-        if state.intent is Intent.FORCE:
-            return WaitForChange(f"{standby} to take over")
-        if state.intent not in (Intent.DEMOTE, Intent.TAKE_OVER) or not has_current_standby(volume):
-            raise FailedPrecondition(
-                f"the standby of volume {volume.spec.name} on {standby} lacks writes or has no complete copy, so "
-                f"the volume stays on {hostname_of(view, volume)}: see 'pyswarm status'"
-            )
-        if state.intent is Intent.DEMOTE:
-            return WaitForChange(
-                f"{hostname_of(view, volume)} to unmount {volume.spec.name}, which no container may use"
-            )
+    volume = next(filter(None, map(view.volumes.get, volume_ids)), None)
+    if volume is None:
+        return None
+    state, standby = state_of(volume), view.nodes.display_name(standby_id(volume))
+    if is_gone(view, standby_id(volume)):
+        raise FailedPrecondition(f"{standby} is down")
+    if state.intent is Intent.FORCE:
         return WaitForChange(f"{standby} to take over")
-    return None
+    if state.intent not in (Intent.DEMOTE, Intent.TAKE_OVER) or not has_current_standby(volume):
+        raise FailedPrecondition(
+            f"the standby of volume {volume.spec.name} on {standby} lacks writes or has no complete copy, so "
+            f"the volume stays on {hostname_of(view, volume)}: see 'pyswarm status'"
+        )
+    if state.intent is Intent.DEMOTE:
+        return WaitForChange(
+            f"{hostname_of(view, volume)} to unmount {volume.spec.name}, which no container may use"
+        )
+    return WaitForChange(f"{standby} to take over")
 
 
 def release(tx: Transaction, op: Operation) -> None:

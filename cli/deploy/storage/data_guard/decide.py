@@ -116,7 +116,8 @@ def needs_deployed_image(project: ProjectFacts, service: ServiceFacts) -> bool:
     deployed = project.deployed.get(service.name)
     if deployed is None or service.new_image is None or _former_image(service) is not None:
         return False
-    # If the name is the same, a new build has taken it over, and the former image cannot be read any more.
+    # If the image's name is unchanged, a rebuild has overwritten that tag, so the former image cannot be read any
+    # more.
     if image_of(dict(deployed)) == image_of(dict(service.spec)):
         return False
     volumes = project.image_volumes.get(service.name, ())
