@@ -1,8 +1,8 @@
 """Converts changes of the store to Docker's events. Pure.
 
 Most changes of the store make no event. A service counts as updated when its spec or the state of its update
-changes, and when it is stopped or started. A node counts as updated when its spec, its state, its role among the
-managers or its number of nearly full volumes changes.
+changes, and when it is stopped or started. A node counts as updated when its spec, its state, its reachability as
+a manager or its number of nearly full volumes changes.
 """
 
 from datetime import datetime
@@ -82,8 +82,8 @@ def _backup_changed(old: Stored | None, backup: Backup) -> ClusterEvent | None:
 
 
 def _operation_changed(old: Stored | None, op: Operation) -> ClusterEvent | None:
-    """Returns the event for an operation that has just begun or ended, and None for any other change of the
-    operation.
+    """Returns the event for a long operation on volumes, such as a backup or a move, that has just begun or ended.
+    Returns None for any other change of the operation.
     """
     if isinstance(old, Operation) and (old.state.ended or not op.state.ended):
         return None
@@ -93,7 +93,9 @@ def _operation_changed(old: Stored | None, op: Operation) -> ClusterEvent | None
 
 
 def _standby_changed(old: Volume | None, new: Volume) -> ClusterEvent | None:
-    """Returns a ``standby`` event if the state of the volume's standby has changed, and None otherwise."""
+    """Returns a ``standby`` event if the state, node or error of the volume's standby (its copy on another node)
+    has changed, and None otherwise.
+    """
     if (attributes := _standby_change(old, new)) is None:
         return None
     time_ns, labels = _to_nanoseconds(new.updated_at), new.spec.labels
@@ -204,15 +206,16 @@ def _nearly_full_count(node: Node) -> str:
 
 
 def _reachability(node: Node) -> str:
-    """Returns a manager's reachability as ``node ls`` shows it: "unreachable" if its node is away, and else
-    "reachable".
+    """Returns a manager's reachability as ``node ls`` shows it: "unreachable" if its node is down because its
+    agent does not report, and else "reachable".
     """
     return "unreachable" if node.status.is_away else "reachable"
 
 
 def _standby_change(old: Volume | None, new: Volume) -> dict[str, str] | None:
-    """Returns the attributes for a ``standby`` event, or None if the state, node and error of the volume's standby
-    are unchanged. A routine round of replication therefore makes no event.
+    """Returns the attributes for an event about the volume's standby (its copy on another node), or None if the
+    standby's state, node, error and note of unsent data are unchanged. A routine update of the copy therefore
+    makes no event.
     """
     before, after = _standby_facts(old) if old is not None else {"state": "off"}, _standby_facts(new)
     if before == after:
@@ -224,8 +227,8 @@ def _standby_change(old: Volume | None, new: Volume) -> dict[str, str] | None:
 
 
 def _standby_facts(volume: Volume) -> dict[str, str]:
-    """Returns the state, node and error of the volume's standby as attributes of an event, without empty
-    values.
+    """Returns the facts about the volume's standby (its copy on another node) as attributes of an event, such as
+    its ``state``, its node in ``standby.id`` and its ``error``. Empty values are left out.
     """
     state = volume.replication
     if (status := state.sync_status) is not None:

@@ -91,7 +91,9 @@ class EventFeed:
                     self._changed(event.obj.id, event.old, event.new)
 
     def _publish_differences(self, view: View) -> None:
-        """Makes events for the objects in ``view`` that differ from their last known state."""
+        """Makes events for the services, nodes, networks, secrets and configs in ``view`` that were created,
+        changed or removed since their last known state.
+        """
         present = _objects(view)
         for object_id in self._known.keys() | present.keys():
             old, new = self._known.get(object_id), present.get(object_id)
@@ -126,7 +128,9 @@ class EventFeed:
         return round(self._clock.now() * 1_000_000) * 1000
 
     def _publish(self, event: ClusterEvent | None) -> None:
-        """Remembers an event, and queues it for every client that watches events of its type."""
+        """Remembers an event, and queues it for every client that watches. An event of a task goes only to the
+        clients that have asked for those. Does nothing for None.
+        """
         if event is None:
             return
         is_of_task = event.type == "task"
@@ -208,8 +212,7 @@ def _objects(view: View) -> dict[str, EventSubject]:
 
 class EventsServicer(events_pb2_grpc.EventsServicer):
     """Implements the gRPC service Events. Calls are not forwarded to the leader, as every manager has the events.
-
-    Only managers may call (``proto.roles``).
+    Only manager nodes may call it, as ``proto.roles`` lays down.
     """
 
     def __init__(self, feed: EventFeed) -> None:

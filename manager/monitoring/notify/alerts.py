@@ -5,12 +5,12 @@ An alert is the stored record that a problem was announced. The rules:
 - A problem is announced once it has lasted for a minute. Other problems that have lasted for 30 s go along with
   it.
 - A problem is announced once. Only a warning that has become an error is announced again.
-- Nothing is announced during a silence. The silence of ``node reboot`` holds back only the problems that the
-  reboot causes (``reboot_effects.py``).
+- Nothing is announced during a silence, a period for which announcements are turned off. The silence of ``node
+  reboot`` holds back only the problems that the reboot causes (``reboot_effects.py``).
 - A warning that follows from the loss of a node is not announced, as the node's own problem is.
-- A problem is resolved once it has been gone for a minute, unless it may only be hidden (``hidden_problems.py``).
-  A problem that has come back within a day must be gone for an hour, and a problem with the data of a removed node
-  for 15 minutes.
+- A problem is resolved once it has been gone for a minute, unless it may only be hidden, as by another problem
+  (``hidden_problems.py``). A problem that has come back within a day must be gone for an hour, and a problem with
+  the data of a removed node for 15 minutes.
 - A new leader resolves nothing in its first two minutes.
 """
 
@@ -51,10 +51,11 @@ _FLAPPING = "It has come back, so it counts as resolved only after it has been g
 
 @dataclass(frozen=True)
 class Timers:
-    """Records since when one manager has seen each problem present, as an error, or absent.
+    """Records since when one manager has seen each problem of the swarm's status present, as an error, or absent.
+    That decides when the problem is announced to people, or reported as resolved.
 
-    The keys are the IDs of alerts, and the times are those of the manager's monotonic clock. ``began_s`` is when
-    the manager began to watch the status.
+    The keys are the IDs under which problems are announced (alert IDs), and the times are those of the manager's
+    monotonic clock. ``began_s`` is when the manager began to watch the status.
     """
 
     began_s: float
@@ -68,8 +69,9 @@ class Timers:
 
 
 def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: View, now_s: float) -> Timers:
-    """Returns the timers updated with a new status: timers start for problems that have appeared or disappeared,
-    and continue for the unchanged problems.
+    """Returns ``timers``, which say since when each problem has been present or absent, updated with a new status
+    of the swarm. Timers start for problems that have appeared or disappeared, and continue for the unchanged
+    problems. ``stored`` is the swarm's notification state, which says which problems were announced.
     """
     problems = _problems_by_alert_id(status)
     unready = {node.id for node in view.nodes.values() if node.status.state is not NodeState.READY}
@@ -103,10 +105,12 @@ def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vi
 
 
 def decide(timers: Timers, stored: Notifications, status: SwarmStatus, view: View, now_s: float) -> Notifications:
-    """Returns ``stored`` with its alerts updated, and with the announcements and resolutions that are due added to
-    its queue.
+    """Returns ``stored``, the swarm's notification state, with the notifications that are due added to its queue:
+    announcements of problems, and reports that problems are resolved. Its alerts, the records of which problems
+    were announced, are updated to match.
 
-    ``timers`` must be what ``observe`` has returned for this ``status``.
+    ``timers`` say since when each problem has been present or absent, and must be what ``observe`` has returned
+    for this ``status``.
     """
     now, problems = status.time, _problems_by_alert_id(status)
     alerts = {alert.id: alert for alert in stored.alerts if now - (alert.resolved_at or now) < FLAP_WINDOW}
@@ -129,10 +133,11 @@ def decide(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vie
 
 
 def deliverable(queued: Sequence[Notification], listed_ids: Set[str] | None) -> list[Notification]:
-    """Returns the queued notifications that may be sent now, given the IDs of the alerts that the status lists.
+    """Returns the queued notifications that may be sent now. ``listed_ids`` are the IDs of the problems that the
+    swarm's status lists, or None if no status was seen yet.
 
-    A resolution may have waited for a long time, even in a backup of the swarm. If its problem is back, or no
-    status was seen yet, it waits until the problem is gone or announced again.
+    A notification that a problem is resolved may have waited for a long time, even in a backup of the swarm. If
+    its problem is back, or no status was seen yet, it waits until the problem is gone or announced again.
     """
     latest = {notification.id: notification for notification in queued}
     found = []
@@ -144,7 +149,9 @@ def deliverable(queued: Sequence[Notification], listed_ids: Set[str] | None) -> 
 
 
 def _resolve_after_s(alert: Alert, view: View) -> float:
-    """Returns for how long the problem of an alert must be gone before the alert is resolved."""
+    """Returns for how many seconds an announced problem must be gone before it is reported as resolved. ``alert``
+    is the record of its announcement.
+    """
     if alert.is_flapping:
         return RESOLVE_FLAPPING_AFTER_S
     is_about_data = alert.id.startswith(("volume/", "backup/"))
@@ -154,8 +161,9 @@ def _resolve_after_s(alert: Alert, view: View) -> float:
 
 
 def _problems_by_alert_id(status: SwarmStatus) -> dict[str, Problem]:
-    """Returns the status's problems by the ID of their alert. If several problems share an alert, the worst is
-    kept.
+    """Returns the status's problems by the ID under which each is announced (its alert ID). That is the problem's
+    own ID, except that the early signs of a lost host share the ID of the problem that the node is down. Of
+    problems that share an ID, the worst is kept.
     """
     found: dict[str, Problem] = {}
     for problem in status.problems:
@@ -165,8 +173,9 @@ def _problems_by_alert_id(status: SwarmStatus) -> dict[str, Problem]:
 
 
 def _unannounced(timers: Timers, alerts: Mapping[str, Alert], now_s: float) -> Iterator[tuple[str, float]]:
-    """Yields the alert ID and the age in seconds of each problem that still has to be announced: a new problem, or
-    an error that was announced only as a warning.
+    """Yields the ID and the age in seconds of each problem that still has to be announced to people: a new
+    problem, or an error that was announced only as a warning. ``alerts`` are the records of earlier announcements,
+    by that ID.
     """
     for key, since_s in timers.present.items():
         alert = alerts.get(key)
@@ -177,7 +186,9 @@ def _unannounced(timers: Timers, alerts: Mapping[str, Alert], now_s: float) -> I
 
 
 def _held_back(timers: Timers, rebooted_ids: Set[str], problems: Mapping[str, Problem], view: View) -> Set[str]:
-    """Returns the IDs of the alerts whose problems are caused by the reboots of these nodes."""
+    """Returns the IDs of those ``problems`` that are not to be announced, because the reboots of these nodes cause
+    them. A problem that was held back before stays so while any node is being rebooted.
+    """
     if not rebooted_ids:
         return frozenset()
     effects = RebootEffects(view, rebooted_ids)
@@ -200,8 +211,8 @@ def _follows_from_lost_node(lost: Set[str], problem: Problem, view: View) -> boo
 
 
 def _nodes_of(problem: Problem, view: View) -> tuple[str, ...]:
-    """Returns the IDs of the nodes that a problem is about. Problems of the swarm, a service or a domain have
-    none.
+    """Returns the IDs of the nodes that a problem of the status is about. Problems of the swarm, a service or a
+    domain have none.
     """
     if problem.kind in ("swarm", "service", "domain"):
         return ()

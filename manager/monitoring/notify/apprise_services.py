@@ -1,7 +1,8 @@
-"""Delivers a message through the Apprise library to a service such as mail or a chat. Runs in the child process.
+"""Delivers a notification through the Apprise library to a service such as mail or a chat. Runs in the child
+process that a manager starts for each delivery.
 
 - A message is one request for each recipient. Its text is summarised to fit the service, and never split.
-- A text that the service refuses is shortened twice, and then given up.
+- A text that the service refuses is shortened up to twice, and then given up.
 - Once one recipient has got a message, the delivery is not retried, as a retry would reach that recipient again.
 - A pager gets no notifications of resolved problems, because it opens an incident for every message.
 - Apprise also reports success when it has sent nothing, so its requests are recorded and checked.
@@ -61,8 +62,8 @@ _TEXT = apprise.NotifyFormat.TEXT
 
 
 def notify_service(order: DeliveryOrder) -> DeliveryOutcome:
-    """Sends the order's message to its Apprise URL, or only validates the URL if the action is ``check``. Returns
-    the outcome.
+    """Sends the notification message in ``order`` to the order's URL with the Apprise library, or only validates
+    the URL if the order's action is ``check``. Returns the outcome.
     """
     scheme = order.url.partition("://")[0].lower()
     asset = apprise.AppriseAsset(app_id="pyswarm", app_desc="pyswarm", async_mode=False)
@@ -168,7 +169,9 @@ class _Traffic:
 def _send(
     service: apprise.NotifyBase, versions: Iterator[tuple[str, str]], kind: apprise.NotifyType, traffic: _Traffic
 ) -> DeliveryOutcome:
-    """Sends the first version of a message that the service does not refuse for its content."""
+    """Sends a notification with Apprise, and returns the outcome. ``versions`` are ever shorter titles and texts
+    of the message. The next one is tried only if the service refuses one for its size or content.
+    """
     # A text fits, unless the service's own markup has made it longer.
     service.overflow_mode = apprise.OverflowMode.TRUNCATE
     # With "optional=yes" in the URL, Apprise would report a failure as a success.

@@ -9,8 +9,9 @@ from pyswarm.manager.monitoring.notify.webhook import call_url
 
 
 def carry_out(order: DeliveryOrder) -> DeliveryOutcome:
-    """Carries out a delivery order: with a plain HTTP request for an HTTP or HTTPS URL, and with Apprise for any
-    other URL.
+    """Sends a notification to the order's URL, pings that URL or only validates it, as the order's ``action``
+    says, and returns the outcome. It uses a plain HTTP request for an HTTP or HTTPS URL, and the Apprise library
+    for any other URL.
     """
     if order.url.lower().startswith(("http://", "https://")):
         return call_url(order)

@@ -1,4 +1,6 @@
-"""Builds the orders for the child process that delivers notifications, and runs that process for a manager."""
+"""Builds the requests (``DeliveryOrder``) for the child process that delivers notifications, and runs that process
+for a manager.
+"""
 
 from collections.abc import Awaitable, Callable, Sequence
 
@@ -19,8 +21,8 @@ Deliver = Callable[[DeliveryOrder], Awaitable[DeliveryOutcome]]
 
 
 async def deliver(order: DeliveryOrder) -> DeliveryOutcome:
-    """Has a child process carry out a delivery order, and returns the outcome. A child that gives no answer counts
-    as a failed delivery.
+    """Has a child process send a notification to the order's URL, ping that URL or only validate it, as the
+    order's ``action`` says. Returns the outcome. A child that gives no answer counts as a failed delivery.
     """
     try:
         return await call_child(child.__name__, order, DeliveryOutcome, timeout_s=TIMEOUT_S)
@@ -31,8 +33,9 @@ async def deliver(order: DeliveryOrder) -> DeliveryOutcome:
 def order_for(
     target: NotifyTarget, notifications: Sequence[Notification], view: View, sender_id: str
 ) -> DeliveryOrder:
-    """Returns the order that sends the notifications to a target as one message. For the heartbeat target, returns
-    the order that calls its URL.
+    """Returns the request for the delivering child process to send the notifications to ``target``, a named URL,
+    as one message. If the target is the heartbeat URL of an outside monitor, the request only calls that URL.
+    ``sender_id`` is this manager's node ID.
     """
     if target.name == HEARTBEAT:
         return DeliveryOrder("ping", target.url)

@@ -21,7 +21,10 @@ _LONGEST_START = START_GRACE + timedelta(minutes=1)
 
 
 def may_be_hidden(alert: Alert, status: SwarmStatus, view: View) -> bool:
-    """Returns whether the problem of an alert may still exist, although the status does not list it."""
+    """Returns whether a problem that was announced to people may still exist, although the swarm's status does not
+    list it. ``alert`` is the record of the announcement. That is so, for example, while the problem's node is
+    down, or while its service fails for another cause.
+    """
     if status.omitted:
         return True
     for node_id in alert.node_ids:
@@ -36,8 +39,8 @@ def may_be_hidden(alert: Alert, status: SwarmStatus, view: View) -> bool:
 
 
 def _has_other_problem(service_name: str, alert: Alert, status: SwarmStatus) -> bool:
-    """Returns whether the status lists another problem of the service that would take the place of the alert's
-    problem.
+    """Returns whether the swarm's status lists another problem of the service, or one that affects the service,
+    which would be shown instead of the announced problem that ``alert`` records.
     """
     for problem in status.problems:
         if service_name in problem.affected:

@@ -1,7 +1,9 @@
-"""Watches the swarm's status, and delivers the notifications that ``alerts.py`` queues.
+"""Watches the swarm's status, and notifies people of its problems. ``alerts.py`` decides which notifications are
+due.
 
-The leader keeps its alerts and its queue in the store, so that the next leader continues with them. A manager
-without a leader can store nothing, so it keeps the alert about the missing leader in memory.
+The leader keeps its alerts (the records of announced problems) and its queue of notifications in the store, so
+that the next leader continues with them. A manager without a leader can store nothing, so it keeps the alert about
+the missing leader in memory.
 """
 
 import asyncio
@@ -39,7 +41,9 @@ _FIRST_RETRY_S, _LONGEST_RETRY_S = 10.0, 300.0
 
 @dataclass
 class _Attempts:
-    """Tracks the deliveries to one target: the failures in a row, and when the next attempt is due."""
+    """Tracks the deliveries of notifications to one URL: the failures in a row, and when the next attempt is
+    due.
+    """
 
     due_s: float = -math.inf
     failures: int = 0
@@ -50,15 +54,15 @@ class _Attempts:
 
 
 def stored_in(view: View) -> Notifications:
-    """Returns the swarm's stored notification targets, alerts and queue. They are empty before the swarm
-    exists.
+    """Returns the swarm's stored notification state, such as the URLs to notify (targets), the records of
+    announced problems (alerts) and the queue of unsent notifications. The state is empty before the swarm exists.
     """
     return view.cluster.notifications if view.cluster is not None else Notifications()
 
 
 async def update_notifications(store: Store, changed: Callable[[Notifications], Notifications]) -> None:
-    """Replaces the swarm's stored notification state with what ``changed`` returns for it. Raises what
-    ``Store.update`` raises.
+    """Replaces the swarm's stored notification state, such as the URLs to notify and the queue of unsent
+    notifications, with what ``changed`` returns for it. Errors of the commit, such as NotLeader, are passed on.
     """
 
     def build(tx: Transaction) -> None:
@@ -69,7 +73,8 @@ async def update_notifications(store: Store, changed: Callable[[Notifications], 
 
 
 class Notifier:
-    """Announces the swarm's problems to its notification targets, and calls the heartbeat URL.
+    """Announces the swarm's problems to its notification targets (URLs of mail, chat and other services), and
+    regularly calls the heartbeat URL of an outside monitor.
 
     Every manager calls ``run``. The leader does the work, and another manager only announces that there is no
     leader. Nothing happens while the swarm has no target.
@@ -103,8 +108,8 @@ class Notifier:
         self._local, self._local_timers = Notifications(), alerts.Timers(-math.inf)
 
     async def run(self) -> None:
-        """Checks for problems, calls the heartbeat URL when due, and sends queued notifications, in rounds until
-        cancelled.
+        """Checks the swarm for problems, calls the heartbeat URL of an outside monitor when due, and sends queued
+        notifications, every few seconds until cancelled.
         """
         try:
             while True:
@@ -136,7 +141,9 @@ class Notifier:
         self._start("send", self._send_all)
 
     async def _watch_status(self) -> None:
-        """On the leader, reads the status and stores the alerts and notifications that are due."""
+        """On the leader, reads the swarm's status, and queues in the store the notifications that are due about
+        new and resolved problems. It also stores which problems were announced, and starts the sending.
+        """
         earlier, self._timers = self._timers, None
         if not self._raft.is_leader or not stored_in(self._store.view).receivers:
             self._listed_ids = None
@@ -196,8 +203,8 @@ class Notifier:
                 await self._record(target, outcome)
 
     async def _send_all(self) -> None:
-        """Sends the queued notifications to every target that is due, beginning with the targets that have failed
-        least.
+        """Sends the queued notifications to every target (a URL to notify) that is not waiting for a retry,
+        beginning with the targets that have failed least.
 
         The targets take turns, because each delivery starts a child process, which needs memory.
         """
@@ -209,7 +216,9 @@ class Notifier:
                 await self._send(target)
 
     async def _send(self, target: NotifyTarget) -> None:
-        """Sends all that is queued for a target as one message."""
+        """Sends the notifications that are queued for a target (a URL to notify) as one message, and records the
+        outcome. A notification that a problem is resolved stays queued while that problem may be back.
+        """
         attempts = self._attempts_of(target)
         local, queued = self._local.queued_for(target.name), []
         if self._raft.is_leader:
@@ -235,8 +244,9 @@ class Notifier:
         await self._record(target, outcome)
 
     async def _record(self, target: NotifyTarget, outcome: DeliveryOutcome) -> None:
-        """Records the outcome of a delivery by counting the target's failures in a row. The leader also stores the
-        target's error, and removes the finished notifications from the stored queue.
+        """Records the outcome of a delivery to a target (a URL to notify) by counting the target's failures in a
+        row. The leader also removes the finished notifications from the stored queue. It stores the target's error
+        after ``FAILURES_SHOWN`` failures, or when a message was given up.
         """
         attempts, now = self._attempts_of(target), timestamp(self._clock.now())
         attempts.failures = attempts.failures + 1 if outcome.result is Result.FAILED else 0

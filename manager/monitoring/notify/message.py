@@ -1,4 +1,5 @@
-"""Puts notifications into one message, and summarises its text to fit a service. Pure.
+"""Puts notifications into one message, and summarises its text to fit the size limit of the receiving service,
+such as a chat. Pure.
 
 - The text has the latest state of each problem, the worst first.
 - If the whole text does not fit, the less important notifications shrink to their headings, and then to a count.
@@ -88,8 +89,8 @@ def fitted_text(notifications: Sequence[Notification], sender: str, fits: Fits) 
 
 
 def reduced(message: Message) -> Message:
-    """Returns the message with only the counts of its notifications as title and text, for a service that has
-    refused the full message.
+    """Returns the message with only the counts of its notifications as title and text, for a receiving server that
+    has refused the full message.
 
     The text quotes no name, because a content filter may have objected to a name. Each notification keeps its
     event, ID, severity and time.

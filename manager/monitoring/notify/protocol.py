@@ -35,10 +35,10 @@ _REASONS = (
 
 
 class DeliveryOrder(msgspec.Struct, frozen=True):
-    """One job for the child process that delivers notifications.
+    """One request to the child process that delivers notifications.
 
-    ``check`` only validates the URL, ``ping`` makes a GET request to it, and ``send`` delivers ``message``, which
-    is the JSON of a ``Message``.
+    The action ``check`` only validates the URL, ``ping`` makes a GET request to it, and ``send`` delivers
+    ``message``, which is the JSON of a ``Message``.
     """
 
     action: Literal["check", "ping", "send"]
@@ -47,7 +47,7 @@ class DeliveryOrder(msgspec.Struct, frozen=True):
 
 
 class Result(StrEnum):
-    """The ways in which a delivery order can end."""
+    """The ways in which an attempt to deliver a notification, or to ping or validate a URL, can end."""
 
     DONE = "done"
     #: Nothing in the message is for this service, so the service was not asked.
@@ -59,8 +59,8 @@ class Result(StrEnum):
 
 
 class DeliveryOutcome(msgspec.Struct, frozen=True):
-    """The result of a delivery order. ``error`` says why the order has failed or was given up, and contains no
-    part of its URL.
+    """The result of an attempt to deliver a notification, or to ping or validate a URL. ``error`` says why the
+    attempt has failed or was given up, and quotes no host, path or token of the URL.
     """
 
     result: Result = Result.DONE
@@ -68,14 +68,14 @@ class DeliveryOutcome(msgspec.Struct, frozen=True):
 
 
 class OutOfTime(BaseException):
-    """Raised in the child process after ``CHILD_TIMEOUT_S``. It is not an ``Exception``, because Apprise would
-    catch that.
+    """Raised in the child process that delivers a notification, once it has run for ``CHILD_TIMEOUT_S``. It is not
+    an ``Exception``, because the Apprise library would catch that.
     """
 
 
 def failure_in(text: str) -> DeliveryOutcome:
-    """Returns the failed outcome for the text of an error or of a library's log, with a reason that quotes no host
-    or token.
+    """Returns the outcome of a failed delivery of a notification, from the text of an error or of a library's log.
+    Its reason quotes no host or token.
 
     The result is ``GIVEN_UP`` if the server has refused the message's size or content, and ``FAILED`` otherwise.
     """

@@ -1,13 +1,14 @@
-"""Decides which problems are caused by ``node reboot``, so that its silence holds back only those. Pure.
+"""Decides which problems are caused by ``node reboot``, so that only those go unannounced during the reboot. Pure.
 
 A reboot causes:
 
-- the problems of the rebooted node, of its tunnels, and of the volumes and standbys on it, but not a full disk;
+- the problems of the rebooted node, of its tunnels, and of the volumes and standby copies on it, but not a full
+  disk;
 - missing second copies of backups, and services that wait for a drained node;
-- the problems of a service that lacks a task which last ran on the rebooted node, unless the service
-  was stopped or the task had ended for good;
-- while such a service has no task at all, the problems of the services that share a stack or a network with it,
-  because they may need it without saying so;
+- the problems of a service that lacks a task which last ran on the rebooted node, unless the service is a job or
+  was stopped, or the task had ended for good;
+- while such a service has no running task at all, the problems of the services that share a stack or a network
+  with it, because they may need it without saying so;
 - the failed requests to the domains of all these services, but no problem of a certificate or a DNS zone;
 - a loss of the quorum, if the loss of every other missing manager has been announced.
 
@@ -35,7 +36,9 @@ class RebootEffects:
         self._service_ids = {service.id for service in _disturbed_services(view, rebooted_ids)}
 
     def explain(self, problem: Problem, node_ids: Collection[str]) -> bool:
-        """Returns whether the reboots cause a problem. ``node_ids`` are the nodes that the problem is about."""
+        """Returns whether the nodes' planned reboots cause a problem of the status, so that it need not be
+        announced. ``node_ids`` are the nodes that the problem is about.
+        """
         _, subject, aspect = [*problem.id.split("/", 2), "", ""][:3]
         if problem.id == INACTIVE_PROBLEM_ID and not node_ids:
             return True
@@ -48,8 +51,8 @@ class RebootEffects:
 
 
 def reboots_explain_lost_quorum(view: View, is_reachable: Callable[[str], bool], now: datetime) -> bool:
-    """Returns whether a lost quorum is expected: an unreachable manager is in a silenced reboot, and the loss of
-    every other unreachable manager has already been announced.
+    """Returns whether a lost quorum is expected: an unreachable manager is being rebooted by ``node reboot``, with
+    its notifications turned off, and the loss of every other unreachable manager has already been announced.
     """
     if view.cluster is None:
         return False
@@ -63,8 +66,9 @@ def reboots_explain_lost_quorum(view: View, is_reachable: Callable[[str], bool],
 
 
 def _disturbed_services(view: View, rebooted_ids: Set[str]) -> list[Service]:
-    """Returns the services that lack a task because of the rebooted nodes. If such a service has no running task
-    at all, the services that share a stack or a network with it are returned too.
+    """Returns the services that lack a task because of the rebooted nodes, except for jobs and stopped services.
+    If such a service has no running task at all, the services that share a stack or a network with it are returned
+    too.
     """
     disturbed: list[Service] = []
     stopped_groups: set[str] = set()
@@ -80,8 +84,9 @@ def _disturbed_services(view: View, rebooted_ids: Set[str]) -> list[Service]:
 
 
 def _lacks_task_of(tasks: Collection[Task], node_ids: Set[str]) -> bool:
-    """Returns whether a service with these ``tasks`` has a slot that lacks a running task, and whose last placed
-    task was on one of these nodes.
+    """Returns whether a service with these ``tasks`` has a replica (slot) that lacks a running task, and whose
+    last placed task was on one of these nodes. A replica that is to have no task does not count if its last task
+    has ended for good, or if the service runs elsewhere.
     """
     by_slot: dict[int | str, list[Task]] = defaultdict(list)
     for task in tasks:
@@ -107,7 +112,9 @@ def _is_running(task: Task) -> bool:
 
 
 def _groups_of(service: Service) -> set[str]:
-    """Returns a key for the service's stack and for each of its networks."""
+    """Returns the texts ``stack/NAME`` for the service's stack and ``network/ID`` for each of its networks.
+    Services that have one of these in common may depend on each other.
+    """
     groups = {f"network/{attachment.target}" for attachment in service.spec.task_template.networks}
     if stack := service.spec.labels.get(STACK_LABEL):
         groups.add(f"stack/{stack}")

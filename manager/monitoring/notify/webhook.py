@@ -1,4 +1,6 @@
-"""Calls plain ``http://`` and ``https://`` URLs, in the child process."""
+"""Delivers notifications to plain ``http://`` and ``https://`` URLs. Runs in the child process that a manager
+starts for each delivery.
+"""
 
 import base64
 import http.client
@@ -22,8 +24,8 @@ _INVALID = "the URL needs a host and a valid port, and other characters than ASC
 
 
 def call_url(order: DeliveryOrder) -> DeliveryOutcome:
-    """Carries out a delivery order for a plain HTTP or HTTPS URL: validates the URL, pings it, or posts the
-    message to it.
+    """Validates a plain HTTP or HTTPS URL, pings it with a GET request, or posts a notification message to it, as
+    the order's ``action`` says. Returns the outcome.
 
     A message that is refused for its size or content is posted once more, with only counts in place of its texts.
     """

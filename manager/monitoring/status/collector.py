@@ -59,8 +59,8 @@ class _Cached(NamedTuple):
 class StatusCollector:
     """Computes and caches the swarm's status, from the store and from what it asks the nodes in the background.
 
-    Every manager calls ``run``, and also ``losses.run``. ``is_reachable`` returns whether this manager is
-    connected to the manager with a given node ID.
+    Every manager calls ``run``, and also ``losses.run``, which works out what the loss of each host would cost.
+    ``is_reachable`` returns whether this manager is connected to the manager with a given node ID.
     """
 
     def __init__(
@@ -162,8 +162,9 @@ class StatusCollector:
         return await self._shared(caller, NoLeader(cause, self._leaderless_since, is_elected))
 
     async def _shared(self, caller: User | None, no_leader: NoLeader | None) -> SwarmStatus:
-        """Returns the cached status for the caller's stacks, or computes and caches a new status if the cached one
-        is too old.
+        """Returns the cached status for the stacks that the calling user may see, or computes and caches a new
+        status if the cached one is too old. ``no_leader`` is None on the leader, and otherwise says why this
+        manager computes the status itself.
         """
         key = (caller.stacks if caller is not None else (), no_leader.cause if no_leader is not None else None)
         async with self._lock:

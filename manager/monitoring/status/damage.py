@@ -1,5 +1,5 @@
-"""Finds the backups that are damaged, missing or evicted, or cannot be verified or copied, for the status.
-Pure.
+"""Finds the backups that are damaged, missing or were deleted for lack of space, or cannot be verified or copied
+to a second host, for the status. Pure.
 """
 
 from collections.abc import Iterator, Sequence
@@ -24,8 +24,9 @@ _WORDS = {
 
 
 def damage_problems(view: View) -> Iterator[Problem]:
-    """Yields a warning for each volume with damaged, missing or suspect backups, and for each backup repository
-    whose last verification has failed.
+    """Yields a warning for each volume with backups that are damaged, missing or suspected of damage. Also yields
+    one for each reachable backup repository whose last verification could not be carried out, unless its newest
+    backup was verified since.
     """
     listed = records.listed(view)
     for uid, backups in records.by_volume(listed).items():
@@ -145,7 +146,8 @@ def _damage_cause(view: View, bad: Sequence[Backup], good: Sequence[Backup]) -> 
 def _damage_remedy(
     bad: Sequence[Backup], good: Sequence[Backup], backup_command: str
 ) -> tuple[str, tuple[str, ...]]:
-    """Returns the remedy for a volume's bad backups, and the commands that go with it.
+    """Returns the remedy for a volume's ``bad`` backups, which are damaged, missing or suspected of damage, and
+    the commands that go with it.
 
     ``backup_command`` makes a new backup of the volume. It is empty if a new backup is not needed or not possible.
     """

@@ -50,14 +50,14 @@ class DomainObserver:
         self._ports: dict[str, TaskPorts] = {}
 
     def forget(self) -> None:
-        """Drops all results. Call it while this manager does not lead, as it then cannot keep the results
-        current.
+        """Drops all results about the availability of domains. Call it while this manager does not lead, as it
+        then cannot keep the results current.
         """
         self.availability, self._asked_at, self._ports = {}, {}, {}
 
     async def observe(self) -> None:
-        """Asks the nodes on which ports some of the tasks listen, and then updates ``availability`` for all
-        services with domains.
+        """Asks the nodes on which ports some of the tasks listen. Then it updates ``availability``, the faults
+        that keep visitors from each service's domains, for all services with domains.
         """
         due = iter(self._due_services())
         async with asyncio.TaskGroup() as group:

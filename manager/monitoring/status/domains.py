@@ -20,10 +20,11 @@ from pyswarm.manager.resources.domains.why import why_certificate
 
 
 def request_problems(view: View, availability: Mapping[str, Availability]) -> Iterator[Problem]:
-    """Yields the problems that leave the visitors of domains without an answer, or with an error.
+    """Yields the problems that leave the visitors of domains without an answer, or with an error. That is one
+    problem if no host has a working HTTPS proxy, and at most one for each service, however many domains it has.
 
-    ``availability`` is by the ID of the service. A service has at most one such problem, however many domains it
-    has.
+    ``availability`` has the faults that the leader has observed, such as a port on which no task listens, by the
+    ID of the service.
     """
     services = [
         service for service in view.services.values() if service.endpoint.domains and not is_stopped(view, service)
@@ -109,7 +110,10 @@ def _problem(
 
 
 def certificate_problems(view: View, now: datetime) -> Iterator[Problem]:
-    """Yields one problem for each domain name whose certificate is missing or was not renewed."""
+    """Yields one problem for each domain name whose certificate could not be obtained or renewed, is unusable, or
+    has expired, or whose user-supplied certificate expires soon. A certificate that is still being ordered is no
+    problem.
+    """
     if view.cluster is None:
         return
     users: dict[str, set[str]] = {}

@@ -1,5 +1,5 @@
-"""Gathers the facts that the plan for the loss of a host needs and the store does not have: DNS records, and the
-paths and volumes on each node.
+"""Gathers the facts that are needed to work out what would happen if a host were lost, and that the store does not
+have: DNS records, and the paths and volumes on each node.
 """
 
 import asyncio
@@ -46,7 +46,8 @@ async def ipv4_addresses(name: str) -> frozenset[str]:
 
 
 class FactFinder:
-    """Asks the nodes and DNS for the facts that the plan for the loss of a host needs, and keeps the last answers.
+    """Asks the nodes and DNS for the facts that are needed to work out what would happen if a host were lost, such
+    as which paths and volumes each node has. It keeps the last answers.
 
     Only the leader may ask. On another manager, the methods that ask the nodes may raise NotLeader.
     """
@@ -71,7 +72,10 @@ class FactFinder:
         self._addresses: dict[str, frozenset[str]] = {}
 
     def facts(self) -> HostLossFacts:
-        """Returns the facts from the last answers and the present nodes, without asking anybody."""
+        """Returns the facts for working out what the loss of a host would cost, such as which paths each node
+        lacks and which domains resolve to one host only. They come from the last answers and the present nodes,
+        without asking anybody.
+        """
         view = self._store.view
         # A host that has joined again has the address of its old node, so the newest node wins.
         nodes = sorted(view.nodes.values(), key=lambda node: node.created_at)
@@ -96,13 +100,13 @@ class FactFinder:
 
     async def ask_volumes(self) -> None:
         """Asks the nodes again which volumes they have under the names of the swarm's volumes, and what they have
-        at the host paths that the swarm has recorded.
+        at the bind-mounted host paths that the swarm keeps like volumes.
         """
         await asyncio.gather(self._ask_strays(), self.ask_recorded_paths())
 
     def lacks_path_reports(self) -> bool:
         """Returns whether any node that is up, and new enough to answer, has not yet reported on one of the
-        recorded host paths.
+        bind-mounted host paths that the swarm keeps like volumes.
         """
         view = self._store.view
         paths = _recorded_paths(view)
@@ -113,17 +117,18 @@ class FactFinder:
         return False
 
     async def ask_recorded_paths(self) -> None:
-        """Asks the nodes again what they have at the host paths that the swarm has recorded.
+        """Asks the nodes again what they have at the bind-mounted host paths that the swarm keeps like volumes.
 
-        If a node does not answer, its earlier answer is dropped, so that no plan counts on that node.
+        If a node does not answer, its earlier answer is dropped, so that no plan for a failover counts on that
+        node.
         """
         view = self._store.view
         node_ids = {node.id for node in view.nodes.values()}
         self._path_infos = await ask_about_paths(self._queries, view, _recorded_paths(view), node_ids)
 
     async def ask_recorded_paths_briefly(self) -> None:
-        """Asks the nodes about the recorded host paths with a very short timeout. A node that does not answer in
-        time keeps its last answer.
+        """Asks the nodes, with a very short timeout, what they have at the bind-mounted host paths that the swarm
+        keeps like volumes. A node that does not answer in time keeps its last answer.
         """
         view = self._store.view
         node_ids = {node.id for node in view.nodes.values()}
@@ -198,7 +203,8 @@ def _recorded_paths(view: View) -> list[str]:
 
 def _accounted_for(view: View) -> set[str]:
     """Returns the IDs of the volumes that the store accounts for: recorded volumes whose restore has not failed,
-    outdated copies, and the volumes of unfinished operations.
+    the outdated data that failovers and moves have left on former nodes, and the volumes of unfinished operations
+    such as moves.
     """
     stored = (volume.id for volume in view.volumes.values() if volume.restore is not RestoreState.FAILED)
     outdated = (volume_id(copy.node_id, volume.spec.name) for volume, copy in outdated_copies(view))

@@ -16,20 +16,24 @@ from pyswarm.manager.volume_data.recovery.loss_wording import oldest_copy
 class HostLossMetrics(Collector):
     """A Prometheus collector for what the loss of each host would cost.
 
-    Only the leader reports the metrics. A scrape reads the last plans, and makes no new plans.
+    Only the leader reports the metrics. A scrape reads the results that the leader has last worked out, and
+    computes no new ones.
     """
 
     def __init__(self, losses: HostLosses) -> None:
         self._losses = losses
 
     def collect(self) -> Sequence[Metric]:
-        """Returns the metrics of the last plans for a scrape."""
+        """Returns, for a Prometheus scrape, the metrics of what the loss of each host would cost, as the leader
+        has last worked that out.
+        """
         return host_loss_metrics(self._losses.latest)
 
 
 def host_loss_metrics(plans: Sequence[HostLossPlan]) -> Sequence[Metric]:
     """Returns two gauges with a value for each node that is up: whether the swarm would survive the node's loss,
-    and how many seconds of writes would be lost. Returns nothing if there are no plans.
+    and how many seconds of writes would be lost. ``plans`` say for each node what would happen if it were lost.
+    Returns nothing if there are no plans.
     """
     labels = ("node", "node_id")
     survivable = GaugeMetricFamily(

@@ -1,4 +1,6 @@
-"""Keeps the plans for the loss of each host, for the status, the dashboard and the metrics."""
+"""Keeps the plans that say what would happen to services, volumes and domains if each host were lost, for the
+status, the dashboard and the metrics.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -52,8 +54,8 @@ class HostLosses:
         self._paths_due_s = 0.0
 
     async def run(self) -> None:
-        """Refreshes the facts and the plans for all hosts at regular intervals while this manager leads, until
-        cancelled.
+        """Asks the nodes and DNS, and works out again what would happen if each host were lost, at regular
+        intervals while this manager leads, until cancelled.
         """
         due_s = 0.0
         while True:
@@ -70,14 +72,17 @@ class HostLosses:
                     await self._finder.ask_recorded_paths()
 
     def facts(self) -> HostLossFacts:
-        """Returns the facts that were last gathered from the nodes and DNS, without asking again."""
+        """Returns the facts for working out what the loss of a host would cost, such as which paths and volumes
+        each node has. They were last gathered from the nodes and DNS, which are not asked again.
+        """
         return self._finder.facts()
 
     async def refresh_paths(self) -> None:
-        """Asks the nodes briefly about the recorded host paths, so that a user who waits for the status sees
-        current facts.
+        """Asks the nodes briefly what they have at the bind-mounted host paths that the swarm keeps like volumes,
+        so that a user who waits for the status sees current facts.
 
-        Does nothing in a large swarm, or if it has asked within the last second. May raise NotLeader.
+        Does nothing in a swarm with more than ``MAX_TASKS_ON_REQUEST`` tasks, or if it has asked within the last
+        second. May raise NotLeader.
         """
         if self._is_small() and self._clock.monotonic() >= self._paths_due_s:
             self._paths_due_s = self._clock.monotonic() + _MAX_AGE_S
@@ -87,28 +92,34 @@ class HostLosses:
         return len(self._store.view.tasks) <= MAX_TASKS_ON_REQUEST
 
     async def recovery_facts(self) -> HostLossFacts:
-        """Asks the nodes about their volumes and recorded paths again, and returns the facts. May raise
-        NotLeader.
+        """Asks the nodes again about their volumes, and about the host paths that the swarm keeps like volumes.
+        Returns the facts that are needed to plan the recovery from a lost host. May raise NotLeader.
         """
         await self._finder.ask_volumes()
         return self.facts()
 
     @property
     def latest(self) -> Sequence[HostLossPlan]:
-        """The plans that were made last. Empty unless this manager leads."""
+        """The plans that were made last, each of which says what would happen if one host were lost. Empty unless
+        this manager leads.
+        """
         last = self._last
         return last.plans if last is not None and self._raft.is_leader else ()
 
     async def recent(self) -> Sequence[HostLossPlan]:
-        """Returns the plans for all nodes. In a small swarm they are made again unless they are fresh, and in a
-        large swarm they are those of the last round.
+        """Returns for each node the plan that says what would happen if it were lost. In a small swarm the plans
+        are made again unless they are fresh, and in a large swarm they are those of the last periodic run. Empty
+        unless this manager leads.
         """
         if self._is_small():
             await self._plan_all()
         return self.latest
 
     async def current(self, node_id: str, *, is_consistent: bool = False) -> HostLossPlan:
-        """Asks the nodes and DNS again, and returns a new plan for the loss of one node. May raise NotLeader."""
+        """Asks the nodes and DNS again, and returns a new plan that says what would happen if this node were lost.
+        ``is_consistent`` is the option ``--consistent``, which prefers copies of volumes that show the same
+        moment. May raise NotLeader.
+        """
         await self._finder.refresh()
         (plan,) = await plan_losses(
             self._store.view, [node_id], self.facts(), self._clock, is_consistent=is_consistent
@@ -116,8 +127,8 @@ class HostLosses:
         return plan
 
     def _have_nodes_changed(self) -> bool:
-        """Returns whether a node has joined, been removed, gone down or come back since the last plans were
-        made.
+        """Returns whether a node has joined, been removed, gone down or come back since it was last worked out
+        what the loss of each host would cost.
         """
         nodes = self._store.view.nodes.values()
         return {(n.id, n.status.is_away) for n in nodes} != {(plan.node_id, plan.is_down) for plan in self.latest}
@@ -138,8 +149,9 @@ class HostLosses:
 async def plan_losses(
     view: View, node_ids: Sequence[str], facts: HostLossFacts, clock: Clock, *, is_consistent: bool = False
 ) -> list[HostLossPlan]:
-    """Returns the plan for the loss of each of these nodes. It pauses often, so that the leader's other work goes
-    on.
+    """Returns for each of these nodes the plan that says what would happen to the quorum, services, volumes and
+    domains if it were lost. ``is_consistent`` prefers copies of volumes that show the same moment. It pauses
+    often, so that the leader's other work goes on.
     """
     slices = Slices(clock)
     planner = LossPlanner(await _copy_of(view, slices), timestamp(clock.now()), facts, is_consistent=is_consistent)
@@ -151,8 +163,8 @@ async def plan_losses(
 
 
 async def _copy_of(view: View, slices: Slices) -> View:
-    """Returns a copy of the tables that the planner reads, without old tasks. Unlike the live view, the copy does
-    not change while planning pauses.
+    """Returns a copy of those tables of the store that are needed to work out what the loss of a host would cost,
+    without old tasks. Unlike the live view, the copy does not change while that work pauses.
     """
     copy = LiveView()
     tables: tuple[Table[Any], ...] = (

@@ -22,8 +22,9 @@ _MAX_DEVICE_CHARS = 15
 
 
 def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Iterator[tuple[set[str], Problem]]:
-    """Yields the problems of the hosts' own networks, each with the IDs of the nodes whose failing probes the
-    problem explains. ``reports`` are by node ID.
+    """Yields the problems of the hosts' own networks, such as a duplicate address or a full connection tracking
+    table. Each comes with the IDs of the nodes whose failing probes (test packets between hosts) it explains.
+    ``reports`` are the nodes' own findings, by node ID.
     """
     ready = []
     for node_id, report in reports.items():
@@ -52,7 +53,9 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
 
 
 def _covered_networks(view: View) -> Iterator[Problem]:
-    """Yields a warning for each network whose tasks run on a host with a route into the network's subnet."""
+    """Yields a warning for each overlay network and each ready host that runs tasks on it and has a route which
+    overlaps the network's subnet.
+    """
     for network in view.networks.values():
         if not network.subnet:
             continue
@@ -101,8 +104,9 @@ def _diversion_problem(node: Node, device: str) -> Problem:
 def _is_conflict(holder: Node, owner: Node) -> bool:
     """Returns whether it is a fault that the host ``holder`` has the address of the node ``owner``.
 
-    It is no fault for hosts with a public address behind NAT, which may have any local address, or for a host that
-    has joined again and has the address of its old node.
+    It is no fault if either host has a public address behind NAT, and so may have any local address. Nor is it one
+    if ``owner`` is not ready and both nodes use the address for overlay traffic, as when a host has joined again
+    as a new node.
     """
     if public_addr(holder.description) or public_addr(owner.description):
         return False

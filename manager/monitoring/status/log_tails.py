@@ -38,8 +38,8 @@ class LogTails:
         self._tails: dict[str, asyncio.Task[tuple[str, ...]]] = {}
 
     async def add_to(self, problems: Sequence[Problem]) -> tuple[Problem, ...]:
-        """Returns the problems with the last log lines of their failed tasks added. Lines that do not arrive
-        within a short wait are left out, and a later call gets them.
+        """Returns the problems, with the last log lines of the failed task added to the first ``MAX_TAILS`` that
+        name one. Lines that do not arrive within a short wait are left out, and a later call gets them.
         """
         wanted = [problem.task_id for problem in problems if problem.task_id][:MAX_TAILS]
         # The fetches run in an empty context, as all callers share the result and no caller is charged for it.
@@ -54,7 +54,7 @@ class LogTails:
         return tuple(replace(problem, log=self._lines(problem.task_id)) for problem in problems)
 
     async def stop(self) -> None:
-        """Cancels the fetches that are still running."""
+        """Cancels the fetches of log lines that are still running."""
         await self._owner.stop()
 
     def _lines(self, task_id: str) -> tuple[str, ...]:

@@ -10,10 +10,10 @@ from pyswarm.manager.tasks.images.holders import holders
 
 
 def missing_images(view: View, keys: Collection[str]) -> dict[str, Problem]:
-    """Returns a problem for each service whose image no node has, by the service's ID.
+    """Returns a problem for each service whose container image no node has, by the service's ID.
 
-    ``keys`` are the keys of the images that were found missing. A job that has completed and has no schedule is
-    left out.
+    ``keys`` identify the images that were found missing, as ``image_key`` in a service's spec does. A job that has
+    completed and has no schedule is left out.
     """
     if not keys:
         return {}

@@ -117,8 +117,9 @@ def inactive_problem(view: View, inactive: Iterable[Node]) -> Problem:
 def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPlan | None) -> Problem | None:
     """Returns the problem of a node that is down or whose Docker does not work.
 
-    Returns None if the node works, or if it is a drained worker whose data no task needs. ``stranded`` are the
-    volumes with data that are out of reach on the node.
+    Returns None if the node works, or if it is a drained worker that is down and whose data no task needs.
+    ``stranded`` are the volumes with data that are out of reach on the node. ``plan`` says what can continue
+    without the node, if that is known.
     """
     name, status = node.display_name, node.status
     if node.description.engine_error and not status.is_away:
@@ -162,8 +163,9 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
 def _advice_if_gone(
     view: View, ref: str, stranded: Sequence[Volume], plan: HostLossPlan | None, *, is_manager: bool
 ) -> Advice:
-    """Returns the advice for a node that is gone for good: to fail over if copies can replace its data, and
-    otherwise to remove the node.
+    """Returns the advice for a node that is gone for good: to fail over if backups or standby copies can replace
+    its data, and otherwise to remove the node. ``ref`` names the node in commands, ``stranded`` are its volumes
+    with data, and ``plan`` says what can continue without it, if that is known.
     """
     if plan is None and any(newest_copy(view, volume) for volume in stranded):
         return Advice("see what can continue without it", (command_line("pyswarm node failover --dry-run", ref),))
@@ -227,8 +229,8 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
 
 
 def clock_problems(view: View, offsets_s: Mapping[str, float]) -> Iterator[Problem]:
-    """Yields a warning for each node whose clock differs too much from most nodes' clocks. ``offsets_s`` says by
-    how much each node's clock is ahead of the leader's, by node ID.
+    """Yields a warning for each node whose clock differs too much from the median of the nodes' clocks.
+    ``offsets_s`` says by how much each node's clock is ahead of the leader's, by node ID.
     """
     usual_s = usual_offset_s(offsets_s.values())
     for node_id, offset_s in offsets_s.items():

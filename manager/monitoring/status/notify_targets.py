@@ -1,4 +1,6 @@
-"""Finds the notification targets that messages do not reach, for the status. Pure."""
+"""Finds the notification targets (URLs of mail, chat and other services) that messages do not reach, for the
+status. Pure.
+"""
 
 from collections.abc import Iterator
 
@@ -10,8 +12,8 @@ from pyswarm.manager.monitoring.status.wording import sentence
 
 
 def delivery_problems(view: View) -> Iterator[Problem]:
-    """Yields a warning for each notification target whose deliveries keep failing, or for which a message was
-    given up.
+    """Yields a warning for each notification target (the URL of a mail, chat or other service) whose deliveries
+    keep failing, or for which a message was given up.
     """
     if view.cluster is None:
         return

@@ -1,7 +1,7 @@
 """Asks the nodes for the facts that the status needs and the store does not have.
 
-These are which probes between nodes fail and why, what the nodes' firewalls block, how full volumes are, which
-data the nodes have kept after a failover, and which containers still use outdated data.
+These are which probes (test packets) between nodes fail and why, what the nodes' firewalls block, how full volumes
+are, which data the nodes have kept after a failover, and which containers still use outdated data.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -66,16 +66,17 @@ class NodeObserver:
         self.outdated_uses: Mapping[str, Mapping[str, ForeignUse]] = {}
 
     def forget(self) -> None:
-        """Drops all results. Call it while this manager does not lead, as it then cannot keep the results
-        current.
+        """Drops all that the nodes have reported about their networks and volumes. Call it while this manager does
+        not lead, as it then cannot keep the results current.
         """
         self.failed_paths, self.firewall_faults, self.usages = [], {}, {}
         self.host_networks, self._explained_at = {}, {}
         self.unsent, self._listed_at, self.outdated_uses = {}, {}, {}
 
     async def observe(self) -> None:
-        """Asks the nodes once for their failing probes, the usage of nearly full volumes, their unsent volumes and
-        the users of outdated copies, and keeps the results.
+        """Asks the nodes once for the facts that the status needs, and keeps the results: which of their probes
+        (test packets) to other nodes fail, how full their nearly full volumes are, which volumes they have set
+        aside with writes that a failover left behind, and which containers still use outdated data.
         """
         self.failed_paths = await self._ask_failed_paths()
         self.usages = await self._ask_usages()
@@ -91,8 +92,9 @@ class NodeObserver:
         return (await self._queries.ask_all(FOREIGN_USE, requests, at_most_s=_TIMEOUT_S)).replies
 
     async def _ask_failed_paths(self) -> list[FailedPath]:
-        """Asks a sample of the nodes for their probes, and returns the failing paths between nodes that no other
-        fault explains. Also notes the faults of firewalls and host networks that the nodes report.
+        """Asks a sample of the nodes for the results of their probes (test packets to the other nodes), and
+        returns the failing network paths that no other fault explains. Also notes the faults of firewalls and host
+        networks that the nodes report.
         """
         ready = [node for node in self._store.view.nodes.values() if node.status.state is NodeState.READY]
         ready_before = timestamp(self._clock.now()) - _SETTLE_TIME
@@ -134,8 +136,9 @@ class NodeObserver:
         self.host_networks = {node_id: networks[node_id] for node_id in node_ids if node_id in networks}
 
     def _next_sample(self, ready_ids: list[str]) -> tuple[str, ...]:
-        """Returns the IDs of the nodes to ask in this round: the nodes whose turn it is, and nodes that were
-        part of a fault in the last round. Each call moves the turn on."""
+        """Returns the IDs of the nodes to ask about their network in this round: the ready nodes whose turn it is,
+        and nodes that were part of a fault in the last round. Each call moves the turn on.
+        """
         start = self._next % len(ready_ids)
         self._next += SAMPLE_NODES
         in_turn = (ready_ids[start:] + ready_ids[:start])[:SAMPLE_NODES]
@@ -144,8 +147,9 @@ class NodeObserver:
         return (*in_turn, *islice(suspects, SAMPLE_NODES))
 
     def _note_host_networks(self, reports: Mapping[str, paths.ProbedPaths]) -> set[str]:
-        """Records the faults of the hosts' own networks from these reports. Returns the IDs of the nodes whose
-        failing probes such a fault explains, or has explained until lately.
+        """Records the faults of the hosts' own networks, such as a duplicate address, from the nodes' ``reports``.
+        Returns the IDs of the nodes whose failing probes (test packets between hosts) such a fault explains, or
+        has explained until lately.
         """
         for node_id, report in reports.items():
             self.host_networks.pop(node_id, None)
@@ -197,7 +201,10 @@ class NodeObserver:
 def _failed_paths_from(
     node_id: str, probed: paths.ProbedPaths, by_mesh_index: Mapping[int, Node]
 ) -> Iterator[FailedPath]:
-    """Yields the paths from one node to other nodes on which its last probes have failed."""
+    """Yields the network paths from the node ``node_id`` on which its last probes (test packets) have failed.
+    ``probed`` is its report. ``by_mesh_index`` has the other ends to consider, by each host's number in the
+    routing mesh.
+    """
     # Without a transport nothing was sent, as the other host is not in the mesh yet.
     failing = {
         number: msgspec.structs.replace(kind, error=one_line(kind.error, _MAX_ERROR_CHARS))

@@ -13,8 +13,8 @@ MAX_OPEN_PORTS = 50
 
 
 def open_ports(view: View) -> tuple[OpenPort, ...]:
-    """Returns the published ports of databases that are open to every client, sorted by service. Stopped services
-    are left out, as they answer nobody.
+    """Returns up to ``MAX_OPEN_PORTS`` published ports that are open to every client and lead to the default port
+    of a database server, sorted by service. Stopped services are left out, as they answer nobody.
     """
     found: set[OpenPort] = set()
     for service in view.services.values():
@@ -27,8 +27,8 @@ def open_ports(view: View) -> tuple[OpenPort, ...]:
 
 
 def ignored_label(service: Service) -> Explanation | None:
-    """Returns an explanation if a service has the label that limits the clients of its ports, but the label is not
-    applied. Returns None otherwise.
+    """Returns an explanation if a service has the label that limits the clients of its published ports, but an
+    earlier release has stored the label without applying it. Returns None otherwise.
     """
     endpoint = service.endpoint
     if (

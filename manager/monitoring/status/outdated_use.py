@@ -1,6 +1,7 @@
 """Finds the outdated copies of volumes that a user's own container still mounts, for the status. Pure.
 
-The swarm cannot set such a copy aside while it is mounted.
+An outdated copy is the data that a node still has after the volume has continued on another node. The swarm cannot
+rename such a copy, to free the volume's name, while it is mounted.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -20,8 +21,9 @@ _MAX_NAME_CHARS = 128
 
 
 def outdated_use_problems(view: View, uses: Mapping[str, Mapping[str, ForeignUse]]) -> Iterator[Problem]:
-    """Yields a warning for each outdated copy of a volume that containers outside the swarm still use. ``uses``
-    has the nodes' reports, by node ID and volume name.
+    """Yields a warning for each outdated copy of a volume that containers outside the swarm still use. An outdated
+    copy is the data that a node still has after the volume has continued on another node. ``uses`` has the nodes'
+    reports, by node ID and volume name.
     """
     problems: dict[str, Problem] = {}
     for volume, copy in outdated_copies(view):

@@ -123,7 +123,7 @@ class StatusFacts:
 
 def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
     """Returns the status of the swarm as ``view`` shows it: its problems with the worst first, a summary in
-    numbers, and notices.
+    numbers, and hints that are no problems, such as data without a backup or open database ports.
     """
     causes = _RootCauses(view, facts)
     own: list[Problem] = []
@@ -185,10 +185,11 @@ def _awaits_reboot(node: Node) -> bool:
 def _own_problem(
     view: View, health: ServiceHealth, facts: StatusFacts, of_image: Problem | None
 ) -> Problem | None:
-    """Returns the one problem to list for a service that no root cause explains, or None if it has no problem.
+    """Returns the one problem to list for a service whose failures no other problem, such as a node that is down,
+    explains. Returns None if it has no problem.
 
-    ``of_image`` is the problem that its image is missing. It comes first if it is an error, because it then
-    explains why tasks fail, and otherwise last.
+    ``of_image`` is the problem that its container image is missing. It is chosen first if it is an error, because
+    it then explains why tasks fail, and otherwise only if there is no other problem.
     """
     if of_image is not None and of_image.severity is Severity.ERROR:
         return of_image
@@ -306,10 +307,12 @@ class _RootCauses:
             yield problem
 
     def root_of(self, health: ServiceHealth, visited: frozenset[str] = frozenset()) -> str:
-        """Returns the ID of the problem that is the root cause of a service's troubles.
+        """Returns the ID of the problem, such as a node that is down, that is the root cause of a service's
+        troubles.
 
-        Returns an empty string if the service has no trouble, or has a trouble that no other problem explains.
-        ``visited`` has the IDs of the services that were already followed through their dependencies.
+        Returns an empty string if the service has no trouble, if it has a trouble that no other problem explains,
+        or if its update is paused, which needs a command of its own. ``visited`` has the IDs of the services that
+        were already followed through their dependencies.
         """
         if health.no_node:
             return self._problem_of_fitting_nodes(health)
@@ -324,8 +327,11 @@ class _RootCauses:
         return first if first and all(roots) else ""
 
     def _root_of_slot(self, health: ServiceHealth, trouble: SlotTrouble, fitting: str, dependency: str) -> str:
-        """Returns the ID of the problem that explains the trouble of one slot, or an empty string if no problem
-        does.
+        """Returns the ID of the problem that explains the trouble of one service replica (slot), or an empty
+        string if no problem does.
+
+        ``fitting`` is the ID of the problem that makes all nodes unusable which meet the service's constraints.
+        ``dependency`` is that of the problem of a service on which this one depends. Either may be empty.
         """
         task = trouble.task
         slot = (task.service_id, task.slot)
@@ -345,8 +351,8 @@ class _RootCauses:
         outage, or else a drain or pause.
 
         Returns an empty string if an active, working node meets the constraints, or if no unusable node does. An
-        outage comes first, because somebody has asked for a drain. The drained or paused nodes that the service
-        waits for are added to ``awaited``.
+        outage comes first, because a drain is intended. The drained or paused nodes that the service waits for are
+        added to ``awaited``, so that the status can name them.
         """
         if not self._outages and not self._inactive:
             return ""

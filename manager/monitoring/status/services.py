@@ -33,7 +33,8 @@ ROLLBACK_NOTICE = timedelta(days=1)
 
 
 class ServiceHealth(NamedTuple):
-    """The result of examining one service: its counts of tasks, and its slots that are in trouble.
+    """The result of examining one service: its counts of tasks, and in ``troubles`` its replicas (slots) that are
+    in trouble, for example because their tasks fail or find no node.
 
     ``no_node`` says why a global service has no task at all, and is otherwise empty.
     """
@@ -58,8 +59,8 @@ class ServiceHealth(NamedTuple):
 
 
 def examine(view: View, service: Service, now: datetime) -> ServiceHealth:
-    """Examines all tasks of a service, and returns their counts and the slots that are in trouble. A stopped
-    service has no troubles.
+    """Examines all tasks of a service, and returns their counts and the replicas (slots) that are in trouble, for
+    example because their tasks fail or find no node. A stopped service has no troubles.
     """
     counts = status_of(view, service)
     owner_name = service.spec.task_template.pyswarm.network_service
@@ -78,7 +79,7 @@ def service_problem(
     view: View, health: ServiceHealth, placement: TaskDiagnosis | None, now: datetime
 ) -> Problem | None:
     """Returns the service's most important problem, or None if it has no problem. ``placement`` is the scheduler's
-    explanation of ``health.unplaced``.
+    explanation of why it finds no node for a task of the service, if there is such a task.
     """
     service = health.service
     if health.troubles:
@@ -102,8 +103,8 @@ def service_problem(
 
 
 def _dependencies_started_at(view: View, service: Service) -> datetime:
-    """Returns when the newest serving task of the service's dependencies started to run, or ``EPOCH`` if there is
-    no such task.
+    """Returns when the newest running, healthy task of the services on which this service depends started to run,
+    or ``EPOCH`` if there is no such task.
     """
     needed = (
         find_dependency(view, service.spec, dependency.service) for dependency in service.spec.pyswarm.depends_on
@@ -113,7 +114,9 @@ def _dependencies_started_at(view: View, service: Service) -> datetime:
 
 
 def explain_trouble(view: View, service: Service, trouble: SlotTrouble) -> Explanation:
-    """Returns the cause of the latest failure in a slot, and a remedy."""
+    """Returns the cause of the latest failure of a task of one service replica (slot), and a remedy. ``trouble``
+    must have at least one failed task.
+    """
     return _explain_task_failure(view, service, trouble.failures[0], is_repeated=len(trouble.failures) > 1)
 
 
@@ -228,8 +231,8 @@ def _explain_no_node(view: View, service: Service, why: str) -> Explanation:
 
 
 def _with_context(health: ServiceHealth, task: Task, explanation: Explanation) -> Explanation:
-    """Returns the explanation with added context: whether the task was restarted or given up, how many tasks still
-    run, and whether an update is paused or can be undone.
+    """Returns the explanation of a service's problem with added context: whether the task was restarted several
+    times or will not be restarted, how many tasks still run, and whether an update is paused or can be undone.
     """
     service, counts = health.service, health.counts
     name, facts = service.spec.name, [explanation.cause]
@@ -263,9 +266,9 @@ def _update_or_rollback(service: Service) -> str:
 
 def _update_problem(view: View, service: Service, now: datetime) -> Problem | None:
     """Returns the problem of a service whose update is paused, or was rolled back automatically within the last
-    day. Returns None otherwise.
+    day. Returns None otherwise, and for a stopped service.
 
-    Call it for a service that has no slot in trouble.
+    Call it for a service none of whose replicas is in trouble.
     """
     update, name = service.update_status, service.spec.name
     if update is None or update.started_at is None or service.stopped is not None:
@@ -294,8 +297,8 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
 
 
 def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Problem:
-    """Returns the error for a service whose update or rollback is paused although no slot is in trouble. That
-    happens when a new task has failed before it replaced an old task.
+    """Returns the error for a service whose update or rollback is paused although none of its replicas is in
+    trouble. That happens when a new task has failed before it replaced an old task.
     """
     name, what = service.spec.name, f"has a paused {_update_or_rollback(service)}"
     commands = [command_line("pyswarm service update --force", name)]

@@ -42,7 +42,9 @@ _PERIODIC_DELAY_S = 60
 
 
 class Symptom(IntEnum):
-    """The kinds of trouble that a slot can have. A lower value explains more, and is reported first."""
+    """The kinds of trouble that a service replica (slot) can have. A lower value explains more, and is reported
+    first.
+    """
 
     FAILING = 1
     UNPLACED = 2
@@ -54,7 +56,7 @@ class Symptom(IntEnum):
 
 
 class SlotTrouble(NamedTuple):
-    """Describes what is wrong with one slot of a service, and since when.
+    """Describes what is wrong with one slot (a numbered replica) of a service, and since when.
 
     ``task`` is the slot's present task. ``failures`` are the slot's tasks that have failed in a row, the newest
     first.
@@ -67,8 +69,9 @@ class SlotTrouble(NamedTuple):
 
 
 def slot_troubles(view: View, service: Service, now: datetime) -> list[SlotTrouble]:
-    """Returns the troubles of a service's slots, sorted by symptom and then with the oldest first. For a job, only
-    its present run counts.
+    """Returns what is wrong with a service's slots (numbered replicas), such as tasks that fail or find no node.
+    The result is sorted by the kind of trouble, and then with the oldest first. For a job, only its present run
+    counts.
     """
     run = service.job_status.job_iteration.index if service.job_status is not None else None
     tasks = view.tasks.by_service(service.id)
@@ -90,8 +93,8 @@ def slot_troubles(view: View, service: Service, now: datetime) -> list[SlotTroub
 
 
 def schedule_troubles(view: View, service: Service, now: datetime) -> list[SlotTrouble]:
-    """Returns the troubles of a scheduled job that is running: the slots that have failed in the previous run and
-    not yet completed in this run, and the tasks that hold up the next run.
+    """Returns the troubles of a job service that runs on a schedule and is running now: the replicas (slots) that
+    have failed in the previous run and not yet completed in this run, and the tasks that hold up the next run.
     """
     schedule, job = service.schedule, service.job_status
     if schedule is None or job is None or not schedule.is_running:
@@ -117,10 +120,11 @@ def _trouble_order(trouble: SlotTrouble) -> tuple[Symptom, datetime, str]:
 
 
 def is_recovering(trouble: SlotTrouble, repaired_at: datetime, now: datetime) -> bool:
-    """Returns whether a slot that kept failing now has a running task that is not expected to fail too.
+    """Returns whether a service replica (slot) whose tasks kept failing now has a running task that is not
+    expected to fail too.
 
-    That is so if the task has run for twice as long as the last failed task, or if ``repaired_at``, the latest
-    start of the service's dependencies, is after the last failed task was created.
+    That is so if the task has run for over twice as long as the last failed task, or if ``repaired_at``, the
+    latest start of the service's dependencies, is after the last failed task was created.
     """
     task, failures = trouble.task, trouble.failures
     if trouble.symptom is not Symptom.FAILING or not task.is_serving:
@@ -159,8 +163,9 @@ def _image_grace(service: Service, tasks: Collection[Task]) -> timedelta | None:
 
 
 def _waits_for_image(task: Task) -> bool:
-    """Returns whether the task is preparing, the state in which its node gets the image. A sidecar that waits in
-    that state for the task whose network it uses does not count.
+    """Returns whether the task is preparing, the state in which its node gets the container image, and was not
+    told to stop. A task that waits in that state for another task, whose network namespace it joins, does not
+    count.
     """
     is_preparing = task.is_wanted and task.status.state is TaskState.PREPARING
     return is_preparing and not task.status.message.startswith("waiting for")
@@ -194,8 +199,8 @@ def _trouble(
 
 
 def _has_outdated_volume(view: View, task: Task) -> bool:
-    """Returns whether the task's slot has a volume of which another node has a newer copy. Such a task is held
-    until a user chooses between the copies.
+    """Returns whether the task's service replica (slot) has a volume of which another node has a newer copy. Such
+    a task is kept stopped until a user chooses between the copies.
     """
     claims = (
         claim for volume in view.volumes.values() if volume.replication.newer_node_id for claim in volume.claims
@@ -204,8 +209,11 @@ def _has_outdated_volume(view: View, task: Task) -> bool:
 
 
 def _consecutive_failures(view: View, service: Service, task: Task) -> list[Task]:
-    """Returns the tasks of the slot that have failed in a row before ``task``, or up to and including it, the
-    newest first. Tasks with another spec or image do not count.
+    """Returns the tasks of the same service replica (slot) that have failed in a row before ``task``, or up to and
+    including it if it has ended, the newest first. Tasks with another spec or image do not count, nor do those
+    before a task that ran for long.
+
+    The list is empty if ``task`` has ended and was replaced already, or no longer matches the service's spec.
     """
     in_slot = view.tasks.by_slot(service.id, task.slot_key)
     earlier = sorted(
@@ -260,8 +268,8 @@ def _has_failed(service: Service, task: Task) -> bool:
 
 
 def _has_recovered(task: Task, failures: Sequence[Task], now: datetime) -> bool:
-    """Returns whether a running task ends its slot's trouble: at once after a single failure, and after repeated
-    failures only once it has run for long enough.
+    """Returns whether a running task shows that its service replica has recovered from the ``failures`` of earlier
+    tasks: at once after a single failure, and after repeated failures only once it has run for long enough.
 
     A task in a crash loop runs for a moment each time, which must not hide the problem.
     """

@@ -1,4 +1,6 @@
-"""Finds the problems of volumes that have a synchronous standby, for the status. Pure."""
+"""Finds the problems of volumes that have a synchronous standby (a DRBD copy on another node that gets every
+write), for the status. Pure.
+"""
 
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
@@ -25,8 +27,8 @@ _NO_FAILOVER = {
 
 
 class _Finding(NamedTuple):
-    """The texts, commands and severity of a problem with a synchronous standby. ``what`` follows the volume's name
-    in the title.
+    """The texts, commands and severity of a problem of a volume with a synchronous standby (a DRBD copy on another
+    node). ``what`` follows the volume's name in the title, as in "is being resynchronized".
     """
 
     what: str
@@ -38,8 +40,9 @@ class _Finding(NamedTuple):
 
 
 def synchronous_problems(view: View, lost_managers: Collection[str]) -> Iterator[tuple[Volume, Problem]]:
-    """Yields each volume with a synchronous standby that waits, is degraded or would not fail over, together with
-    its problem.
+    """Yields each volume with a synchronous standby (a DRBD copy on another node) that has a problem, together
+    with that problem. For example, the volume is unusable until a host returns, its standby lacks writes, or it
+    would not fail over.
 
     An error means that nothing can be written to the volume. ``lost_managers`` are the IDs of the unreachable
     managers if their loss has cost the quorum, and otherwise empty.
@@ -58,8 +61,8 @@ def synchronous_problems(view: View, lost_managers: Collection[str]) -> Iterator
 
 
 def service_notes(view: View, service_id: str) -> Iterator[str]:
-    """Yields a note for ``service why`` about each volume of the service that has a synchronous standby and is
-    waiting or failing over.
+    """Yields a note for ``service why`` about each volume of the service that has a synchronous standby (a DRBD
+    copy on another node), and whose own host is lost or cannot serve it at present.
     """
     for volume in view.volumes.values():
         status = volume.replication.sync_status
@@ -88,8 +91,8 @@ def _problem(view: View, volume: Volume, status: SyncStatus, found: _Finding) ->
 
 
 def _waiting_finding(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
-    """Returns the finding for a volume whose own host is lost or cannot serve it at present, or None if the volume
-    is not in such a state.
+    """Returns the description of the problem of a DRBD-replicated volume whose own host is lost or cannot serve it
+    at present, or None if the volume is not in such a state.
     """
     primary, standby = hostname_of(view, volume), view.nodes.display_name(standby_id(volume))
     condition = status.condition
@@ -126,8 +129,9 @@ def _waiting_finding(view: View, volume: Volume, status: SyncStatus) -> _Finding
 
 
 def _needs_user_finding(view: View, volume: Volume, cause: str, remedy: str) -> _Finding:
-    """Returns the error for a volume that waits because only a user may decide to go on without one of its two
-    hosts. The last resort names the command for that.
+    """Returns the error for a DRBD-replicated volume that is unusable because only a user may decide to go on
+    without one of its two hosts. The error's ``last_resort`` and ``commands`` say how to do that, where it is
+    possible.
     """
     last_resort, commands = "", tuple[str, ...]()
     if is_gone(view, volume.node_id):
@@ -140,8 +144,8 @@ def _needs_user_finding(view: View, volume: Volume, cause: str, remedy: str) -> 
 
 
 def _degraded_finding(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
-    """Returns the warning for a volume that takes writes while its standby is not current, or None if the volume
-    is not in such a state.
+    """Returns the warning for a volume that takes writes while its standby (its DRBD copy on another node) does
+    not get them all, or None if the volume is not in such a state.
     """
     standby, condition = view.nodes.display_name(standby_id(volume)), status.condition
     inspect = (command_line("pyswarm volume inspect", volume_ref(view, volume)),)
@@ -165,11 +169,11 @@ def _degraded_finding(view: View, volume: Volume, status: SyncStatus) -> _Findin
 
 
 def _no_quorum_finding(view: View, volume: Volume, lost_managers: Collection[str]) -> _Finding | None:
-    """Returns a warning if the host of the volume or of its standby is among the managers whose loss has cost the
-    quorum, and None otherwise.
+    """Returns a warning if the host of the volume or of its standby (its DRBD copy) is among the managers whose
+    loss has cost the quorum, and None otherwise.
 
-    Without a leader the volume's stored state is not updated, so the volume may be waiting although it looks
-    current.
+    Without a leader the volume's stored state is not updated, so the volume may be unusable although it looks
+    healthy.
     """
     for node_id, effect in _effects_without_quorum(volume):
         if node_id in lost_managers:
@@ -180,15 +184,17 @@ def _no_quorum_finding(view: View, volume: Volume, lost_managers: Collection[str
 
 
 def _effects_without_quorum(volume: Volume) -> tuple[tuple[str, str], ...]:
-    """Returns the IDs of the volume's two nodes, each with a phrase for what its loss does to the volume while the
-    managers have no quorum.
+    """Returns the IDs of the two nodes of a DRBD-replicated volume, each with a phrase for what its loss does to
+    the volume while the managers have no quorum.
     """
     return (volume.node_id, "the volume does not fail over"), (standby_id(volume), "writes to the volume hang")
 
 
 def _at_risk_finding(view: View, group: Group) -> _Finding | None:
-    """Returns a warning if a group's standby is current but would not help: something keeps the group from failing
-    over, or the loss of one of its hosts would cost the quorum. Returns None otherwise.
+    """Returns a warning if a volume's standby (its DRBD copy on another node) has every write, but would not help.
+    The volume is the first of ``group``, the volumes and service replicas that have to be on one node. Either
+    something keeps that group from failing over, or the loss of one of the volume's two hosts would cost the
+    quorum. Returns None otherwise.
     """
     volume = group.volumes[0]
     # The group's other volumes have findings of their own while their standbys are being set up.

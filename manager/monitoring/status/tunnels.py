@@ -1,4 +1,4 @@
-"""Finds the hosts to blame for the probes that fail between nodes. Pure."""
+"""Finds the hosts to blame when probes (test packets) through the overlay tunnels between nodes fail. Pure."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -18,8 +18,9 @@ MAX_BLAMED = 5
 
 
 class FailedPath(NamedTuple):
-    """A probe from one node to another that has failed. ``source`` and ``target`` are node IDs, and ``kind`` has
-    the transports and the error.
+    """A probe (test packet) from one node to another through the overlay's tunnel that has failed. ``source`` and
+    ``target`` are node IDs. ``kind`` has the error, and the transports in use between the two, such as
+    ``wireguard``.
     """
 
     source: str
@@ -28,10 +29,11 @@ class FailedPath(NamedTuple):
 
 
 def tunnel_problems(view: View, failed: Sequence[FailedPath]) -> Iterator[tuple[set[str], Problem]]:
-    """Yields errors for blocked tunnels, each with the IDs of the nodes at the ends of the failing paths.
+    """Yields errors for blocked overlay tunnels between hosts, each with the IDs of the nodes at the ends of the
+    failing network paths.
 
     The first error blames the host that is part of the most failing paths. Each further error does the same for
-    the paths that are left.
+    the paths that are left, up to ``MAX_BLAMED`` errors.
     """
     ready = {node.id: node for node in view.nodes.values() if node.status.state is NodeState.READY}
     left = [path for path in failed if path.source in ready and path.target in ready]
@@ -61,8 +63,8 @@ def tunnel_problems(view: View, failed: Sequence[FailedPath]) -> Iterator[tuple[
 
 
 def _failing_ports(view: View, kind: PathKind) -> str:
-    """Returns the UDP ports of the transports that fail, as a text such as "4789/udp". The probe's error names the
-    failing transports, unless all of them fail.
+    """Returns the UDP ports of the tunnel transports (such as VXLAN or WireGuard) that fail between two hosts, as
+    a text such as "4789/udp". The error in ``kind`` names the failing transports, unless all of them fail.
     """
     assert view.cluster is not None  # noqa: S101 - it has nodes
     failing = [name for name in kind.transports if f"over {name}" in kind.error] or kind.transports

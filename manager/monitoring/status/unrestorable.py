@@ -12,7 +12,8 @@ from pyswarm.manager.volume_data.operations.restorability import PathReports, wh
 
 
 def unrestorable_problems(view: View, reports: PathReports) -> Iterator[Problem]:
-    """Yields a warning for each recorded host path whose backups could not be restored in place on its host.
+    """Yields a warning for each bind-mounted host path that the swarm backs up like a volume, and whose backups
+    could not be restored in place on its host. ``reports`` are the nodes' answers about the paths.
 
     The paths of a node that is down or has not answered are left out, as that node has a problem of its own.
     """

@@ -27,10 +27,11 @@ from pyswarm.manager.volume_data.projects.unsent import (
 
 
 def unsent_problems(view: View, names: Mapping[str, Sequence[str]], reports: PathReports) -> Iterator[Problem]:
-    """Yields a warning for each set of data that a failover has left behind on a node, unless that data was
-    restored since.
+    """Yields a warning for the writes that a failover has left behind on a node, unless they were restored since.
+    The volumes that one task writes share one warning.
 
-    ``names`` are the names of the unsent volumes, by the ID of their node.
+    ``names`` are the names of the volumes in which nodes keep such writes (``NAME-unsent``), by node ID.
+    ``reports`` are the nodes' answers about host paths.
     """
     node_ids = set(names)
     for volume in view.volumes.values():
@@ -73,7 +74,10 @@ def _problem(view: View, node: Node, unsent: UnsentSet, waiting: Sequence[Unsent
 def _restore_advice(
     view: View, node: Node, unsent: UnsentSet, waiting: Sequence[UnsentCopy]
 ) -> tuple[str, tuple[str, ...]]:
-    """Returns the advice on how to get unsent writes back, and the commands for that."""
+    """Returns the advice on how to get back the writes that a failover has left behind on ``node``, and the
+    commands for that. ``unsent`` has that data for the volumes which one task writes, and ``waiting`` is the part
+    of it that was not restored yet.
+    """
     host = view.nodes.ref_of(node.id)
     obstacle, latest = why_not_returnable(view, unsent), latest_copies(unsent)
     if not obstacle and any(copy in waiting for copy in latest):
@@ -90,7 +94,9 @@ def _restore_advice(
 
 
 def _removal_advice(view: View, node: Node, copies: Sequence[UnsentCopy]) -> str:
-    """Returns a phrase that tells the user how to delete these unsent volumes and paths."""
+    """Returns a phrase that tells the user how to delete these volumes and host paths, in which ``node`` keeps the
+    writes that a failover has left behind.
+    """
     names, ways = [copy.source.spec.name for copy in copies], []
     if refs := [on_host(view.nodes.ref_of(node.id), name) for name in names if not is_path(name)]:
         ways.append(f"run {quoted_command('pyswarm volume rm', *refs)}")

@@ -1,4 +1,6 @@
-"""Finds the problems with the space, backups and asynchronous standbys of volumes, for the status. Pure."""
+"""Finds the problems with the space, backups and asynchronous standbys (periodically updated copies on another
+node) of volumes, for the status. Pure.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
@@ -64,10 +66,11 @@ def space_problem(view: View, node: Node, volume: Volume, usages: Mapping[str, V
 
 
 def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
-    """Yields a warning for each volume whose backups fail, are overdue or are limited by the default schedule, and
-    for each asynchronous standby that is late or missing.
+    """Yields a warning for each volume whose backups fail or are overdue, or that the swarm's default backup
+    schedule backs up only daily or not at all. Also yields one for each asynchronous standby (a periodically
+    updated copy on another node) that is late or missing.
 
-    The volumes of a lost node are left out, as they are part of that node's problem.
+    Missing volumes and the volumes of a lost node are left out, as other problems cover them.
     """
     backups = records.by_volume(records.existing(view, view.backups.values()))
     attempts, running_since = _backup_operations(view)
@@ -95,9 +98,8 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
 
 
 def _backup_operations(view: View) -> tuple[dict[str, Operation], dict[str, datetime]]:
-    """Returns each volume's last backup operation that has ended, and when each volume's running backup began.
-
-    Both are by volume ID. Backups that were made for a deployment do not count.
+    """Returns each volume's last attempt at a backup that has ended, and when each volume's running backup began.
+    Both are by volume ID. Backups that were made for a deployment of a Compose project do not count.
     """
     of_kind = (op for op in view.operations.values() if op.spec.kind == records.BACKUP)
     operations = sorted((op for op in of_kind if not op.spec.is_for_deployment), key=lambda op: op.created_at)
@@ -138,15 +140,15 @@ def _scheduled_since(view: View, volume: Volume, backups: Sequence[Backup]) -> d
 def _has_failed(attempt: Operation, backups: Sequence[Backup]) -> bool:
     """Returns whether an attempt to back up a volume has failed, and no backup has saved the volume's data since.
 
-    A later backup counts even if it was part of a set that has failed for another volume.
+    A later backup counts even if it was made together with those of other volumes, and one of these has failed.
     """
     is_over = any(backup.fresh_at > max(attempt.created_at, attempt.updated_at) for backup in backups)
     return attempt.state is OperationState.FAILED and not is_over
 
 
 def _obstacle_problem(view: View, node: Node, volume: Volume, found: Protection) -> Problem:
-    """Returns the warning for a volume that the default schedule cannot back up, as it is too large or too busy,
-    or no node has room.
+    """Returns the warning for a volume that the swarm's default backup schedule cannot back up: it is too large,
+    its containers would have to be paused for too long, or no node has room.
     """
     ref = on_host(view.nodes.ref_of(node.id), volume.spec.name)
     pause = [] if has_snapshots(volume.settings) else [option("--backup-max-pause", "5m")]
@@ -163,8 +165,8 @@ def _obstacle_problem(view: View, node: Node, volume: Volume, found: Protection)
 
 
 def _daily_problem(view: View, node: Node, volume: Volume) -> Problem:
-    """Returns the warning for a volume that the default schedule backs up only once a day, because its tasks need
-    a long pause.
+    """Returns the warning for a volume that the swarm's default backup schedule backs up only once a day, because
+    a backup has to pause its tasks for long.
     """
     ref = on_host(view.nodes.ref_of(node.id), volume.spec.name)
     cause = (

@@ -11,8 +11,9 @@ from pyswarm.manager.resources.zones.status import failure_summary, secret_name,
 
 
 def zone_problems(view: View) -> Iterator[Problem]:
-    """Yields a warning for each DNS zone whose records are not updated, and for each of a zone's other warnings. A
-    user who is limited to stacks has no zones in ``view``.
+    """Yields a warning for each DNS zone whose records the swarm cannot or does not update. It also yields a
+    zone's other warnings, such as that a name points elsewhere than at the swarm. For a user who may see only
+    certain stacks, ``view`` has no zones.
     """
     for zone in view.zones.values():
         if zone.is_paused:

@@ -1,1 +1,1 @@
-"""The usage of services and nodes over the last hour, and their Prometheus metrics."""
+"""The CPU, memory and request usage of services and nodes over the last hour, and their Prometheus metrics."""

@@ -31,7 +31,8 @@ _SLOTS = STEPS + 2
 
 
 class _Series:
-    """The usage of one service or node over the last hour, with one sum for each sampling step.
+    """The CPU, memory and request usage of one service or node over the last hour, with one sum of each for every
+    15-second sampling interval (step).
 
     It is a ring buffer of 5 KB, in which a new step overwrites the step from about an hour ago.
     """
@@ -56,16 +57,19 @@ class _Series:
             values[first + 3] += used.errors / duration_s
 
     def at(self, step: int) -> Iterable[float] | None:
-        """Returns the four sums of a step, or None if the ring has nothing for that step."""
+        """Returns the usage in the sampling interval with the number ``step``: CPU cores, bytes of memory,
+        requests per second and errors per second. Returns None if the ring buffer has nothing for that interval.
+        """
         slot = step % _SLOTS
         return self._values[slot * _WIDTH : (slot + 1) * _WIDTH] if self._steps[slot] == step else None
 
 
 class Ledger:
-    """Holds the last hour's usage of all services and nodes, which one leader has collected.
+    """Holds the last hour's CPU, memory and request usage of all services and nodes, which one leader has
+    collected.
 
-    The totals of CPU time count from ``first_step`` on, so that Prometheus sees a counter reset when the leader
-    changes, and not an hour's usage at once.
+    The totals of CPU time count from the sampling interval with the number ``first_step`` on, so that Prometheus
+    sees a counter reset when the leader changes, and not an hour's usage at once.
     """
 
     def __init__(self, first_step: int) -> None:
@@ -81,14 +85,15 @@ class Ledger:
         self.current = Usage(services={}, nodes={})
 
     def last_step(self, node_id: str, now_step: int) -> int:
-        """Returns the step after which a node's samples are still needed: the latest step received from the node,
-        but at most an hour ago.
+        """Returns the number of the sampling interval (step) after which a node's usage samples are still needed:
+        the latest one received from the node, but at most an hour before ``now_step``.
         """
         return max(self._latest[node_id][0] if node_id in self._latest else 0, now_step - STEPS)
 
     def add(self, view: View, node_id: str, samples: Iterable[tuple[int, Sample]], now_step: int) -> None:
-        """Adds a node's samples to the usage of the node and of its services. Skips steps that were already added,
-        are too old or lie in the future, and the usage of services that no longer exist.
+        """Adds a node's samples of CPU, memory and requests to the usage of the node and of its services. Each
+        sample comes with the number of its sampling interval (step). Skips steps that were already added, are too
+        old or lie in the future, and the usage of services that no longer exist.
         """
         for step, sample in samples:
             if not self.last_step(node_id, now_step) < step <= now_step:
@@ -113,8 +118,9 @@ class Ledger:
             series.cpu_total_s += used.cpu_s
 
     def complete(self, view: View, step: int) -> None:
-        """Marks a step as collected from all nodes, and recomputes the ``current`` usage. Also forgets the
-        services and nodes that were removed.
+        """Marks the sampling interval with the number ``step`` as collected from all nodes, and recomputes
+        ``current``, the present usage of each service and node. Also forgets the services and nodes that were
+        removed.
         """
         self._complete_step = step
         self._services = {key: series for key, series in self._services.items() if key in view.services}
@@ -135,8 +141,9 @@ class Ledger:
                 del self._requests[service_id]
 
     def recent_requests(self, service_id: str) -> dict[int, RequestCounts]:
-        """Returns a service's requests of the last five minutes through all proxies, by step. A step for which
-        some nodes are still being asked is left out."""
+        """Returns the counts of a service's HTTP requests through all hosts' proxies in the last five minutes, by
+        the number of the sampling interval. An interval for which some nodes are still being asked is left out.
+        """
         by_step = self._requests.get(service_id, {})
         return {step: counts for step, counts in by_step.items() if step <= self._complete_step}
 
@@ -153,12 +160,16 @@ class Ledger:
         return self._nodes[node_id].cpu_total_s if node_id in self._nodes else None
 
     def of_services(self, service_ids: Iterable[str], *, with_requests: bool) -> UsageHistory:
-        """Returns the summed usage of these services for each step of the last hour."""
+        """Returns the summed CPU and memory usage of these services for each 15-second sampling interval of the
+        last hour. With ``with_requests``, it also has their rates of requests and errors.
+        """
         found = [self._services[key] for key in service_ids if key in self._services]
         return self._history(found, with_requests)
 
     def of_node(self, node_id: str) -> UsageHistory:
-        """Returns the usage of a host for each step of the last hour."""
+        """Returns the CPU, memory and request usage of a host for each 15-second sampling interval of the last
+        hour.
+        """
         return self._history([self._nodes[node_id]] if node_id in self._nodes else [], with_requests=True)
 
     def _history(self, found: Collection[_Series], with_requests: bool) -> UsageHistory:
@@ -178,8 +189,8 @@ class Ledger:
 
 
 def _by_service(view: View, sample: Sample) -> Iterator[tuple[str, Used]]:
-    """Yields the sample's usage of containers and of proxied requests, each with the ID of its service. Skips
-    services that no longer exist.
+    """Yields the usage in one node's sample, as pairs of service ID and usage: first that of the containers, and
+    then that of the requests through the HTTPS proxy. Skips services that no longer exist.
     """
     for service_id, used in sample.containers.items():
         if view.services.get(service_id) is not None:

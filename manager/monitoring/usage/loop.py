@@ -29,8 +29,8 @@ _PARALLEL_QUERIES = 16
 
 
 class UsageLoop:
-    """Collects the nodes' usage samples into a ledger, measures their clock offsets, and counts each service's
-    restarts.
+    """Collects the nodes' samples of CPU, memory and requests into ``ledger``, which holds the last hour's usage.
+    It also measures the nodes' clock offsets, and counts each service's restarts.
 
     Call ``run`` while this manager leads. On other managers the loop has no data.
     """
@@ -86,8 +86,8 @@ class UsageLoop:
             await self._clock.sleep(STEP_S - (self._clock.now() - SAMPLING_S) % STEP_S)
 
     async def collect(self) -> None:
-        """Fetches the new usage samples of all connected nodes into the ledger, and marks the current step as
-        complete.
+        """Fetches the new samples of CPU, memory and requests from all connected nodes into ``ledger``, and marks
+        the current sampling interval as complete.
         """
         if abs(self._clock.now() - self._clock.monotonic() - self._clock_offset_s) > STEP_S / 2:
             # The clock was set, so the nodes' samples now belong to other steps.

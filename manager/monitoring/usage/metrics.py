@@ -1,6 +1,6 @@
 """The Prometheus metrics of services and nodes, computed whenever they are asked for.
 
-There is no label for a task or a slot, so the number of series does not grow with replicas or restarts.
+There is no label for a task or a replica number, so the number of series does not grow with replicas or restarts.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -124,10 +124,10 @@ def _service_values(view: View, service: Service, usage: UsageLoop) -> _Values:
 
 
 def _job_result(service: Service, tasks: Iterable[Task]) -> bool | None:
-    """Returns whether the present run of a job has succeeded.
+    """Returns whether the present run of a job service has succeeded.
 
-    The result is True once the run is complete, False while a slot has a failed task and no completed task, and
-    None otherwise.
+    The result is True once the run is complete, False while one of its replicas (slots) has a failed task and no
+    completed task, and None otherwise.
     """
     run = service.job_status.job_iteration.index if service.job_status is not None else 0
     present = [task for task in tasks if (task.job_iteration or 0) == run]

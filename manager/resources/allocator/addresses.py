@@ -101,8 +101,8 @@ class AddressPlanner:
                 yield allocation
 
     def _retry(self) -> bool:
-        """Queues blocked tasks for another attempt, on each network as many as it has free addresses. Returns
-        whether any task is queued.
+        """Queues for another attempt the tasks that wait for a network in which addresses may have become free, on
+        each network as many tasks as it has free addresses. Returns whether any task is queued.
         """
         for network_id in sorted(self._freed):
             pool, waiting = self._pools.get(network_id), self._blocked.get(network_id, {})
@@ -114,8 +114,9 @@ class AddressPlanner:
         return bool(self._new)
 
     def _allocate(self, task: Task) -> Allocation | None:
-        """Takes an address for the task on each of its networks, or blocks the task if a network is full or
-        missing. Returns None if the blocked task's status has that error already.
+        """Takes an IP address for the task on each of its networks, and returns the allocation. If a network is
+        full or missing, the task waits for that network, and the allocation has the error instead. Returns None if
+        the task's status has that error already.
         """
         targets = task.network_ids
         for target in targets:

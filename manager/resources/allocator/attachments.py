@@ -47,9 +47,9 @@ def attachment(view: View, node_id: str, task_id: str, request: AttachmentReques
     """Returns a new task that represents a standalone container on a network, with its node and an allocated
     address.
 
-    Raises NotFound, PermissionDenied for a network that is not attachable, AlreadyExists for a name or address
-    that is taken, InvalidArgument for an address that cannot be used, and FailedPrecondition if no address is left
-    or the node cannot run the network.
+    Raises NotFound for an unknown network, PermissionDenied for a network that is not attachable, and
+    AlreadyExists for a name or address that is taken. InvalidArgument means, for example, that the requested
+    address cannot be used, and FailedPrecondition that no address is left or the node cannot run the network.
     """
     network = view.networks.find(request.network)
     if not network.spec.attachable:

@@ -1,6 +1,7 @@
-"""Gives a service the domains that its labels name, if they are free. Pure.
+"""Gives a service the domains (DNS names served over HTTPS) that its labels name, if no other service has them.
+Pure.
 
-Errors name only services that the caller sees.
+Errors name only services that the calling user may see.
 """
 
 from msgspec.structs import replace
@@ -16,11 +17,13 @@ from pyswarm.manager.consensus.state.view import View
 
 
 def allocate_domains(view: View, service: Service, visible: View) -> Service:
-    """Returns the service with the domains of its labels in its endpoint. The service has its ports already, and
-    ``view`` may hold an older state of it.
+    """Returns the service with the domains that its labels name filled into its ``endpoint``. The service has its
+    ports already. ``view`` is the store, which may hold an older state of the service, and ``visible`` is the part
+    of the store that the calling user may see.
 
-    Raises an error if a domain is taken, if a published port conflicts with the proxy, if a secret is missing or
-    conflicts with another service's certificate, or if a node is too old.
+    Raises PyswarmError if the domains cannot be given: for example if a label is invalid, a domain is taken, a
+    published port conflicts with the HTTPS proxy, a secret is missing or conflicts with another service's
+    certificate, or a node's release is too old.
     """
     labels = read_spec(service.spec)
     stored = view.services.get(service.id)
@@ -58,9 +61,10 @@ def allocate_domains(view: View, service: Service, visible: View) -> Service:
 def port_refusal(
     port: PortConfig, publisher: Service, routed: Service, changed: Service, visible: View, advice: str = ""
 ) -> InvalidArgument:
-    """Returns the error for a port that ``publisher`` publishes, but that the proxy needs for the domains of
-    ``routed``. ``changed`` is the service that is being created or updated, and ``advice`` is appended to the
-    message as a further remedy.
+    """Returns the error for a port that the service ``publisher`` publishes, but that the HTTPS proxy needs for
+    the domains of the service ``routed``. ``changed`` is the service that is being created or updated, and
+    ``advice`` is appended to the message as a further remedy. The message names only services in ``visible``, the
+    part of the store that the calling user may see.
     """
     number = port.published_port
     if publisher.id == routed.id:
@@ -79,8 +83,9 @@ def port_refusal(
 
 
 def refuse_host_without_proxy(view: View, reads: int) -> None:
-    """Raises FailedPrecondition if a joining host is too old for the domains, domain options or wildcard domains
-    that services use. ``reads`` is the newest format version that the host understands.
+    """Raises FailedPrecondition if the pyswarm release of a joining host is too old for the domains, domain
+    options or wildcard domains that services use. ``reads`` is the newest version of pyswarm's data format that
+    the host understands.
     """
     endpoints = [service.endpoint for service in view.services.values()]
     if reads < features.DOMAINS and any(endpoint.domains for endpoint in endpoints):
@@ -103,7 +108,8 @@ def _has_wildcard(endpoint: Endpoint) -> bool:
 
 def _secret_id(view: View, name: str, id_before: str, visible: View) -> str:
     """Returns the ID of the named secret, or an empty string without a name. Raises InvalidArgument if the secret
-    is missing, or if the caller does not see it and the service did not have it before.
+    is missing. It also does so if the secret is not in ``visible``, the part of the store that the calling user
+    may see, unless it is the secret ``id_before`` that the service had already.
     """
     if not name:
         return ""

@@ -17,10 +17,11 @@ from pyswarm.manager.resources.allocator.vips import virtual_ips
 
 def allocate_endpoint(view: View, service: Service, visible: View | None = None) -> Service:
     """Returns the service with the ports, virtual IPs and domains that its spec calls for. The service keeps those
-    that it has already, where that is allowed. ``view`` may hold an older state of the service.
+    that it has already, where that is allowed. ``view`` is the store, which may hold an older state of the
+    service.
 
-    Raises PyswarmError if a port, a domain or an address cannot be allocated. The error names only services in
-    ``visible``, if that is given.
+    Raises PyswarmError if a port, a domain or an address cannot be allocated. If ``visible`` is given, the part of
+    the store that the calling user may see, the error names only services in it.
     """
     visible = visible or view
     ports = allocate_ports(view, service, visible)
@@ -34,8 +35,9 @@ def allocate_endpoint(view: View, service: Service, visible: View | None = None)
 
 
 def refuse_host_that_opens_ports(view: View, reads: int) -> None:
-    """Raises FailedPrecondition if a service restricts who may reach its ports, and a joining host is too old to
-    enforce that. ``reads`` is the newest format version that the host understands.
+    """Raises FailedPrecondition if a service restricts who may reach its published ports, and the pyswarm release
+    of a joining host is too old to enforce that. ``reads`` is the newest version of pyswarm's data format that the
+    host understands.
     """
     if reads < features.RESTRICTED_PORTS and any(
         service.endpoint.ports_allow for service in view.services.values()

@@ -47,11 +47,13 @@ def mesh_network(view: View, spec: ServiceSpec) -> str:
 
 
 def _require_reachable(view: View, spec: ServiceSpec) -> None:
-    """Raises InvalidArgument if the proxy could not reach a service that has a domain but no ingress port: one on
-    a network of the engine, or only on internal networks.
+    """Raises InvalidArgument if the HTTPS proxy could not reach a service that has a domain but no port in
+    ``ingress`` mode: because its first network is ``host``, ``none`` or ``bridge``, or because all its networks
+    are internal.
 
-    The mesh reaches a task on the egress bridge. A published port connects a task to that bridge, and so to the
-    outside. A domain must not silently do that to a service on internal networks.
+    The routing mesh reaches a task on the egress bridge, the Linux bridge through which containers reach the
+    outside. A published port connects a task to that bridge. A domain must not silently do that to a service on
+    internal networks.
     """
     if ingress_ports(spec):
         return

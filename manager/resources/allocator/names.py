@@ -40,9 +40,11 @@ def require_no_service(view: View, network: Network, name: str) -> None:
 def require_no_container(
     view: View, spec: ServiceSpec, before: ServiceSpec | None = None, visible: View | None = None
 ) -> None:
-    """Raises ContainerNameConflict when a standalone container has a name of the service. The spec has its
-    networks by id. The service may keep the names that it had ``before``. The error names only a container
-    in ``visible``, if that is given."""
+    """Raises ContainerNameConflict if a standalone container on one of the service's networks has a name by which
+    the service would be found there. ``spec`` must refer to its networks by ID. The service may keep the names
+    that it had in its former spec ``before``. If ``visible`` is given, the part of the store that the calling user
+    may see, the error names only a container in it.
+    """
     for task in view.tasks.by_service(""):
         if task.status.state.ended:
             continue

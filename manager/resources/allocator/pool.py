@@ -113,8 +113,9 @@ def mac_of(addr: str) -> str:
 
 
 def planned_for(mac: str) -> IPv4Address | None:
-    """Returns the IP address from which ``mac_of`` has derived this MAC address, or None for a MAC address with
-    another prefix.
+    """Returns the IPv4 address that is encoded in a MAC address of the form ``02:42:...``, such as ``10.0.1.3``
+    for ``02:42:0a:00:01:03``. Returns None for a MAC address with another prefix. This is the inverse of
+    ``mac_of``.
     """
     if not mac.startswith(_MAC_PREFIX):
         return None

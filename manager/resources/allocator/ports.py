@@ -1,11 +1,11 @@
-"""Checks the ports that services publish, and chooses a number for each port that has none. Pure.
+"""Checks the ports that services publish, and chooses a number for each ``ingress`` port that has none. Pure.
 
 1. A service keeps the ports that it has, without a further check.
 2. No service may publish a port that pyswarm itself uses.
 3. Services may share a port only if all publish it in ``host`` mode, as their tasks then run on different nodes.
-4. A port in ``ingress`` mode is refused if a host listens on it, or if an engine has chosen it for a task.
+4. A port in ``ingress`` mode is refused if a host listens on it, or if a Docker Engine has chosen it for a task.
 5. A port in ``ingress`` mode without a number keeps its former number, or gets the first free one from 30000 to
-   32767. In ``host`` mode, the engine of each task's host chooses.
+   32767. In ``host`` mode, the Docker Engine of each task's host chooses.
 
 A port that is in use is refused when the service is created or changed, because nothing would report it later: in
 ``ingress`` mode every host forwards the port to the service, whatever else listens there.
@@ -44,7 +44,7 @@ def allocate_ports(view: View, service: Service, visible: View) -> tuple[PortCon
 
     Ports that the service has already are kept without a check, because hosts may listen on them for this very
     service. Raises InvalidArgument for a port that is taken or reserved, and FailedPrecondition if none is left to
-    choose from. Errors name only services in ``visible``.
+    choose from. Errors name only services in ``visible``, the part of the store that the calling user may see.
     """
     spec = service.spec.endpoint_spec
     if spec is None or not spec.ports:
@@ -153,8 +153,8 @@ def _key(port: PortConfig) -> PortKey:
 
 
 def own_ports(view: View) -> dict[PortKey, str]:
-    """Returns the ports that pyswarm itself uses on the hosts, each with its purpose. They include any unusual
-    ports on which managers listen.
+    """Returns the ports that are reserved for pyswarm itself on the hosts, each with its purpose, such as
+    ``("tcp", 2377): "managers"``. They include any non-default ports on which managers listen.
     """
     cluster = view.cluster
     found = {**_OWN, ("udp", cluster.data_path_port if cluster is not None else 4789): "overlay networks"}
@@ -168,7 +168,9 @@ def own_ports(view: View) -> dict[PortKey, str]:
 
 
 def require_unpublished(view: View, port: int) -> None:
-    """Raises InvalidArgument if a service publishes a new manager's ``port`` or the one after it."""
+    """Raises InvalidArgument if a service publishes the TCP port on which a new manager is to listen, or the port
+    after it, on which the manager would accept joining nodes.
+    """
     for service in view.services.values():
         for held in service.endpoint.ports:
             if held.protocol == "tcp" and held.published_port in (port, port + 1):
@@ -181,9 +183,12 @@ def require_unpublished(view: View, port: int) -> None:
 def _choose(
     wanted: Sequence[PortConfig], held: Sequence[PortConfig], taken: set[PortKey], nodes: Iterable[Node]
 ) -> tuple[PortConfig, ...]:
-    """Returns the ``wanted`` ports, with each ``ingress`` port 0 replaced by the number that it had before, or
-    else by the first free number. Ports in ``host`` mode stay as they are, as the engine of each task's host
-    chooses.
+    """Returns the ``wanted`` ports of a service, with a number for each ``ingress`` port whose published port is
+    0. Such a port keeps its number in ``held``, the service's present ports, if that is from 30000 to 32767 and
+    not otherwise needed. Or else it gets the first number of that range that is neither ``taken`` nor listened on
+    by one of the ``nodes``. Raises FailedPrecondition if no number is left.
+
+    Ports in ``host`` mode stay as they are, as the Docker Engine of each task's host chooses.
     """
     dynamic = {port for port in wanted if port.publish_mode == "ingress" and not port.published_port}
     if not dynamic:

@@ -1,4 +1,4 @@
-"""The ports on which nodes replicate synchronous volumes. Pure."""
+"""Lists the TCP ports on which DRBD replicates volumes synchronously from one node to another. Pure."""
 
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
@@ -9,8 +9,9 @@ from pyswarm.common.types.synchronous import Stage
 
 
 class Replicated(NamedTuple):
-    """The port on which DRBD replicates a volume, and the volume's two nodes. ``standby_id`` is empty while the
-    volume has no standby.
+    """The TCP port on which DRBD replicates a volume, and the IDs of the volume's two nodes: the primary, which
+    mounts the volume, and the standby, which gets every write. ``standby_id`` is empty while the volume has no
+    standby.
     """
 
     port: int

@@ -73,11 +73,12 @@ class NetworkAllocation(NamedTuple):
 
 
 def allocate_network(view: View, network: Network, visible: View | None = None) -> Network:
-    """Returns the network with its subnet, gateway, VNI, transport and MTU filled in. A subnet, gateway or VNI
-    that it has already is kept.
+    """Returns the network with its subnet, gateway, VXLAN ID (VNI), transport (VXLAN, routed or encrypted) and MTU
+    filled in. A subnet, gateway or VNI that it has already is kept.
 
-    Raises InvalidArgument for a subnet or option that cannot be used, and FailedPrecondition if no subnet is left.
-    Errors name only networks in ``visible``, if that is given.
+    Raises InvalidArgument for a subnet, MTU or option that cannot be used, and FailedPrecondition if no subnet or
+    VNI is left. If ``visible`` is given, the part of the store that the calling user may see, errors name only
+    networks in it.
     """
     transport = choose_transport(network.spec, swarm_encrypted=is_encrypted(view))
     allocation = choose_allocation(view, network.spec, visible)
@@ -93,7 +94,8 @@ def allocate_network(view: View, network: Network, visible: View | None = None) 
 
 def _choose_mtu(view: View, network: Network, transport: NetworkTransport) -> int:
     """Returns the MTU that the user has asked for, or else the default lowered to what all hosts can carry. Raises
-    InvalidArgument if some host cannot carry the user's MTU, or not even the minimum.
+    InvalidArgument if some host cannot carry the user's MTU or, if the user has asked for none, not even
+    ``MIN_MTU``.
     """
     known = [node for node in view.nodes.values() if node.description.mtu]
     narrow = min(known, key=lambda node: node.description.mtu, default=None)
@@ -247,8 +249,8 @@ def _pools(cluster: Cluster | None) -> tuple[tuple[str, ...], int]:
 
 
 def _prefix_for(nodes: int) -> int:
-    """Returns the prefix length of the smallest subnet with room for the tasks of this many nodes. The subnet's
-    first address, its gateway and its last address are not for tasks.
+    """Returns the prefix length of the smallest subnet that has ``ADDRESSES_PER_NODE`` addresses for tasks on each
+    of this many nodes. The subnet's first address, its gateway and its last address are not for tasks.
     """
     return 32 - (ADDRESSES_PER_NODE * nodes + 3 - 1).bit_length()
 
@@ -283,8 +285,12 @@ def _taken_ranges(view: View) -> list[IPv4Network]:
 
 
 def _free_subnet(view: View, *, ingress: bool) -> IPv4Network:
-    """Returns the first free subnet of the address pools. A subnet in the private network of the hosts' provider
-    is taken only if the pools have no other. Raises FailedPrecondition if none is free.
+    """Returns the first free subnet of the swarm's address pools. Raises FailedPrecondition if none is free.
+
+    A subnet in the /16 around a host's private address or route, which is probably the hosting provider's network,
+    is taken only if the pools have no other. If such a /16 lies in the default pool, ``_FAR_POOL`` is tried first.
+    The very first subnet is normally skipped, unless the new subnet is for the ``ingress`` network. With the
+    default pool, a swarm of many nodes gets subnets larger than a /24.
     """
     pools, prefix = _pools(view.cluster)
     taken = _taken_ranges(view)

@@ -18,8 +18,10 @@ TRANSPORT_OPTION: Final = "transport"
 
 
 def choose_transport(spec: NetworkSpec, *, swarm_encrypted: bool = False) -> NetworkTransport:
-    """Returns the transport of a new network: VXLAN, routed or encrypted. Raises InvalidArgument for unknown
-    values, and for options that exclude each other.
+    """Returns the transport of a new network, which is how its packets travel between hosts: in VXLAN, routed
+    without a tunnel, or encrypted by WireGuard. ``swarm_encrypted`` means that the swarm encrypts every new
+    network. Raises InvalidArgument for unknown values of the network's options, and for settings that exclude each
+    other.
     """
     encrypted, routed = asks_encryption(spec.options), _asks_routing(spec.options)
     if routed and encrypted:
@@ -53,8 +55,8 @@ def is_encrypted(view: View) -> bool:
 
 
 def uses_wireguard(view: View) -> bool:
-    """Returns whether the swarm uses WireGuard: because the swarm or any of its networks is encrypted, or a volume
-    has a synchronous standby.
+    """Returns whether the swarm uses WireGuard: because the swarm or any of its networks is encrypted, or because
+    a volume is on DRBD for synchronous replication to another node.
     """
     has_network = any(n.transport is NetworkTransport.ENCRYPTED for n in view.networks.values())
     return is_encrypted(view) or has_network or any(replicated(view.volumes.values()))
@@ -66,9 +68,10 @@ def wireguard_port(view: View) -> int:
 
 
 def require_support(view: View, transport: NetworkTransport, option: str = "") -> None:
-    """Raises FailedPrecondition if a node is too old for ``transport``, or if a service publishes the port that
-    WireGuard needs for it. ``option`` names, for the message, what has asked for the transport, if that is not a
-    network.
+    """Raises FailedPrecondition if the swarm cannot use ``transport``, a way for overlay packets to travel between
+    hosts: because a node's release is too old for it, or because a service publishes the port that WireGuard needs
+    for encryption. Plain VXLAN is always possible. ``option`` is what the message names as the reason for the
+    transport, such as ``--encrypted``. By default it is "a routed network" or "an encrypted network".
     """
     if transport is NetworkTransport.VXLAN:
         return
@@ -87,8 +90,9 @@ def require_support(view: View, transport: NetworkTransport, option: str = "") -
 
 
 def refuse_older_host(view: View, reads: int) -> None:
-    """Raises FailedPrecondition if the swarm uses encrypted or routed networks, and a joining host is too old for
-    them. ``reads`` is the newest format version that the host understands.
+    """Raises FailedPrecondition if the swarm uses encrypted or routed (not tunnelled) networks, and the pyswarm
+    release of a joining host is too old for them. ``reads`` is the newest version of pyswarm's data format that
+    the host understands.
     """
     special = any(network.transport is not NetworkTransport.VXLAN for network in view.networks.values())
     if reads < features.TRANSPORTS and (special or is_encrypted(view)):
@@ -99,8 +103,8 @@ def refuse_older_host(view: View, reads: int) -> None:
 
 
 def transports_of(networks: Iterable[Network]) -> dict[str, NetworkTransport]:
-    """Returns the transport of each encrypted or routed network, by the network's ID. These are the networks that
-    not every node can run.
+    """Returns the transport (how packets travel between hosts) of each network that is encrypted or routed instead
+    of using plain VXLAN, by the network's ID. These are the networks that not every node can run.
     """
     return {n.id: n.transport for n in networks if n.transport is not NetworkTransport.VXLAN}
 
@@ -115,7 +119,9 @@ def why_no_wireguard(node: Node) -> str:
 
 
 def require_capable(node: Node, network: Network) -> None:
-    """Raises FailedPrecondition if the node cannot run the network."""
+    """Raises FailedPrecondition if the node cannot run an encrypted or routed overlay network, because its release
+    is too old, or because it lacks WireGuard for the encryption. Every node can run a plain VXLAN network.
+    """
     if network.transport is NetworkTransport.VXLAN:
         return
     why = why_no_wireguard(node) if network.transport is NetworkTransport.ENCRYPTED else ""

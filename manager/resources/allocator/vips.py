@@ -24,9 +24,10 @@ _SPREAD = 16_384
 
 
 def virtual_ips(view: View, service: Service, mesh_network_id: str = "") -> tuple[VirtualIP, ...]:
-    """Returns the service's virtual IPs: one on each of its networks, and one on the network on which the routing
-    mesh reaches it. A service with ``dnsrr`` has none. Virtual IPs that the service has already are kept if they
-    are still valid. Raises FailedPrecondition if a network has no address left.
+    """Returns the service's virtual IPs: one on each of its overlay networks, and one on the network
+    ``mesh_network_id``, on which the routing mesh reaches it. A service with the endpoint mode ``dnsrr`` has none.
+    Virtual IPs that the service has already are kept if they are still valid. Raises FailedPrecondition if a
+    network other than ``ingress`` has no address left.
 
     The virtual IP on ``ingress`` only identifies the service for discovery, as no names are resolved there. The
     service does without it if that network has no address left.
@@ -83,8 +84,9 @@ def _candidates(network: Network, subnet: IPv4Network, service_id: str) -> Itera
     """Yields each address of the network's range once, as an integer, in the order in which they are tried for a
     virtual IP.
 
-    The search goes downwards from a point near the end of the range, which depends on the service's ID. The rest
-    of that last part follows, then the addresses before it, and last the addresses that the engines use.
+    The search begins at a point in the last quarter of the range, which depends on the service's ID. It tries the
+    addresses around that point first, and then goes on downwards. The highest addresses of the subnet come last,
+    because the Docker Engines use them for what they allocate themselves.
     """
     config = network.spec.ipam[0] if network.spec.ipam else None
     span = IPv4Network(config.ip_range) if config is not None and config.ip_range else subnet

@@ -1,4 +1,4 @@
-"""The requests of an ACME order (RFC 8555), made with the ``acme`` library. Every method blocks.
+"""Makes the requests of an ACME order (RFC 8555) with the ``acme`` library. Every request blocks.
 
 The library's own polling is not used: it would go on in its thread after this manager has stopped leading.
 """
@@ -298,7 +298,7 @@ def _certificate_id(chain: bytes) -> str | None:
 
 def _refusal(step: AcmeStep, error: messages.Error | None, fallback: str, address: str = "") -> AcmeError:
     """Returns the AcmeError for an order that can never complete. ``fallback`` is its text if the CA's ``error``
-    has none.
+    has none. ``address`` is the IP address at which the CA has tried the challenge, if that is known.
     """
     problem, detail = (_problem(error), str(error.detail or fallback)) if error is not None else ("", fallback)
     if problem == "connection" and not address:
@@ -332,8 +332,8 @@ def _detail(error: Exception, status: int) -> str:
 
 
 def _connection_error(step: AcmeStep, directory: str, error: BaseException) -> AcmeError:
-    """Returns the AcmeError for a failed connection to the CA. Its text has the root cause, such as ``Connection
-    refused``, without the layers of requests and urllib3.
+    """Returns the AcmeError for a failed connection to the ACME CA whose directory has the URL ``directory``. Its
+    text has the root cause, such as ``Connection refused``, without the layers of requests and urllib3.
     """
     while (cause := error.__cause__ or error.__context__) is not None:
         error = cause

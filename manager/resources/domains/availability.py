@@ -1,4 +1,4 @@
-"""Judges the domains of a service as their visitors do. Pure.
+"""Decides whether visitors can reach the domains of a service through the hosts' HTTPS proxies. Pure.
 
 The facts are the ports on which the tasks listen, and how the proxies' requests have ended. No request is sent to
 an application. The rules:
@@ -9,7 +9,8 @@ an application. The rules:
 - They have a warning if most of at least 20 requests in five minutes have ended with a 5xx status, unless a label
   says that this is intended.
 - A service that was stopped on purpose has no problem.
-- A task that has not opened any port yet has five minutes to start.
+- A task that has not opened any port yet, and counts as running only because its node has given up waiting for the
+  port, has five minutes to start.
 - A service without a running task gets no new problem here, because the status explains why its tasks do not run.
 - A failed connection counts once: those of an outage that is over, or of a start, cause no warning afterwards.
 - An outage ends when a task listens or accepts a connection, and not when its tasks are merely replaced. Failed
@@ -58,7 +59,9 @@ class TaskPorts:
 
     @property
     def open_ports(self) -> frozenset[int]:
-        """The ports on which the proxies can reach the task."""
+        """The ports on which the task listens on other than a loopback address, so that the hosts' HTTPS proxies
+        can reach it there.
+        """
         return reachable_ports(self.listeners or ())
 
 
@@ -75,8 +78,9 @@ class Fault(Enum):
 
 @dataclass(frozen=True)
 class ObservedFault:
-    """A fault of a domain that was first seen at ``since``, and last at ``seen_at``. It is reported once it is
-    confirmed.
+    """A fault that makes requests to a domain fail, which was first seen at ``since``, and last at ``seen_at``.
+    ``fault`` is its kind, and ``problem`` its description for users. It is reported only if ``is_confirmed``,
+    which a port that nobody listens on becomes after a minute at the earliest.
     """
 
     fault: Fault
@@ -101,8 +105,10 @@ class Availability:
     last_down_at: datetime = EPOCH
 
     def finding_for(self, domain: Domain) -> ObservedFault | None:
-        """Returns the fault to report for one of the service's domains, or None: a confirmed closed port, or else
-        a fault of the service's requests. The domain must not be a redirect.
+        """Returns the fault to report for one of the service's domains, or None. That is the fault that no task
+        listens on the domain's port, if it has lasted long enough to be confirmed. Otherwise it is the fault that
+        the requests to the service show: failed connections or many 5xx responses. The domain must not be a
+        redirect.
         """
         closed = self.closed_ports.get(domain)
         if closed is not None and closed.is_confirmed:
@@ -119,11 +125,11 @@ def judge(
     requests: Mapping[int, RequestCounts],
     now: datetime,
 ) -> Availability:
-    """Checks whether visitors can reach the service's domains, and returns the result, which continues from the
-    ``earlier`` result.
+    """Checks whether visitors can reach the service's domains, and returns the faults that it finds. ``earlier``
+    is the result of the previous check, which says since when a fault has lasted.
 
-    ``ports`` has the listening ports by the task's ID. ``requests`` has the service's request counts of the last
-    ``WINDOW_STEPS``, by the number of the sampling interval (step).
+    ``ports`` has the listening ports by the task's ID. ``requests`` has the HTTPS proxies' request counts for the
+    service in the last five minutes, by the number of the 15-second sampling interval.
     """
     if is_stopped(view, service):
         return Availability(last_down_at=now)
@@ -148,9 +154,9 @@ def judge(
 
 
 def still_valid(availability: Availability, newest_task: Task) -> Availability:
-    """Returns the part of an earlier result that still holds for the service's newest task: only a fault of the
-    requests that was seen after this task began to run. Closed ports are dropped, because the caller checks the
-    ports again.
+    """Returns the part of the last check of a service's domains that still holds for the service's newest task:
+    only a fault of the requests (failed connections or 5xx responses) that was seen after this task began to run.
+    The findings that no task listens on a port are dropped, because the caller checks the ports again.
 
     Right after a deployment, failed connections may have been those of the former tasks.
     """
@@ -167,11 +173,11 @@ def _closed_port(
     earlier: ObservedFault | None,
     now: datetime,
 ) -> ObservedFault | None:
-    """Returns the fault that no task listens on the domain's port, or None if a task does. The fault is confirmed
-    after a minute, unless a task may still be starting.
+    """Returns the fault that none of the ``tasks`` listens on the domain's port, or None if a task does. The fault
+    is marked as confirmed, and so gets reported, after a minute, unless a task may still be starting.
 
-    While some node has not answered, the ``earlier`` result stays. Without any task, it stays only if it was
-    confirmed.
+    While some node has not said on which ports its task listens, ``earlier``, the result of the previous check,
+    stays. Without any task, it stays only if it was confirmed.
     """
     if not tasks:
         return earlier if earlier is not None and earlier.is_confirmed else None
@@ -225,8 +231,10 @@ def _no_connection(
     earlier: ObservedFault | None,
     now: datetime,
 ) -> ObservedFault | None:
-    """Returns a fault if the proxies have failed for a minute to connect to the service's tasks, and have not
-    succeeded since. Otherwise returns None.
+    """Returns a fault if the hosts' HTTPS proxies have failed for a minute to connect to the service's tasks, and
+    have not succeeded since. Otherwise returns None. Failures before ``up_since``, when the service came up, start
+    no fault. The fault ``earlier`` of the previous check stays until a connection succeeds, or until there was no
+    attempt for an hour.
     """
     connected_at = _last_connected_at(requests)
     failed_at = [_end_of(step) for step, counts in requests.items() if counts.unconnected]

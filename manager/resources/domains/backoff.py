@@ -1,8 +1,9 @@
-"""Decides when a failed attempt to get a certificate is retried. Pure.
+"""Decides when a failed attempt to get a certificate from an ACME CA is retried. Pure.
 
 1. After a refusal by the CA, the delay begins at a minute and triples, up to 6 hours. Let's Encrypt allows five
    failed validations of a name in an hour, and pauses a name that fails for months on end.
-2. If no proxy has answered, so that the CA was not asked, the delay begins at 5 s and doubles, up to a minute.
+2. If no host's proxy has answered the leader's own test of the HTTP-01 challenge, so that the CA was not asked,
+   the delay begins at 5 s and doubles, up to a minute.
 3. After any other failure, the delay begins at 5 s and doubles, up to 30 minutes.
 4. A longer ``Retry-After`` of the CA is obeyed, up to a week.
 5. Jitter adds up to a fifth of the delay, so that names that have failed together spread out.
@@ -80,8 +81,9 @@ class AcmeError(PyswarmError):
 def with_failure(
     record: DomainCertificate, error: AcmeError, server: AcmeServer, now: datetime
 ) -> DomainCertificate:
-    """Returns the certificate's record with this failed attempt and the time of the retry. The pending order is
-    dropped if the error has ended it.
+    """Returns the stored record of a domain name's certificate, updated with this failed attempt to get one from
+    the ACME CA ``server``, and with the time of the retry. The pending ACME order is dropped if the error has
+    ended it.
     """
     last = record.failure or AcmeFailure()
     got_past_proxy = last.step is AcmeStep.PROXY and error.step is not AcmeStep.PROXY

@@ -1,7 +1,8 @@
 """Keeps the list of closed paths. Pure.
 
-A closed path is a protected path of a domain that has lost its service. It answers 403, so that its requests do
-not go to the service of a shorter path.
+A closed path is a URL path of a domain, such as ``example.org/admin``, that was protected by a login or an address
+list, and that its service no longer serves. The proxy answers 403 there, so that its requests do not go to the
+service of a shorter path.
 """
 
 from msgspec.structs import replace
@@ -21,27 +22,29 @@ MAX_PER_STACK = 200
 
 def closed_paths(view: View, user: User | None = None) -> list[ClosedPath]:
     """Returns the closed paths in the stacks that the user may see, or all of them without a user. A closed path
-    is a protected path of a domain that has lost its service.
+    is a URL path of a domain that was protected by a login or an address list, and that answers 403 because its
+    service no longer serves it.
     """
     closed = view.cluster.closed_paths if view.cluster is not None else ()
     return [path for path in closed if user is None or not user.stacks or path.stack in user.stacks]
 
 
 def site_of(service: Service, name: str = "") -> Site:
-    """Returns the service's domains and their options as a ``Site``. Messages call it ``name``, or by default
-    "service NAME".
+    """Returns the service's domains and their options as a ``Site``, the input of the checks of which URL paths
+    are protected. Their messages call the service ``name``, or by default "service NAME".
     """
     return Site(name or f"service {service.spec.name}", service.endpoint.domains, service.endpoint.domain_options)
 
 
 def update_closed_paths(tx: Transaction, before: Service | None, after: Service | None) -> None:
     """Updates the cluster's closed paths for the creation, update or removal of a service. ``before`` is None for
-    a new service, and ``after`` for a removed one.
+    a new service, and ``after`` for a removed one. A closed path is a URL path of a domain that was protected by a
+    login or an address list, and that answers 403 because its service no longer serves it.
 
     A protected path that the service gives up is closed if its host name is still served, unless its requests keep
     the same protection. A closed path is forgotten when a service has it again, or when neither its host name nor
-    a wildcard for that name has a service left. Raises FailedPrecondition if the stack would have too many closed
-    paths.
+    a wildcard for that name has a service left. Nothing changes until all managers can store closed paths. Raises
+    FailedPrecondition if the stack would have too many closed paths.
     """
     cluster, service = tx.view.cluster, before or after
     had = before.endpoint.domains if before is not None else ()
@@ -71,8 +74,9 @@ def update_closed_paths(tx: Transaction, before: Service | None, after: Service 
 
 
 def release_path(tx: Transaction, domain: Domain, user: User | None) -> None:
-    """Removes a path from the closed paths, so that its requests go to the service of a shorter path instead of
-    getting 403. Raises NotFound unless it is a closed path that the user may see.
+    """Removes a URL path from the closed paths, the formerly protected paths that answer 403 because their service
+    is gone. Its requests then go to the service of a shorter path. Raises NotFound unless ``domain`` is a closed
+    path that the user may see.
     """
     cluster = tx.view.cluster
     if cluster is None or all(path.domain != domain for path in closed_paths(tx.view, user)):

@@ -1,7 +1,9 @@
-"""Decides which names use ACME's DNS-01 challenge, and waits for its TXT record, which the zone's loop publishes.
+"""Decides which domain names use ACME's DNS-01 challenge, and waits until the challenge's TXT record is in DNS.
+The leader's ``ZoneLoop`` publishes that record.
 
-A name in a zone that the swarm manages tries DNS-01 first, as that needs neither an open port nor A records that
-have propagated. After a failure, the name tries HTTP-01 once, since the CA may not see this zone.
+A name in a DNS zone that the swarm manages tries DNS-01 first, as that needs neither an open port nor A records
+that have propagated. After a failure, a name that is not a wildcard tries HTTP-01 once, since the CA may not see
+this zone.
 """
 
 import asyncio
@@ -25,8 +27,8 @@ _QUERY_TIMEOUT_S = 2.0
 
 
 def uses_dns(view: View, record: DomainCertificate) -> bool:
-    """Returns whether the next attempt to get the name's certificate uses the DNS-01 challenge instead of HTTP-01.
-    Raises AcmeError for a wildcard outside all zones.
+    """Returns whether the next attempt to get the name's certificate uses ACME's DNS-01 challenge instead of
+    HTTP-01. Raises AcmeError for a wildcard name that is in none of the DNS zones which the swarm manages.
     """
     zone = zone_of(view, record.name)
     if zone is None:

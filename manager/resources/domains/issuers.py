@@ -25,8 +25,8 @@ class AcmeServer(NamedTuple):
 
 
 def acme_server(settings: HttpsSettings, name: str) -> AcmeServer | None:
-    """Returns the ACME CA from which the name's certificate is ordered. Returns None if the swarm's own CA signs
-    it, because the name is private or no ACME email is set.
+    """Returns the ACME CA from which the domain name's certificate is ordered. Returns None if the swarm's own CA
+    signs it, because no ACME email is set, or because the name cannot be in the public DNS, like ``db.internal``.
     """
     if not settings.acme_email or is_private_name(name):
         return None

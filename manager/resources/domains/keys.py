@@ -10,10 +10,12 @@ from pyswarm.manager.resources.domains.pem import key_pem, new_key
 
 
 def ensure_keys(tx: Transaction) -> HttpsKeys:
-    """Returns the swarm's CA for domains and its ACME account key. If there are none yet, it creates them and
-    stores them in ``tx``.
+    """Returns the certificate and key of the swarm's own CA for domains, and the swarm's ACME account key. If
+    there are none yet, it creates them and stores them in ``tx``. Raises Unavailable if the cluster's object is
+    not stored yet.
 
-    The account key is made even without consent to ACME, so that the proxies' answer to challenges never changes.
+    The account key is made even if the user has not turned ACME on, so that the proxies' answer to HTTP-01
+    challenges, which depends on this key, never changes.
     """
     cluster = tx.view.cluster
     if cluster is None:

@@ -1,4 +1,4 @@
-"""The swarm's own CA for domains."""
+"""Creates the swarm's own CA, and signs HTTPS certificates for domain names with it."""
 
 from datetime import datetime, timedelta
 

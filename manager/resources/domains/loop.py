@@ -1,4 +1,4 @@
-"""The leader's loop that keeps a certificate for each name that a service has."""
+"""The leader's loop that keeps an HTTPS certificate for each domain name of a service."""
 
 import asyncio
 from datetime import datetime
@@ -87,8 +87,9 @@ class CertificateLoop(StoreLoop):
             self.wake_in(self._check_at_s - self.clock.monotonic())
 
     async def _check(self, wanted: dict[str, WantedCertificate]) -> None:
-        """Starts the ACME jobs that are due, carries out the other due actions for a batch of names, and schedules
-        the next check.
+        """Starts the requests to ACME CAs that are due as background tasks, carries out the other due actions,
+        such as signing with the swarm's own CA, for a batch of names, and schedules the next check. ``wanted``
+        says for each domain name in use where its certificate should come from.
         """
         self._cancel_outdated_jobs(wanted)
         records, now = self.store.view.domain_certificates, timestamp(self.clock.now())
@@ -143,8 +144,9 @@ class CertificateLoop(StoreLoop):
 
 
 def _change(all_wanted: dict[str, WantedCertificate], tx: Transaction, name: str) -> bool:
-    """Carries out in ``tx`` those due actions for a name that need no ACME CA: creating, pruning or deleting its
-    record, reading its secret, and signing with the swarm's CA. Always returns True.
+    """Carries out in ``tx`` those due actions for a domain name's certificate that need no ACME CA: creating or
+    deleting its stored record, dropping obsolete parts of that record, reading a user's certificate from a secret,
+    and signing with the swarm's own CA. Always returns True.
     """
     wanted, stored = all_wanted.get(name), tx.view.domain_certificates.get(name)
     record = plan.pruned(stored or DomainCertificate(id=name, name=name), wanted, tx.now)
@@ -173,8 +175,9 @@ def _change(all_wanted: dict[str, WantedCertificate], tx: Transaction, name: str
 
 
 def with_secret(record: DomainCertificate, secret: Secret) -> DomainCertificate:
-    """Returns the record with the certificate in a user's secret. If the secret has no usable certificate for the
-    name, the record keeps its former certificate and gets the error.
+    """Returns the stored record of a domain name's certificate, updated with the certificate that a user has put
+    into ``secret``. If the secret has no usable certificate for the name, the record keeps its former certificate
+    and gets the error.
     """
     try:
         own = certified_key(*read_own_certificate(secret.spec.data, [record.name]))

@@ -101,8 +101,9 @@ class CertificateOrders:
         return order
 
     async def _publish(self, client: "AcmeClient", name: str, order: AcmeOrder) -> AcmeOrder:
-        """Stores the answer to the order's DNS-01 challenge, for the zone's loop to publish, and waits until it is
-        in DNS. Returns the order with that answer, or unchanged if the CA needs none.
+        """Stores the answer to the ACME order's DNS-01 challenge, from where the leader's ``ZoneLoop`` publishes
+        it as a TXT record, and waits until it is in DNS. Returns the order with that answer, or unchanged if the
+        CA needs none.
         """
         if value := await _call(partial(client.txt_value, order)):
             order = replace(order, txt_value=value)

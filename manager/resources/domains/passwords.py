@@ -22,8 +22,9 @@ def served_passwords(view: View) -> dict[str, dict[str, str]]:
 
 
 def why_passwords(view: View, secret_id: str) -> DomainProblem | None:
-    """Returns the domain's problem if its password secret is gone or cannot be read, so that nobody can log in.
-    Otherwise returns None. That can happen after an automatic rollback to a secret that has changed since.
+    """Returns the problem of a password-protected domain if its htpasswd secret is gone or cannot be parsed, so
+    that nobody can log in. That can happen after an automatic rollback to a secret that has changed since. Returns
+    None if the secret is usable.
     """
     try:
         _users(view, secret_id)

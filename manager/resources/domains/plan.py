@@ -1,17 +1,17 @@
 """Decides what to do for the certificate of each domain name, and when. Pure.
 
 1. A name gets the certificate in a user's secret if a service names one. Otherwise an ACME CA signs it, if one is
-   configured and the name is not private. Otherwise the swarm's own CA signs it.
+   configured and the name can be in the public DNS. Otherwise the swarm's own CA signs it.
 2. No name waits: until it has another certificate, it gets one from the swarm's CA.
 3. If a new version of a secret is unusable, the last usable certificate stays.
 4. A certificate is renewed after two thirds of its time. An ACME CA may suggest another time, up to 90 % of the
    lifetime.
 5. The swarm's CA replaces a certificate from ACME only when that has expired, because browsers trust it.
-6. A failed order is retried after its backoff (``backoff.py``). A user's request to renew skips the backoff, but
-   not the CA's ``Retry-After``. Changed ACME settings end the backoff.
+6. A failed ACME order is retried after its backoff (``backoff.py``). A user's request to renew skips the backoff,
+   but not the CA's ``Retry-After``. Changed ACME settings end the backoff.
 7. An order is given up after a day, or when the CA changes.
-8. The record of an unused name stays until its ACME certificate, its order and its backoff have ended. So removing
-   a service and creating it again orders no new certificate.
+8. The stored record of a name that no service has stays until its ACME certificate, its order and its backoff
+   after a refusal have ended. So removing a service and creating it again orders no new certificate.
 """
 
 import enum
@@ -60,8 +60,9 @@ class CertificateAction(enum.Enum):
 
 
 def wanted_certificates(view: View) -> dict[str, WantedCertificate]:
-    """Returns the source of the certificate for each domain name that a service has. If the services of one name
-    have different secrets, the secret that was last created or updated serves the name.
+    """Returns for each domain name that a service has where its certificate should come from: a user's secret, an
+    ACME CA, or the swarm's own CA. If the services of one name have different secrets, the secret that was last
+    created or updated serves the name.
     """
     if view.cluster is None:
         return {}
@@ -80,9 +81,10 @@ def wanted_certificates(view: View) -> dict[str, WantedCertificate]:
 
 
 def pruned(record: DomainCertificate, wanted: WantedCertificate | None, now: datetime) -> DomainCertificate:
-    """Returns a name's certificate record without the parts that no longer apply: an outdated order, a failure
-    under other ACME settings, or the certificate of a secret that is no longer used. ``wanted`` is None for a name
-    that no service has, whose record is marked as unused.
+    """Returns the stored record of a domain name's certificate without the parts that no longer apply, such as an
+    outdated ACME order, a failure under other ACME settings, or the certificate of a secret that is no longer
+    used. ``wanted`` says where the certificate should come from. It is None for a name that no service has, whose
+    record is marked as unused.
     """
     if wanted is None:
         return replace(record, is_used=False, own=None, own_error=None, is_renewal_requested=False)
@@ -101,8 +103,10 @@ def pruned(record: DomainCertificate, wanted: WantedCertificate | None, now: dat
 def schedule(
     record: DomainCertificate, wanted: WantedCertificate | None, now: datetime
 ) -> dict[CertificateAction, datetime]:
-    """Returns the actions that a name's certificate needs, each with the time at which it is due. ``EPOCH`` means
-    at once. The record must have been through ``pruned``.
+    """Returns the actions that a domain name's certificate needs, such as signing or ordering it, each with the
+    time at which it is due. ``EPOCH`` means at once. ``wanted`` says where the certificate should come from, and
+    is None if no service has the name. The obsolete parts of the stored ``record`` must have been removed by
+    ``pruned``.
     """
     if wanted is None:
         return {CertificateAction.DELETE: _kept_until(record)}
@@ -145,9 +149,10 @@ def _signing_time(record: DomainCertificate, now: datetime) -> datetime:
 
 
 def _kept_until(record: DomainCertificate) -> datetime:
-    """Returns until when the record of an unused name is kept: until its ACME certificate, its order and the
-    backoff after a refusal have ended. Removing a service and creating it again must neither order a certificate
-    nor end a backoff.
+    """Returns until when the certificate record of a domain name that no service has is kept: until its ACME
+    certificate has expired, its ACME order has lapsed, and an hour has passed since the end of any backoff that a
+    refusal or a ``Retry-After`` of the CA has caused. Removing a service and creating it again must neither order
+    a certificate nor end a backoff.
     """
     times = [EPOCH]
     if record.issued is not None and record.issued.directory:
@@ -160,8 +165,9 @@ def _kept_until(record: DomainCertificate) -> datetime:
 
 
 def with_issued(record: DomainCertificate, issued: CertifiedKey, now: datetime) -> DomainCertificate:
-    """Returns the record with a newly issued certificate and the time of its renewal. A certificate from ACME also
-    clears the order and the failure, while one from the swarm's own CA leaves them as they are.
+    """Returns the stored record of a domain name's certificate, updated with a newly issued certificate and the
+    time of its renewal. A certificate from ACME also clears the pending ACME order and the last failure, while one
+    from the swarm's own CA leaves them as they are.
     """
     # The time is counted from now. Counted from ``not_before``, a back-dated certificate could be due as soon as
     # it arrives.
@@ -174,8 +180,9 @@ def with_issued(record: DomainCertificate, issued: CertifiedKey, now: datetime) 
 
 
 def with_renewal_info(record: DomainCertificate, suggested: datetime | None, now: datetime) -> DomainCertificate:
-    """Returns the record with the renewal time that the CA has suggested, but no later than 90 % of the lifetime,
-    and with the time at which to ask again. If ``suggested`` is None, the planned renewal time stays.
+    """Returns the stored record of a domain name's certificate, updated with the renewal time that the ACME CA has
+    suggested, but no later than 90 % of the lifetime, and with the time at which to ask again. If ``suggested`` is
+    None, the planned renewal time stays.
     """
     record = replace(record, renewal_info_at=now + RENEWAL_INFO_INTERVAL)
     if suggested is None or record.issued is None:

@@ -14,7 +14,9 @@ from pyswarm.manager.resources.domains.closed_paths import closed_paths, site_of
 
 
 def names_with_protected_path(view: View) -> frozenset[str]:
-    """Returns the host names that have a path which is protected by ``auth`` or ``allow``, or which is closed."""
+    """Returns the host names that have a URL path which is protected by a login (``auth``) or an address list
+    (``allow``), or which answers 403 because it was so protected and has lost its service.
+    """
     names = {closed.domain.name for closed in closed_paths(view)}
     for service in view.services.values():
         if service.endpoint.domain_options.is_protected:
@@ -28,9 +30,10 @@ def has_name_among(service: Service, names: Set[str]) -> bool:
 
 
 def loss_warnings(view: View, visible: View, before: Service) -> Iterator[str]:
-    """Yields warnings about the protected paths that the update or removal of a service has closed, or left with
-    less protection. ``before`` is the service as it was. ``view`` is the whole store after the change, and
-    ``visible`` is what the caller may see of it.
+    """Yields warnings about the URL paths, protected by a login or an address list, that the update or removal of
+    a service has left with less protection, or without a service, so that they answer 403. ``before`` is the
+    service as it was. ``view`` is the whole store after the change, and ``visible`` is what the calling user may
+    see of it.
     """
     if not before.endpoint.domain_options.is_protected:
         return
@@ -50,8 +53,9 @@ def loss_warnings(view: View, visible: View, before: Service) -> Iterator[str]:
 
 
 def wildcard_warnings(view: View, service: Service) -> Iterator[str]:
-    """Yields a warning wherever a domain with an exact name takes the requests for a protected path of a wildcard
-    domain. Only the wildcards that the service has, or that cover one of its names, are checked.
+    """Yields a warning wherever a domain with an exact name takes the requests for a URL path of a wildcard domain
+    that is protected by a login or an address list. Only the wildcards that the service has, or that cover one of
+    its names, are checked.
     """
     own = {wildcard_of(name) or name for name in names_of(service.endpoint.domains)}
     if not own:
@@ -73,8 +77,9 @@ def password_warnings(view: View, secret: Secret | Config) -> Iterator[str]:
 
 
 def unreachable_proxies(view: View, consequence: str) -> Iterator[str]:
-    """Yields one warning that names the unreachable hosts which may run the proxy, if there are any. They do not
-    learn of a change, and ``consequence`` says what their proxy does instead.
+    """Yields one warning that names the unreachable hosts which may run the HTTPS proxy for domains, if there are
+    any. These hosts do not learn of a change. ``consequence`` ends the warning, and says what their proxy does
+    instead, such as "accepts the old passwords until the host is back".
     """
     nodes = [node for node in view.nodes.values() if may_run_proxy(node) and node.status.is_away]
     if away := sorted(node.display_name for node in nodes):

@@ -1,5 +1,6 @@
-"""The leader tries a name's HTTP-01 challenge on the proxies, so that no validation fails only because a proxy has
-not learned of the name yet."""
+"""Tests ACME's HTTP-01 challenge for a domain name on the hosts' proxies before the CA is asked, so that no
+validation fails only because a proxy has not learned of the name yet.
+"""
 
 import asyncio
 
@@ -23,9 +24,9 @@ _TOKEN = "pyswarm-self-check"  # noqa: S105 - any token gets an answer
 
 
 async def wait_for_proxies(view: View, name: str, port: int, clock: Clock) -> None:
-    """Waits until every proxy answers a test of the name's HTTP-01 challenge. After ``WAIT_S``, it is enough that
-    some do, as DNS may not point to the other hosts. A host that the leader cannot reach, as behind a firewall or
-    NAT, counts as answering and is left to the CA.
+    """Waits until the proxy of every host answers a test of ACME's HTTP-01 challenge for the domain ``name``.
+    After ``WAIT_S``, it is enough that some do, as DNS may not point to the other hosts. A host that the leader
+    cannot reach, as behind a firewall or NAT, counts as answering and is left to the CA.
 
     Raises AcmeError if no proxy answers.
     """

@@ -67,7 +67,9 @@ class DomainStatuses:
             )
 
     def of_closed(self, closed: ClosedPath) -> DomainStatus:
-        """Returns the status of a closed path: a protected path that has lost its service, and answers 403."""
+        """Returns the status of a closed path: a URL path of a domain that was protected by a login or an address
+        list, and that answers 403 because its service no longer serves it.
+        """
         release = quoted_command("pyswarm domain release", str(closed.domain))
         problem = DomainProblem(
             DomainState.CLOSED,
@@ -102,8 +104,9 @@ class DomainStatuses:
         )
 
     def _why_requests(self, service: Service, tasks: Sequence[Task]) -> Iterator[DomainProblem]:
-        """Yields the problems that concern all requests to the service: no serving task, unusable passwords, or
-        protection that is not in effect.
+        """Yields the problems that concern all requests to the service's domains: there are no ``tasks`` that may
+        get requests, its password secret is unusable, or its labels for a login or an address list are not in
+        effect because release 0.3 has ignored them.
         """
         if not tasks and is_stopped(self._view, service):
             yield DomainProblem(DomainState.UNAVAILABLE, "the service is stopped: clients get 503")
@@ -127,8 +130,9 @@ def _proxy_hosts(nodes: Sequence[Node]) -> list[Node]:
 
 
 def why_proxies(nodes: Sequence[Node]) -> Iterator[DomainProblem]:
-    """Yields the problems of the hosts' proxies: that no host is to run one, or why proxies fail. Their state is
-    ``UNAVAILABLE`` if no host has a working proxy, and otherwise ``WARNING``.
+    """Yields the problems of the HTTPS proxies that serve domains on the hosts: that no reachable host may run
+    one, or the most frequent reasons why proxies fail. A problem's state is ``UNAVAILABLE`` if no host has a
+    working proxy, and otherwise ``WARNING``.
     """
     hosts = _proxy_hosts(nodes)
     if not hosts:
@@ -143,7 +147,10 @@ def why_proxies(nodes: Sequence[Node]) -> Iterator[DomainProblem]:
 
 
 def _why_releases(service: Service, nodes: Sequence[Node], protected_names: Set[str]) -> Iterator[DomainProblem]:
-    """Yields a problem if hosts with the proxy are too old to serve the service's domains."""
+    """Yields a problem if hosts with the HTTPS proxy run a pyswarm release that is too old to serve the service's
+    domains: because the domains have options, or because one of their host names is among ``protected_names``,
+    which have a URL path with restricted access.
+    """
     if service.endpoint.has_domain_options:
         lack = "does not know its options"
     elif has_name_among(service, protected_names):

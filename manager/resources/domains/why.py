@@ -1,4 +1,4 @@
-"""Explains why a name lacks its certificate, and what would help. Pure."""
+"""Explains what is wrong with the HTTPS certificate of a domain name, and what would help. Pure."""
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
@@ -73,8 +73,9 @@ def _why_own(own: CertifiedKey, now: datetime) -> DomainProblem | None:
 def _why_acme(
     record: DomainCertificate, server: AcmeServer, nodes: Sequence[Node], now: datetime
 ) -> DomainProblem | None:
-    """Returns the problem of a name that should have a certificate from ``server``: its order has failed or is
-    pending. Returns None if it has a valid certificate and no renewal has failed or is requested.
+    """Returns the problem of a domain name that should have a certificate from the ACME CA ``server``: its order
+    has failed or is pending. Returns None if the name has a valid certificate from that CA, and no renewal has
+    failed or is requested.
     """
     issued, failure = record.issued, record.failure
     has_certificate = issued is not None and issued.directory == server.directory and _is_valid(issued, now)

@@ -30,15 +30,17 @@ def last_deployed(view: View, kind: FileKind, file_id: str) -> bytes:
 
 
 def has_same_content(present: SecretSpec | ConfigSpec, given: SecretSpec | ConfigSpec) -> bool:
-    """Returns whether an update with the spec ``given`` leaves the content as it is: it has no data, or the
-    present data and templating.
+    """Returns whether updating a secret or config from the spec ``present`` to the spec ``given`` leaves its
+    content as it is: ``given`` has no data, or the same data and templating as ``present``.
     """
     return not given.data or (given.data, given.templating) == (present.data, present.templating)
 
 
 def makes_version(view: View, kind: FileKind, file_id: str, stack: str, spec: SecretSpec | ConfigSpec) -> bool:
-    """Returns whether updating a secret or config with ``spec`` creates a new version. It does not if the content
-    is the same, or if a deployment only sends its unchanged file again. ``stack`` is empty outside a deployment.
+    """Returns whether updating a secret or config with ``spec`` creates a new version of its content. It does not
+    if the content is the same as now, or if a stack's deployment only sends its unchanged file again and would
+    thereby undo a ``secret update``. ``stack`` is the name of the stack that is being deployed, or empty outside a
+    deployment.
     """
     if has_same_content(file_versions(view, kind, file_id)[-1].spec, spec):
         return False
@@ -46,11 +48,11 @@ def makes_version(view: View, kind: FileKind, file_id: str, stack: str, spec: Se
 
 
 def would_undo_update(view: View, kind: FileKind, file_id: str, stack: str, spec: SecretSpec | ConfigSpec) -> bool:
-    """Returns whether a deployment of ``stack`` sends the same content as its last deployment, and so must not
-    replace the newest version, which ``secret update`` may have made.
+    """Returns whether a deployment of ``stack`` sends the same content for a secret or config as the last
+    deployment did, and so must not replace the newest version, which ``secret update`` may have made.
 
-    Returns False if the newest version was rolled back and all services have the deployed content again, as there
-    is nothing to undo then.
+    Returns False if services have rolled back from the newest version, and all services that are not pinned to a
+    version number have the deployed content again, as there is nothing to undo then.
     """
     sent = _digest(file_id, stack, spec)
     if not hmac.compare_digest(sent, last_deployed(view, kind, file_id)):
@@ -62,7 +64,9 @@ def would_undo_update(view: View, kind: FileKind, file_id: str, stack: str, spec
 
 
 def _in_use(view: View, kind: FileKind, file_id: str) -> list[Secret | Config]:
-    """Returns the versions of a secret or config that are in use by the services which follow it."""
+    """Returns the versions of a secret or config that services have in their specs, counting only references that
+    are not pinned to a version number.
+    """
     users = users_of(view, file_versions(view, kind, file_id)[-1])
     ids = {followed(service.spec.task_template).get((kind, file_id), "") for service in users}
     return [found for version in ids if (found := file_content(view, kind, version)) is not None]

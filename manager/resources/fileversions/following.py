@@ -20,8 +20,9 @@ STAYS: Final = "; stays with "
 
 
 def followed(template: TaskSpec) -> dict[FileKey, str]:
-    """Returns the ID of the version that the spec has of each secret and config that it follows. A spec follows
-    those that it does not pin to a version number.
+    """Returns the secrets and configs that a task spec follows, which means that it does not pin them to a version
+    number, as ``NAME@2`` would. The result maps the kind and ID of each to the ID of the version that the spec has
+    now.
     """
     return {(use.kind, file_of(use.id)): use.id for use in _following(template)}
 
@@ -68,7 +69,7 @@ def newer_versions(service: Service) -> dict[FileKey, str]:
 
 def only_brings_versions(service: Service) -> bool:
     """Returns whether the service's last update has changed its task template, and only in the versions of secrets
-    and configs. An update with a new build does not count.
+    and configs. Returns False if the update also brought a new build of the service's image.
     """
     if service.previous_spec is None or service.has_new_build:
         return False

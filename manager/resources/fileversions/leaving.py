@@ -21,11 +21,13 @@ MAX_REASONS = 100
 def leave(
     tx: Transaction, service: Service, template: TaskSpec, why: str = "", only: Collection[FileKey] | None = None
 ) -> str:
-    """Records on each newer version of a secret or config that the service gives it up, by rolling back to the
-    earlier ``template``. ``why`` is the reason, and ``only`` limits the record to these secrets and configs.
+    """Records that the service, by rolling back to the earlier task ``template``, gives up newer versions of
+    secrets and configs. Each such version notes the service with the reason ``why``, so that the service is not
+    updated to it again automatically. If ``only`` is given, just the versions of these secrets and configs get the
+    note.
 
-    Returns the text for the service's update status that names the versions which it keeps, or an empty string if
-    it gives up none.
+    Returns a text for the service's update status that names the older versions to which it returns, such as ``;
+    stays with db@1``, or an empty string if it gives up no version.
     """
     before = followed(template)
     messages = []

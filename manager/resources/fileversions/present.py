@@ -21,7 +21,7 @@ def newest_of(view: View, kind: FileKind, file_id: str) -> Secret | Config | Non
 
 def find_file(view: View, kind: FileKind, ref: str) -> Secret | Config:
     """Returns a secret or config by its ID, name or ID prefix, with its newest content. A reference such as
-    ``NAME@2`` gives that version. Raises NotFound.
+    ``NAME@2`` gives that version. Raises NotFound if nothing matches.
     """
     name, number = split_name(ref)
     table = view.secrets if kind == "secret" else view.configs
@@ -103,9 +103,9 @@ def _left(view: View, version: Secret | Config) -> tuple[LeftBy, ...]:
 
 
 def with_newest(view: View, spec: ServiceSpec, kept: Versions | None = None, follower: str = "") -> ServiceSpec:
-    """Returns the spec with the newest version of each secret and config that it does not pin to a version number.
-    The versions in ``kept`` are used instead of the newest. A newest version from which the service with the ID
-    ``follower`` has rolled back is not taken.
+    """Returns the service's spec with the newest version of each secret and config that it does not pin to a
+    version number. The versions in ``kept`` are used instead of the newest. ``follower`` is the service's ID: a
+    newest version from which that service has rolled back is not taken.
     """
     versions = {}
     for kind, file_id in followed(spec.task_template):

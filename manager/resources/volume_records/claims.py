@@ -1,4 +1,6 @@
-"""Maintains the records of volumes and their claims, which say which service slots have data in each volume.
+"""Maintains the stored records of volumes and their claims. A claim is an entry in a volume's record which says
+that a slot (a numbered replica of a service) keeps data there, and which keeps the slot's tasks on the volume's
+node.
 
 - A claim is made when a task is placed on a node.
 - A record outlives its tasks and its services, and its node too if a task may want the data back.
@@ -46,8 +48,10 @@ from pyswarm.manager.resources.volume_records.successors import as_successor, pr
 
 def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
     """Returns the new and changed volume records that placing ``task`` on ``node_id`` requires. Stores nothing.
+    Each of the task's volumes there gets a claim: an entry which says that the task's slot (its numbered replica
+    of the service) keeps data in the volume.
 
-    A slot has its data in one place, so its claims on volumes of the same names on other nodes are given up. A
+    A slot has its data in one place, so its claims on volumes of the same names on other nodes are removed. A
     global service has data on every node.
     """
     if not task.service_id:
@@ -71,8 +75,8 @@ def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
 
 
 def _released_on_other_nodes(view: View, name: str, claim: VolumeClaim, own_id: str) -> list[Volume]:
-    """Returns the records of this name that the slot has claimed, each without that claim. The record with the id
-    ``own_id`` is left out.
+    """Returns the records of the volumes called ``name`` in which the service replica of ``claim`` keeps data,
+    each without the entry (claim) that says so. The record with the id ``own_id`` is left out.
     """
     return [
         replace(volume, claims=tuple(c for c in volume.claims if not is_same_slot(c, claim)))
@@ -82,8 +86,9 @@ def _released_on_other_nodes(view: View, name: str, claim: VolumeClaim, own_id: 
 
 
 def is_same_slot(other: VolumeClaim, claim: VolumeClaim) -> bool:
-    """Returns whether ``other`` is a claim of the same slot as ``claim``: of the same service, or of a removed
-    service of the same name.
+    """Returns whether two claims, entries which say that a service replica keeps data in a volume, are of the same
+    replica. They need the same replica number (slot), and ``other`` must be of the same service as ``claim``, or
+    of a removed service of the same name.
     """
     if other.slot != claim.slot:
         return False
@@ -93,10 +98,12 @@ def is_same_slot(other: VolumeClaim, claim: VolumeClaim) -> bool:
 
 
 def keep(tx: Transaction, task: Task, node_id: str) -> None:
-    """Records where a task's slot keeps its data, in the transaction that places the task on ``node_id``.
+    """Records that a task's slot (its numbered replica of the service) keeps its data in the volumes on
+    ``node_id``, so that the slot's later tasks go to that node too. Call it in the transaction that places the
+    task there.
 
-    It stores the slot's claims, completes the volumes' records, and writes into the task what its agent has to
-    know about those volumes.
+    It creates or updates the volumes' records, including the settings in the mounts' options, and writes into the
+    task what the node's agent has to know about those volumes.
     """
     if not task.service_id or not task.spec.container_spec.mounts:
         return
@@ -130,7 +137,9 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
 
 
 def _replaceable_names(view: View, task: Task, node_id: str) -> set[str]:
-    """Returns the names of the task's volumes that have data on the node, but may be made again if it is lost."""
+    """Returns the names of the task's volumes that have data on the node, but that the task may create again,
+    empty, if the node has lost them.
+    """
     names = set()
     for spec in named_volumes(task):
         volume = view.volumes.get(volume_id(node_id, spec.name))
@@ -140,9 +149,10 @@ def _replaceable_names(view: View, task: Task, node_id: str) -> set[str]:
 
 
 def _with_uid(tx: Transaction, task: Task, name: str, volume: Volume, *, is_managed: bool) -> Volume:
-    """Returns the record, with a ``uid`` if it had none: that of a removed volume's successor, or else a new one.
-
-    A plain volume gets no new ``uid`` until all managers can store it.
+    """Returns a volume's record with a ``uid``, the identity that a volume keeps when it changes nodes, if it had
+    none. If the volume takes the place of a removed volume of the same name, its ``uid`` is derived from that
+    volume's, and otherwise it is new. Unless the volume has options that pyswarm acts on (``is_managed``), it gets
+    a new ``uid`` only once all managers can store it.
     """
     if volume.uid:
         return volume
@@ -161,8 +171,9 @@ def may_be_made(view: View, task: Task, volume: Volume) -> bool:
 
 
 def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
-    """Returns what a task's agent is told about the volume. If the volume is yet to be created in place of a
-    removed volume, that includes its ``uid`` and epoch.
+    """Returns what a task's agent is told about the volume, such as its size and whether it should have data
+    already. If the volume is yet to be created in place of a removed volume, that includes its ``uid`` (its
+    identity across nodes) and its epoch (the number by which the newer of two copies is recognized).
     """
     task_volume = for_task(volume.spec.name, volume.settings, has_data=volume.has_data)
     if volume.has_data or not (volume.replication.epoch and tx.can_store(features.OUTDATED_COPIES)):
@@ -181,7 +192,9 @@ def note_created(tx: Transaction, task: Task) -> None:
 
 
 def put_volume(tx: Transaction, volume: Volume) -> Volume:
-    """Creates the record, or overwrites the record with the same id. Returns the record as it is stored."""
+    """Stores a volume's record: creates it, or overwrites the record with the same id. Returns the record as it is
+    stored.
+    """
     if (present := tx.view.volumes.get(volume.id)) is None:
         tx.create(volume)
     else:
@@ -207,8 +220,9 @@ def volumes_named(view: View, name: str) -> list[Volume]:
 
 
 def release_service(tx: Transaction, service: Service) -> None:
-    """Updates the volume records for a service that is being removed. Its claims lose the service's id, so that
-    they no longer bind a task, and the volumes of its image note whether they were in use.
+    """Updates the volume records for a service that is being removed. Its claims, the entries which say that its
+    replicas keep data in a volume, lose the service's id, so that they no longer keep a task on a node. The
+    volumes that were made for ``VOLUME`` paths of its image note whether the service still used them.
     """
     for stored in list(tx.view.volumes.values()):
         volume = with_shadowing(stored, service)
@@ -219,8 +233,11 @@ def release_service(tx: Transaction, service: Service) -> None:
 
 
 def _claims_after_removal(claims: tuple[VolumeClaim, ...], service: Service) -> tuple[VolumeClaim, ...]:
-    """Returns the claims as they are once the service is removed: the service's own claims keep its name, but lose
-    its id. The claims of a one-off service (``compose run``) are dropped, unless the volume has no others.
+    """Returns a volume's claims, the entries which say which service replicas keep data in it, as they are once
+    the service is removed. The service's own claims keep its name, but lose its id.
+
+    The claims of a service that ``compose run`` has created are dropped. If the volume has no others, they stay
+    instead, under the name without ``-run-...``.
     """
     name = service.spec.name
     if ONE_OFF_LABEL in service.spec.labels:
@@ -237,8 +254,9 @@ def _claims_after_removal(claims: tuple[VolumeClaim, ...], service: Service) -> 
 
 
 def binds(view: View, claim: VolumeClaim) -> bool:
-    """Returns whether the claim keeps a slot's tasks on the volume's node. The claims of removed, global and free
-    services do not.
+    """Returns whether a claim, the entry which says that a service replica keeps data in a volume, keeps that
+    replica's tasks on the volume's node. It does not if the service was removed, is global, or has
+    ``--volume-placement free``.
     """
     return is_binding(claim, view.services.get)
 
@@ -246,8 +264,9 @@ def binds(view: View, claim: VolumeClaim) -> bool:
 def forget_node(tx: Transaction, node_id: str, removed: RemovedNode | None = None) -> None:
     """Updates the volume records of a node that is being removed.
 
-    A record that a task may want back is marked with ``removed``. All other records are deleted. ``removed`` is
-    None if the managers cannot store that mark yet, and every record is then deleted.
+    The record of a volume whose data a task may want back is kept, and gets ``removed``, the node's host name and
+    the time at which it was last seen. The node's other records are deleted. ``removed`` is None if the managers
+    cannot store that field yet, and all records of the node are then deleted.
     """
     for volume in [volume for volume in tx.view.volumes.values() if volume.node_id == node_id]:
         if removed is not None and outlives_node(tx.view, volume):
@@ -258,7 +277,8 @@ def forget_node(tx: Transaction, node_id: str, removed: RemovedNode | None = Non
 
 def outlives_node(view: View, volume: Volume) -> bool:
     """Returns whether a volume's record is kept after its node is removed. It is kept if the volume has a backup
-    or standby, or was used other than only by global and free services.
+    or a standby copy. It is also kept if the volume has data or services have used it, unless all of these
+    services are global or have ``--volume-placement free``.
     """
     is_used = bool(volume.claims) or volume.has_data
     return (is_used and not is_per_node(volume, view.services.get)) or bool(copies_of(view, volume))
@@ -267,9 +287,9 @@ def outlives_node(view: View, volume: Volume) -> bool:
 def release_volume(tx: Transaction, node_id: str, name: str, *, is_given_up: bool = False) -> None:
     """Deletes the record of a volume that was removed from its node.
 
-    If a claiming slot has a task on that node, the task gets a new volume of that name. The record then stays with
-    that claim, and is reset to describe an empty volume. ``is_given_up`` says that the node has not answered, and
-    may still have the data.
+    If a service replica that keeps data in the volume still has a task on that node, the task gets a new volume of
+    that name. The record then stays for that replica, and is reset to describe an empty volume. ``is_given_up``
+    says that the node has not answered, and may still have the data.
     """
     volume = tx.view.volumes.get(volume_id(node_id, name))
     if volume is None:
@@ -289,8 +309,8 @@ def release_volume(tx: Transaction, node_id: str, name: str, *, is_given_up: boo
 
 
 def _remove_standby(tx: Transaction, volume: Volume) -> None:
-    """Records that the volume's synchronous standby, if any, is to be deleted. The order is stored because the
-    standby's node may be down.
+    """Notes in the cluster's object that the volume's synchronous standby (its DRBD copy on another node), if any,
+    is to be deleted. The note is stored because the standby's node may be down.
     """
     state, cluster = volume.replication.synchronous, tx.view.cluster
     if state is not None and state.roles.standby_id and cluster is not None:
@@ -299,11 +319,11 @@ def _remove_standby(tx: Transaction, volume: Volume) -> None:
 
 
 def with_history(tx: Transaction, restored: Volume, backup: Backup | None) -> Volume:
-    """Returns a restored volume's record with the ``uid`` of the removed volume that the backup was taken from, so
-    that the earlier backups count for it.
+    """Returns a restored volume's record with the ``uid`` (the lasting identity, to which backups refer) of the
+    removed volume that the backup was taken from, so that the earlier backups count for it.
 
-    The record is unchanged if the backup is restored under another name, or if a volume with that ``uid`` still
-    exists.
+    The record is unchanged if there is no ``backup``, if the backup is restored under another name, if a volume
+    with that ``uid`` still exists, or if not all managers can store the change yet.
     """
     if backup is None or backup.spec.name != restored.spec.name or not tx.can_store(features.REPLACED_VOLUMES):
         return restored
@@ -314,8 +334,11 @@ def with_history(tx: Transaction, restored: Volume, backup: Backup | None) -> Vo
 
 
 def give_up_volume(tx: Transaction, node_id: str, name: str) -> None:
-    """Releases the record of a volume whose node does not answer, so that nothing waits for the volume any more.
-    The tasks that may still use it there are given up too, if they are no longer wanted or the node is gone.
+    """Forgets the data of a volume whose node does not answer, so that no task waits for that data any more. The
+    volume's record is deleted, or reset to describe an empty volume if a task there still needs one.
+
+    The tasks that may still use the volume there are marked as orphaned, if they were told to stop, or if the node
+    is down or removed.
     """
     volume = tx.view.volumes.get(volume_id(node_id, name))
     if volume is not None:
@@ -327,11 +350,12 @@ def give_up_volume(tx: Transaction, node_id: str, name: str) -> None:
 
 
 def release_rejected(tx: Transaction, task: Task) -> None:
-    """Removes the claims that were made for a task which its node has rejected, and deletes records that have no
-    claim left.
+    """Undoes the claims that were made for a task which its node has rejected, and deletes the volume records that
+    have no claim left. A claim is the entry in a volume's record which says that a service replica keeps data
+    there.
 
     The task's container never ran, so these volumes may not even exist. A record that is known to have data is
-    left alone, and so is a claim that another task of the slot uses.
+    left alone, and so is a claim that another task of the replica uses.
     """
     for spec in named_volumes(task):
         volume = tx.view.volumes.get(volume_id(task.node_id, spec.name))
@@ -346,11 +370,13 @@ def release_rejected(tx: Transaction, task: Task) -> None:
 
 
 def _is_used(view: View, claim: VolumeClaim, node_id: str) -> bool:
-    """Returns whether the claiming slot has a task that may still run on the node."""
+    """Returns whether the service replica that ``claim`` names has a task that may still run on the node."""
     return bool(users_of(view, claim, node_id))
 
 
 def users_of(view: View, claim: VolumeClaim, node_id: str) -> list[Task]:
-    """Returns the tasks of the claiming slot that are placed on the node and have not ended."""
+    """Returns the tasks of the service replica that ``claim`` names which are placed on the node and have not
+    ended.
+    """
     tasks = view.tasks.by_slot(claim.service_id, claim.slot or node_id)
     return [t for t in tasks if t.node_id == node_id and t.is_placed and not t.status.state.ended]

@@ -1,5 +1,5 @@
-"""Finds the backups and standbys that could replace a lost volume, and writes the commands and advice for using
-them. Pure.
+"""Finds the backups and standbys (copies on another node that are ready to take over) that could replace a lost
+volume, and writes the commands and advice for using them. Pure.
 """
 
 from collections.abc import Iterable
@@ -26,7 +26,8 @@ CURRENT = datetime.max.replace(tzinfo=UTC)
 
 
 class RecoveryCopy(NamedTuple):
-    """A copy from which a volume can be recovered: a backup or, if ``backup`` is None, the volume's standby.
+    """A copy from which a volume can be recovered: a backup or, if ``backup`` is None, the volume's standby, which
+    is a replica on another node.
 
     The copy has everything that was written before ``at``. ``node_id`` is the node that holds it, and is empty for
     a backup in S3.
@@ -38,15 +39,17 @@ class RecoveryCopy(NamedTuple):
 
 
 def has_current_standby(volume: Volume) -> bool:
-    """Returns whether the volume has a synchronous standby with every write, as far as the leader has heard."""
+    """Returns whether the volume has a synchronous standby (a DRBD copy on another node) with every write, as far
+    as the leader has heard.
+    """
     state, status = volume.replication.synchronous, volume.replication.sync_status
     has_restarted = status is not None and status.condition is Condition.STANDBY_RESTARTED
     return state is not None and state.is_current and not has_restarted
 
 
 def _synchronous_copy(volume: Volume) -> RecoveryCopy | None:
-    """Returns the volume's synchronous standby as a copy to recover from. None if there is no such standby, or if
-    it is not known until when it has all writes.
+    """Returns the volume's synchronous standby (its DRBD replica on another node) as a copy to recover from. None
+    if there is no such standby, or if it is not known until when it has all writes.
     """
     state, status = volume.replication.synchronous, volume.replication.sync_status
     if state is None or not state.roles.standby_id:
@@ -58,10 +61,11 @@ def _synchronous_copy(volume: Volume) -> RecoveryCopy | None:
 
 
 def copies_of(view: View, volume: Volume, backups: Iterable[Backup] | None = None) -> list[RecoveryCopy]:
-    """Returns the volume's good backups and its standby, newest first, whether or not their nodes are up.
+    """Returns the volume's usable backups and its standby (its replica on another node), newest first, whether or
+    not their nodes are up.
 
-    Copies of data that has since been replaced are left out. A caller that asks about many volumes passes each
-    volume's ``backups``, which saves a search through all backups.
+    Copies of data that has since been replaced, as by a restore, are left out. A caller that asks about many
+    volumes passes each volume's ``backups``, which saves a search through all backups.
     """
     if backups is None:
         backups = view.backups.values()
@@ -81,8 +85,8 @@ def copies_of(view: View, volume: Volume, backups: Iterable[Backup] | None = Non
 
 
 def newest_copy(view: View, volume: Volume, without: str = "") -> RecoveryCopy | None:
-    """Returns the volume's newest good backup or standby that can be read now, or None. Copies on the node with
-    the id ``without`` are left out, as if that node were lost.
+    """Returns the volume's newest usable backup or standby (replica on another node) that can be read now, or
+    None. Copies on the node with the id ``without`` are left out, as if that node were lost.
     """
     return next(
         (
@@ -95,11 +99,12 @@ def newest_copy(view: View, volume: Volume, without: str = "") -> RecoveryCopy |
 
 
 def moved_since_restore(view: View) -> list[tuple[Volume, Backup]]:
-    """Returns the records of paths that name the wrong host since the swarm was restored from its own backup.
+    """Returns the records of bind-mounted host paths that name the wrong host since the swarm was restored from
+    its own backup.
 
     These paths moved to another host after the swarm's backup was taken. Each record comes with the path's backup
-    that proves this. Nothing else can show it: a path has no label with its epoch, and its former host keeps the
-    files.
+    that proves this. Nothing else can show it: unlike a volume, a path has no label that tells the newer of two
+    copies, and its former host keeps the files.
     """
     restored_at = view.cluster.restored_at if view.cluster is not None else None
     if restored_at is None:
@@ -116,7 +121,9 @@ def moved_since_restore(view: View) -> list[tuple[Volume, Backup]]:
 
 
 def is_lost(view: View, volume: Volume) -> bool:
-    """Returns whether the volume cannot be reached, because its node is gone or no longer has the volume."""
+    """Returns whether the volume cannot be reached, because its node does not report, was removed, or no longer
+    has the volume.
+    """
     return volume.is_missing or is_gone(view, volume.node_id)
 
 
@@ -151,8 +158,8 @@ def removal_command(view: View, volume: Volume) -> str:
 def remedies(view: View, volume: Volume) -> str:
     """Returns advice, with commands, for a user whose tasks cannot get to the volume.
 
-    The advice is to move the volume or, if it is lost, to continue from a copy. Starting with an empty volume is
-    always offered last.
+    The advice is to move the volume or, if its node is gone or no longer has it, to continue from a backup or
+    another copy. Starting with an empty volume is always offered last.
     """
     removal = f"start empty with {in_quotes(removal_command(view, volume))}"
     if not is_lost(view, volume):
@@ -165,8 +172,9 @@ def remedies(view: View, volume: Volume) -> str:
 
 
 def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
-    """Returns the ways in which a lost or outdated volume can get its data back, each as a description and a
-    command line. The way that may give the newest data comes first.
+    """Returns the ways in which a volume can get its data back when it is lost, or when another node has a newer
+    copy. Each way is a description, such as "continue from its newest backup", and a command line. The way that
+    may give the newest data comes first.
     """
     name = volume.spec.name
     if (newer := view.nodes.get(volume.replication.newer_node_id)) is not None:
@@ -194,11 +202,10 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
 
 
 def later_epoch_command(view: View, volume: Volume) -> str:
-    """Returns the command line that continues with the newer copy (later epoch) which another node has of the
-    volume.
+    """Returns the command line that continues with the newer copy which another node has of the volume.
 
-    That is ``volume failover``. If other volumes of its group have no copy on that node, ``node failover`` is
-    preferred, because only that command also restores backups.
+    That is ``volume failover``. If other volumes that have to be on one node with this volume have no copy on that
+    node, ``node failover`` is preferred where it can be used, because only that command also restores backups.
     """
     states = (member.replication for member in group_of(view, volume).beside_first)
     has_all = all((s.newer_node_id or s.any_standby_id) == volume.replication.newer_node_id for s in states)
@@ -207,8 +214,8 @@ def later_epoch_command(view: View, volume: Volume) -> str:
 
 
 def _member_without_copy(view: View, volume: Volume) -> Volume | None:
-    """Returns a volume of this volume's group that was lost with the same node and needs a copy, but has no
-    standby or backup. None if there is no such volume, or if the node is not gone.
+    """Returns a volume that has to be on one node with this volume and was lost with the same node, and that needs
+    a standby or backup to fail over, but has none. None if there is no such volume, or if the node is not lost.
     """
     if not is_gone(view, volume.node_id):
         return None
@@ -217,8 +224,8 @@ def _member_without_copy(view: View, volume: Volume) -> Volume | None:
 
 
 def _needs_copy(lost: Volume) -> bool:
-    """Returns whether a lost volume needs a backup or standby to fail over. A cache does not, nor does a volume of
-    which another node has a newer copy.
+    """Returns whether a lost volume needs a backup or a standby (a replica on another node) to fail over. It does
+    not if the user has declared its data disposable (``cache``), or if another node has a newer copy of it.
     """
     return not (lost.replication.newer_node_id or lost.settings.is_cache)
 

@@ -1,4 +1,5 @@
-"""Remembers which of a project's volumes and paths are mounted at a ``VOLUME`` of their service's image. Pure.
+"""Remembers which of a Compose project's volumes and host paths are mounted at a ``VOLUME`` path of their
+service's image. Pure.
 
 A later image that has moved that ``VOLUME`` would start without the data. ``compose up`` can find that out from a
 running container only if there is one and the user is an admin, so the volume's record keeps the fact.
@@ -45,15 +46,17 @@ def record_declared(tx: Transaction, task: Task, declared_paths: Collection[str]
 
 
 def _has_successor(view: View, task: Task) -> bool:
-    """Returns whether a later task of the same slot has run. In a start-first update, the earlier task reports
-    last.
+    """Returns whether a later task of the same service replica (slot) has run. In a start-first update, the
+    earlier task reports last.
     """
     tasks = view.tasks.by_slot(task.service_id, task.slot_key)
     return any(other.created_at > task.created_at and other.status.running_since for other in tasks)
 
 
 def _volume_name(task: Task, mount: Mount) -> str:
-    """Returns the name of the volume or recorded path that has a mount's data. Empty if the mount has neither."""
+    """Returns the name of the volume that has a mount's data, or the host path that has it if the swarm keeps that
+    path like a volume. Empty for any other mount.
+    """
     container = replace(task.spec.container_spec, mounts=(mount,))
     volumes = named_volumes(replace(task, spec=replace(task.spec, container_spec=container)))
     return volumes[0].name if volumes else ""

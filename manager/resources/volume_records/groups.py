@@ -1,13 +1,13 @@
-"""Finds groups: the service slots and volumes that have to be on one node. Pure.
+"""Finds groups: the slots (numbered replicas of services) and the volumes that have to be on one node. Pure.
 
 ``common/services/colocation.py`` has the rules. This module finds the links between slots in the swarm's state:
 
 - A slot is linked to the volumes that its next task would mount, and through them to other slots.
-- It is linked to the slot with the same number in its service's owner or sidecars.
+- It is linked to the slot with the same number in each service with which it shares a network namespace.
 - It is linked to all slots of a Traefik in front of its service.
 
-Groups are not stored. So a volume that is no longer mounted has left its group, although the slot's claim on the
-volume remains.
+Groups are not stored. So a volume that is no longer mounted has left its group, although the volume's record still
+lists the slot as a user.
 """
 
 from collections.abc import Iterable, Iterator
@@ -35,8 +35,8 @@ class _Table(Protocol[T_co]):
 
 
 class GroupView(Protocol):
-    """The part of the store's view that is needed to find groups. The scheduler's decisions must not import the
-    view itself.
+    """The part of the store's read access that is needed to find which service replicas and volumes have to be on
+    one node. It is a protocol because the scheduler's pure modules must not import the store's ``View``.
     """
 
     @property
@@ -56,7 +56,7 @@ class Slot(NamedTuple):
 
 
 class Group(NamedTuple):
-    """The slots and volumes that have to be on one node.
+    """The slots (numbered replicas of services) and the volumes that have to be on one node.
 
     ``slots`` is sorted, and ``services`` has the services of these slots by id. ``volumes`` has only the volumes
     that exist already.
@@ -68,15 +68,15 @@ class Group(NamedTuple):
 
     @property
     def beside_first(self) -> list[Volume]:
-        """The group's volumes that are on the same node as its first volume. These are all its volumes, unless a
-        new mount has joined two groups.
+        """The group's volumes that are on the same node as its first volume. A group's volumes have to be on one
+        node, so these are all of them, unless a new mount has joined two groups on different nodes.
         """
         return [volume for volume in self.volumes if volume.node_id == self.volumes[0].node_id]
 
 
 def group_of(view: GroupView, volume: Volume) -> Group:
-    """Returns the slots and volumes that have to be on one node with this volume. The volume is the first of the
-    group's ``volumes``.
+    """Returns the slots (numbered replicas of services) and the volumes that have to be on one node with this
+    volume. The volume is the first of the result's ``volumes``.
     """
     return Groups(view.services.values(), view.volumes.values()).of_volume(volume)
 
@@ -88,13 +88,15 @@ def slot_count(service: Service) -> int:
 
 
 def _slots_of(service: Service) -> list[Slot]:
-    """Returns the slots of a service that is not global. A service without replicas still has its first slot."""
+    """Returns the slots (numbered replicas) of a service that is not global. A service that is scaled to 0 still
+    has its first slot.
+    """
     return [Slot(service.id, number) for number in range(1, max(slot_count(service), 1) + 1)]
 
 
 def next_task(service: Service, slot: int, node_id: str = "") -> Task:
-    """Returns a stand-in for the task that the slot would get now, with the fields on which its placement
-    depends.
+    """Returns a stand-in for the task that the service's replica with the number ``slot`` would get now, with the
+    fields on which its placement depends.
     """
     return Task(
         id=f"{service.id}.{slot}",
@@ -134,14 +136,15 @@ def left_behind(view: GroupView, volume: Volume) -> Iterator[Service]:
 
 
 def _volume_names(task: Task, of_images: Iterable[Volume]) -> list[str]:
-    """Returns the names of the volumes and recorded paths in which the task keeps data, including its image's
-    volumes among ``of_images``.
+    """Returns the names of the volumes in which the task keeps data, and the host paths that the swarm keeps for
+    it like volumes. They include those of ``of_images`` that were made for a ``VOLUME`` of the task's image.
     """
     return [spec.name for spec in named_volumes(with_image_volumes(of_images, task))]
 
 
 class Groups:
-    """Finds the groups of slots and volumes that have to be on one node, in one state of the swarm.
+    """Finds the groups of slots (numbered replicas of services) and volumes that have to be on one node, in one
+    state of the swarm.
 
     It reads the services and volumes when it is first asked, and caches what it has found. So a later state needs
     a new instance.
@@ -153,18 +156,24 @@ class Groups:
         self._groups_by_slot: dict[Slot, Group] = {}
 
     def of_volume(self, volume: Volume) -> Group:
-        """Returns the group of a volume. The volume is the first of the group's ``volumes``."""
+        """Returns the service replicas and volumes that have to be on one node with this volume. The volume is the
+        first of the result's ``volumes``.
+        """
         return self._group_of(self._users(volume.spec.name, volume), {volume.id: volume})
 
     def of_slot(self, slot: Slot) -> Group:
-        """Returns the group of a slot. The group is empty if the slot's service was removed."""
+        """Returns the service replicas (slots) and volumes that have to be on one node with this replica,
+        including itself. The result is empty if its service was removed.
+        """
         if slot not in self._groups_by_slot:
             group = self._group_of([slot] if slot.service_id in self._services else [], {})
             self._groups_by_slot |= dict.fromkeys((slot, *group.slots), group)
         return self._groups_by_slot[slot]
 
     def shares_network(self, service_id: str) -> bool:
-        """Returns whether the service is a sidecar or has a sidecar. Global services do not count."""
+        """Returns whether the service's tasks run in the network namespace of another service's tasks, or the
+        other way round. Global services do not count.
+        """
         return service_id in self._sidecar_links
 
     @cached_property
@@ -176,8 +185,8 @@ class Groups:
 
     @cached_property
     def without_proxies(self) -> "Groups":
-        """A ``Groups`` for the same state that ignores Traefik, so that only shared data or a shared network joins
-        slots.
+        """A ``Groups`` for the same state in which a Traefik proxy need not be on one node with the services
+        behind it. Only shared data or a shared network namespace then keeps service replicas together.
         """
         if not self.proxied:
             return self
@@ -188,7 +197,9 @@ class Groups:
         return groups
 
     def _group_of(self, first: Iterable[Slot], volumes: dict[str, Volume]) -> Group:
-        """Returns the group of the ``first`` slots. Its volumes begin with ``volumes``, which is added to."""
+        """Returns the service replicas (slots) and volumes that have to be on one node with the replicas
+        ``first``. The result's volumes begin with ``volumes``, a dict by id to which the others are added.
+        """
         slots = find_group(
             first,
             network_peers=self._network_peers,
@@ -199,13 +210,17 @@ class Groups:
         return Group(tuple(slots), services, tuple(volumes.values()))
 
     def _network_peers(self, slot: Slot) -> set[Slot]:
-        """Returns the slots with the same number in the service's owner or sidecars."""
+        """Returns the service replicas (slots) that share a network namespace with this one. They have the same
+        number, in the service whose namespace this service joins, or in the services that join its namespace.
+        """
         if not slot.number or slot.service_id not in self._sidecar_links:
             return set()
         return {Slot(service_id, slot.number) for service_id in self._sidecar_links[slot.service_id]}
 
     def _proxy_peers(self, slot: Slot) -> set[Slot]:
-        """Returns all slots of the proxies in front of the slot's service, and of the services behind it."""
+        """Returns all replicas (slots) of the Traefik proxies in front of the slot's service and, if that service
+        is such a proxy, of the services behind it.
+        """
         peers: set[Slot] = set()
         if slot.number:
             for service_id in self.proxied.get(slot.service_id, ()):
@@ -215,9 +230,11 @@ class Groups:
     def _users_of_new_volumes(
         self, volumes: dict[str, Volume], uncreated_names: set[str], slot: Slot
     ) -> list[set[Slot]]:
-        """Returns the users of each volume that the slot mounts and that the search has not met yet.
+        """Returns, for each volume that this service replica (slot) mounts and that the search has not met yet,
+        the replicas that use the volume.
 
-        Adds each such volume to ``volumes``, or its name to ``uncreated_names`` if the slot has no volume for it.
+        Adds each such volume to ``volumes``. A volume that does not exist yet counts only if its name means one
+        volume in the whole swarm, as in a Compose project, and its name is then added to ``uncreated_names``.
         """
         users = []
         for name in self._mounted_names(slot):
@@ -232,8 +249,9 @@ class Groups:
         return users
 
     def _mounted_names(self, slot: Slot) -> list[str]:
-        """Returns the names of the volumes and recorded paths that the slot's next task would mount. Empty for a
-        removed, global or free service, whose tasks do not follow their data.
+        """Returns the names of the volumes that the next task of this service replica (slot) would mount, and the
+        host paths that the swarm keeps for it like volumes. Empty if the service was removed, is global or has
+        ``--volume-placement free``, as its tasks then do not follow their data.
         """
         service = self._services.get(slot.service_id)
         if service is None or not slot.number or not follows(service.spec.pyswarm):
@@ -244,8 +262,8 @@ class Groups:
         return follows_by_name(self._services[slot.service_id])
 
     def _volume_for(self, slot: Slot, name: str) -> Volume | None:
-        """Returns the volume of this name that the slot's next task would use. None if no such volume exists yet,
-        or if a user has to choose among several.
+        """Returns the volume of this name that the next task of this service replica (slot) has to use. None if
+        there is no such volume yet, or if a user has to choose among several.
         """
         if (claimed := self._claimed.get((slot, name))) is not None:
             return claimed
@@ -254,8 +272,8 @@ class Groups:
         return found[0] if len(found) == 1 else None
 
     def _users(self, name: str, volume: Volume | None) -> set[Slot]:
-        """Returns the slots that mount the volume. If ``volume`` is None, returns the slots that would share the
-        volume of this name once it is created.
+        """Returns the service replicas (slots) that mount the volume and have to stay with it. If ``volume`` is
+        None, returns the replicas that would share the volume of this name once it is created.
         """
         users = set()
         if volume is not None:
@@ -277,8 +295,9 @@ class Groups:
 
     @cached_property
     def _sidecar_links(self) -> dict[str, list[str]]:
-        """The ids of the owner of each sidecar and of the sidecars of each owner, by service id. Global services
-        are left out, because their tasks' nodes are fixed.
+        """The ids of the services that share a network namespace, by service id: for a sidecar the service whose
+        namespace it joins, and for that service its sidecars. Global services are left out, because their tasks'
+        nodes are fixed.
         """
         services = [service for service in self._services.values() if not service.spec.mode.is_global]
         named = {service.spec.name: service for service in services}
@@ -292,8 +311,9 @@ class Groups:
 
     @cached_property
     def _slots_by_volume_name(self) -> dict[str, list[Slot]]:
-        """The slots of the services that follow volumes by name (``follows_by_name``), by the name of what they
-        mount. A service without replicas counts with its first slot, which has to start on the same node later.
+        """The service replicas (slots) that mount each volume name, counting only the services for which a name
+        means one volume in the whole swarm, as in a Compose project. A service that is scaled to 0 counts with its
+        first slot, which has to start on the same node later.
         """
         found: dict[str, list[Slot]] = {}
         for service in filter(follows_by_name, self._services.values()):
@@ -309,7 +329,9 @@ class Groups:
 
     @cached_property
     def _claimed(self) -> dict[tuple[Slot, str], Volume]:
-        """The volume that a slot has claimed, by the slot and the volume's name."""
+        """The volume in which a service replica (slot) is recorded to keep its data, by the slot and the volume's
+        name.
+        """
         volumes = ((name, volume) for name, named in self._volumes_by_name.items() for volume in named)
         return {(Slot(c.service_id, c.slot), name): volume for name, volume in volumes for c in volume.claims}
 

@@ -11,8 +11,9 @@ from pyswarm.common.types.backup import BackupSpec
 
 
 def with_image_volumes(volumes: Iterable[Volume], task: Task) -> Task:
-    """Returns the task with mounts for those of the ``volumes`` that its slot has for ``VOLUME`` paths of its
-    image. A path at which the task mounts something else is left out.
+    """Returns the task with mounts for those of the ``volumes`` that were made for ``VOLUME`` paths of its image,
+    for the same replica (slot) of its service. A path at which the task mounts something else is left out. The
+    task is unchanged outside Compose projects, and if its service has declared such volumes disposable.
     """
     container = task.spec.container_spec
     if not keeps_image_volumes(task.service_labels, container) or not (names := recorded_volumes(volumes, task)):
@@ -22,10 +23,10 @@ def with_image_volumes(volumes: Iterable[Volume], task: Task) -> Task:
 
 
 def recorded_volumes(volumes: Iterable[Volume], task: Task) -> dict[str, str]:
-    """Returns the names of the volumes that the task's slot has for ``VOLUME`` paths of its image, by the path in
-    the container.
+    """Returns the names of those ``volumes`` that were made for ``VOLUME`` paths of the task's image, for the same
+    replica (slot) of its service. The result is keyed by the path in the container.
 
-    They are found by the service's name instead of its id, so they outlast ``compose down``.
+    The volumes are found by the service's name instead of its id, so they outlast ``compose down``.
     """
     names = {}
     for volume in volumes:
@@ -40,10 +41,11 @@ def recorded_volumes(volumes: Iterable[Volume], task: Task) -> dict[str, str]:
 
 
 def with_shadowing(volume: Volume, removed: Service) -> Volume:
-    """Returns the volume's record as it is once the service is removed.
+    """Returns the volume's record as it is once the service ``removed`` is removed.
 
-    Only a volume that was made for that service's image changes. It gets ``is_shadowed`` if the service no longer
-    used it, because the service had another mount at that path or had marked such volumes as a cache.
+    Only a volume that was made for a ``VOLUME`` of that service's image changes. It gets ``is_shadowed`` if the
+    service no longer used it, because the service had another mount at that path or had declared the data of such
+    volumes disposable (a cache).
     """
     mount, spec = volume.spec.image_mount, removed.spec
     if mount is None or mount.service_name != spec.name:
@@ -54,11 +56,12 @@ def with_shadowing(volume: Volume, removed: Service) -> Volume:
 
 
 def with_former_mount(volumes: Iterable[Volume], spec: VolumeSpec, former: BackupSpec) -> VolumeSpec:
-    """Returns the spec for a restored volume, with the image mount and the labels that it had when it was backed
-    up. So a volume that was made for an image's ``VOLUME`` belongs to its slot again.
+    """Returns the spec for a restored volume that was made for a ``VOLUME`` of an image, with the labels and the
+    ``image_mount`` (service, replica number and path in the container) that it had when it was backed up. So that
+    replica mounts the volume again.
 
-    The spec is unchanged if the volume is restored under another name, or if the slot has another volume for that
-    path by now.
+    The spec is unchanged for any other volume, if the volume is restored under another name, or if the replica has
+    another of the ``volumes`` for that path by now.
     """
     mount = former.image_mount
     if mount is None or spec.name != former.name:

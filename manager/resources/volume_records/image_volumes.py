@@ -1,5 +1,5 @@
 """Records the volumes that were made for an image's ``VOLUME`` paths once a task has written to them, and gives
-them to the later tasks of its slot.
+them to the later tasks of the same service replica (slot).
 
 From then on they are volumes like any other. A volume that was never written to has no record, and so keeps no
 task on its node.
@@ -30,11 +30,12 @@ MAX_VOLUMES_OF_SLOT, MAX_PATH_CHARS = 64, 4096
 
 
 def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> list[Task]:
-    """Records the image volumes to which a task has written. ``written`` is the node's report: volume names by the
-    path in the container.
+    """Stores records for the volumes that were made for ``VOLUME`` paths of a task's image, and to which the task
+    has written. ``written`` is the node's report: volume names by the path in the container. This is done only in
+    Compose projects, and not if the service has declared such volumes disposable.
 
-    Returns the tasks of the slot that have to be replaced, because they are placed already but lack the slot's
-    recorded volumes.
+    Returns the tasks of the same service replica (slot) that have to be replaced, because they are placed already
+    but lack the replica's recorded volumes.
     """
     view = tx.view
     service = _present_service(view, task)
@@ -61,7 +62,8 @@ def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> l
 
 
 def _pass_on_to_later_tasks(tx: Transaction, task: Task, service: Service) -> list[Task]:
-    """Gives the slot's recorded image volumes to its tasks that are not older than ``task`` and not placed yet.
+    """Gives the volumes that are recorded for the ``VOLUME`` paths of a task's image to the other tasks of the
+    same service replica (slot) that are not older than ``task`` and not placed yet.
 
     Returns those later tasks that lack the volumes but are placed already, and so have to be replaced.
     """
@@ -82,7 +84,7 @@ def _pass_on_to_later_tasks(tx: Transaction, task: Task, service: Service) -> li
 
 
 def _is_active(task: Task) -> bool:
-    """Returns whether the task is wanted and has not ended."""
+    """Returns whether the task has neither been told to stop nor ended."""
     return task.is_wanted and not task.status.state.ended
 
 
@@ -98,9 +100,11 @@ def _present_service(view: View, task: Task) -> Service | None:
 
 
 def _may_record(view: View, task: Task, path: str, name: str) -> bool:
-    """Returns whether a volume that the node reports at ``path`` may get a record as an image volume of the task.
+    """Returns whether the volume ``name``, which the task's node reports at ``path``, may be recorded as the
+    task's volume for a ``VOLUME`` of its image.
 
-    It may not if it has such a record already. A node must also not claim a volume that belongs to something else.
+    It may not if it has such a record already. A node must also not pass off a volume that belongs to something
+    else.
     """
     record = view.volumes.get(volume_id(task.node_id, name))
     if record is not None and record.spec.image_mount is not None:
@@ -114,7 +118,9 @@ def _may_record(view: View, task: Task, path: str, name: str) -> bool:
 
 
 def _record(tx: Transaction, task: Task, service: Service | None, path: str, name: str) -> None:
-    """Stores the record that makes the volume ``name`` the slot's volume for the image's ``path``."""
+    """Stores the record that makes ``name`` the volume of the task's service replica (slot) for ``path``, a
+    ``VOLUME`` of its image.
+    """
     spec = next(spec for spec in named_volumes(task) if spec.name == name)
     spec = replace(spec, image_mount=ImageMount(service_name=task.service_name, slot=task.slot, target=path))
     stored = tx.view.volumes.get(volume_id(task.node_id, name))

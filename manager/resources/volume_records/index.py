@@ -98,7 +98,9 @@ class VolumeIndex:
         return summary
 
     def place(self, task: Task, node_id: str) -> None:
-        """Notes that the task is about to be placed on the node, so that its volumes count as claimed there."""
+        """Notes that the task is about to be placed on the node, so that tasks which share its volumes are sent
+        there too before the placement is stored.
+        """
         if not task.service_id:
             return
         for spec in named_volumes(task):
@@ -107,24 +109,28 @@ class VolumeIndex:
                 planned[node_id] = planned.get(node_id, False) or self._follows(task)
 
     def unplace(self, task: Task, node_id: str) -> None:
-        """Undoes ``place`` for a task that was not placed on the node after all."""
+        """Takes back the note that the task's volumes are about to be on the node, for a task that was not placed
+        there after all. It undoes ``place``.
+        """
         for spec in named_volumes(task):
             _drop(self._planned, spec.name, node_id)
 
     def has_settings(self, task: Task) -> bool:
-        """Returns whether the task mounts a volume with settings that pyswarm acts on, which its agent has to
-        support.
+        """Returns whether the task mounts a volume with options that pyswarm acts on, such as ``size`` or
+        ``standby``, which its node's agent has to support.
         """
         return bool(self._managed(task))
 
     def _managed(self, task: Task) -> tuple[VolumeSpec, ...]:
-        """Returns the specs of the task's volumes that have settings which pyswarm acts on."""
+        """Returns the specs of the task's volumes that have options which pyswarm acts on, such as ``size`` or
+        ``standby``.
+        """
         service = self._services.get(task.service_id)
         return managed_volumes(task, service.managed_volumes) if service and service.managed_volumes else ()
 
     def to_create(self, task: Task) -> tuple[TaskVolume, ...]:
-        """Returns the task's volumes that have a size and are on no node yet, so that the task's node has to
-        create them.
+        """Returns the task's volumes that have the option ``size`` and for which the task has no existing volume
+        to use, so that the task's node has to create them.
         """
         if not (managed := self._managed(task)):
             return ()
@@ -135,7 +141,7 @@ class VolumeIndex:
         """Returns the nodes on which the task may run because of its data.
 
         That is a set of one node, or None if the task may go to any node. The set is empty if the data is spread
-        over several nodes, is missing, or is not completely restored.
+        over several nodes, is not completely restored, or is missing and the task may not start without it.
         """
         volumes = self.volumes_for(task)
         if not volumes:
@@ -153,7 +159,9 @@ class VolumeIndex:
         return volume.is_missing and needs_data(task, volume, self._services.get)
 
     def volumes_for(self, task: Task) -> list[Volume]:
-        """Returns the volumes that the task has to use, including those that a planned task is about to create."""
+        """Returns the volumes that the task has to use, and that therefore decide its node. They include volumes
+        that another task is about to create, whose placement is planned but not stored yet.
+        """
         if not task.spec.container_spec.mounts or not self._follows(task):
             return []
         return [volume for spec in named_volumes(task) for volume in self._located(task, spec)]
@@ -162,8 +170,9 @@ class VolumeIndex:
         return follows_data(task, self._services.get)
 
     def _located(self, task: Task, spec: VolumeSpec) -> list[Volume]:
-        """Returns the volume of this name that the task has to use, as ``locate`` does, but also considers planned
-        tasks.
+        """Returns, as a list, the volume with the name in ``spec`` that the task has to use. That may be a volume
+        that another task is about to create, whose placement is planned but not stored yet. The list is empty if
+        the task may start with any volume of that name, and has several volumes if a user has to choose.
         """
         summary = self._summary(spec.name)
         if (own := summary.claimed.get((task.service_id, task.slot))) is not None:
@@ -181,9 +190,9 @@ class VolumeIndex:
     def preferred(self, task: Task) -> frozenset[str]:
         """Returns the ids of the nodes to prefer for a task that may go to any node.
 
-        These are the nodes on which a removed service of the same name kept this slot's data, or else the nodes
-        with an unclaimed volume of a name that the task mounts. The set is empty for a task that does not follow
-        its data.
+        These are the nodes on which a removed service of the same name kept the data of this replica number. Or
+        else they are the nodes that have a volume of a name that the task mounts, and that no existing service
+        uses. The set is empty for the tasks of global services and of services with ``--volume-placement free``.
         """
         if not task.spec.container_spec.mounts or not self._follows(task):
             return frozenset()
@@ -227,10 +236,11 @@ class VolumeIndex:
 
     def advice(self, task: Task, find: Callable[[str], Node | None]) -> str:
         """Returns the end of a message: what a user can do if the node with the task's data does not accept the
-        task.
+        task, such as moving the volume. ``find`` returns a node by its id.
 
-        Empty if ``reason`` gives the advice already, and for a node that is down, whose advice comes from the plan
-        for its loss.
+        Empty unless the task's data is usable and on one node that is still in the swarm; ``reason`` has the
+        advice for the other cases. It is also empty for a node that is down, whose advice is worked out elsewhere,
+        and for a volume of release 0.3 that has no ``uid`` yet.
         """
         if not self.nodes_for(task):
             return ""
@@ -268,8 +278,8 @@ class VolumeIndex:
         return next((name for name in names if target.node_id in self._volumes.get(name, ())), "")
 
     def _advice(self, volume: Volume) -> str:
-        """Returns a colon and the remedies for the volume, to end a message. Empty if the index was given no
-        ``remedies``.
+        """Returns a colon and the advice on what a user can do about a volume that tasks cannot get to, to end a
+        message. Empty if the index was given no function ``remedies``, which writes that advice.
         """
         return f": {self._remedies(volume)}" if self._remedies is not None else ""
 

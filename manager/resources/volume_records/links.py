@@ -1,9 +1,10 @@
-"""Remembers where the symbolic links of a recorded path lead. Pure.
+"""Remembers where the symbolic links lead in a bind-mounted host path that the swarm keeps like a volume. Pure.
 
 A restore writes as root, and a container may have planted a link. So:
 
-- The target is recorded once: with the path, or for a path of release 0.5 when its node first reports it.
-- A link in another recorded path that leads out of it is not accepted then, as a task may have made it.
+- The target is recorded once: together with the path, or when its node first reports it if release 0.5 has
+  recorded the path.
+- A link that lies in another such path and leads out of it is not accepted then, as a task may have made it.
 - Only ``volume adopt``, which is for admins, accepts another target.
 - A path that has moved or failed over has no link, as its new node would have refused one.
 """
@@ -19,9 +20,12 @@ from pyswarm.manager.resources.volume_records.mounts import volume_id
 
 
 def with_first_target(view: View, record: Volume, info: PathInfo) -> Volume:
-    """Returns a path's record with ``real_path`` set from its node's report, unless it is set already.
+    """Returns the record of a host path with ``real_path``, the place to which its symbolic links lead, set from
+    its node's report ``info``. The record is unchanged if that is set already, or cannot be known yet, as during a
+    restore.
 
-    A target that is not accepted is recorded as the path itself. Call this only once all managers know the field.
+    If the target is not accepted, for example because a task may have planted the link, the path itself is
+    recorded as its target. Call this only once all managers know the field.
     """
     if record.real_path or not info.real_path or record.restore.is_incomplete:
         return record
@@ -33,7 +37,9 @@ def with_first_target(view: View, record: Volume, info: PathInfo) -> Volume:
 
 
 def is_acceptable(info: PathInfo) -> bool:
-    """Returns whether the target of a path's symbolic links, as a node has reported it, may be recorded."""
+    """Returns whether the target of a host path's symbolic links, as a node has reported it, may be recorded: it
+    is not too long, and is a place that the swarm may keep like a volume, unlike a system directory or a socket.
+    """
     return not info.left_out and len(info.real_path) <= MAX_PATH_BYTES and not why_left_out(info.real_path)
 
 

@@ -1,8 +1,9 @@
 """Decides which volume a task has to use when several nodes may have a volume of the name that it mounts. Pure.
 
-- A slot keeps the volume that it has claimed.
-- In a Compose project, a name means one volume in the whole swarm, whichever service mounts it.
-- Elsewhere, a name means a separate volume on each node. A slot without a claim has to use only a restored volume.
+- A slot (a numbered replica of a service) keeps the volume in which it is recorded to have data.
+- In a Compose project, a name normally means one volume in the whole swarm, whichever service mounts it.
+- Elsewhere, a name means a separate volume on each node. A slot that has no volume yet is tied to one only if that
+  was restored from a backup.
 - Global services and services with ``--volume-placement free`` do not follow their data.
 """
 
@@ -21,8 +22,8 @@ FindService = Callable[[str], Service | None]
 def follows_by_name(service: Service | None) -> bool:
     """Returns whether all tasks of the service go to the swarm's one volume of each name that they mount.
 
-    That holds for the services of Compose projects, unless a service is global, is placed freely, or asks for
-    several hosts. Such a service has a volume on each host.
+    That holds for the services of Compose projects, unless a service is global, has ``--volume-placement free``,
+    or has more replicas than one host may run. Those services have a separate volume on each host.
     """
     if service is None or PROJECT_LABEL not in service.spec.labels:
         return False
@@ -47,16 +48,17 @@ def in_project(task: Task, find: FindService) -> bool:
 
 
 def is_binding(claim: VolumeClaim, find: FindService) -> bool:
-    """Returns whether the claim keeps a slot's tasks on the volume's node. The claims of removed, global and free
-    services do not.
+    """Returns whether a claim, the entry which says that a service replica keeps data in a volume, keeps that
+    replica's tasks on the volume's node. It does not if the service was removed, is global, or has
+    ``--volume-placement free``. ``find`` returns a service by its id.
     """
     service = find(claim.service_id)
     return bool(claim.slot) and service is not None and follows(service.spec.pyswarm)
 
 
 def is_per_node(volume: Volume, find: FindService) -> bool:
-    """Returns whether the volume has claims, and only from services that do not follow their data: global
-    services, and services with ``--volume-placement free``.
+    """Returns whether services are recorded as users of the volume, and none of them follows its data to a node:
+    each is global, or has ``--volume-placement free``. ``find`` returns a service by its id.
     """
     return bool(volume.claims) and not any(
         claim.slot and (find(claim.service_id) is None or is_binding(claim, find)) for claim in volume.claims
@@ -67,8 +69,10 @@ def needs_data(task: Task, volume: Volume, find: FindService) -> bool:
     """Returns whether the task must wait, instead of starting with an empty volume, if its node has lost this
     volume.
 
-    A volume with settings or from a restore is always needed. A plain volume is made again for a global or free
-    service, and outside Compose projects if no existing slot is bound to it.
+    A volume with the option ``device`` is never needed, as its files outlast it. Any other volume is needed if it
+    has settings of pyswarm, such as a size, or comes from a restore. The remaining volumes are made again for a
+    service that is global or has ``--volume-placement free``, and outside Compose projects if they keep no
+    existing service replica on their node.
     """
     if volume.spec.options.get("device"):
         return False  # the files are not the engine's, and outlast its volume
@@ -100,16 +104,19 @@ def locate(task: Task, volumes: Collection[Volume], find: FindService) -> list[V
 def _shared_by_name(
     task: Task, volumes: Collection[Volume], restored: Collection[Volume], find: FindService
 ) -> list[Volume]:
-    """Returns the volumes that a name may mean for a Compose project's task whose slot has no claim yet.
+    """Returns the volumes that a name may mean for a Compose project's task whose service replica (slot) has no
+    volume of that name yet. ``volumes`` are all volumes of the name, and ``restored`` are those of them that come
+    from a restore.
 
     The first of these that exists is returned:
 
     1. the newest restored volume, unless existing services use only other volumes,
-    2. the volumes that this slot has claimed in an earlier service of the same name,
-    3. the volumes that existing services use, or else those that have claims, or else the remaining volumes.
+    2. the volumes in which the same replica of an earlier service of the same name has kept data,
+    3. the volumes that existing services use, or else those that any service has used, or else the remaining
+       volumes.
 
-    In step 3, a volume with a claim under the name of the task's service is preferred. After step 1, volumes that
-    only global and free services have used do not count.
+    In step 3, a volume that a service with the name of the task's service has used is preferred. After step 1, a
+    volume does not count if only global services and services with ``--volume-placement free`` have used it.
     """
     used = [v for v in volumes if any(is_binding(claim, find) for claim in v.claims)]
     known = [v for v in volumes if not is_per_node(v, find)]
@@ -125,10 +132,11 @@ def _shared_by_name(
 
 
 def _path_for(task: Task, volumes: Collection[Volume]) -> list[Volume]:
-    """Returns the records that the task has to use among ``volumes``, which are records of the same host path.
+    """Returns the records that the task has to use among ``volumes``, which are records of the same bind-mounted
+    path on different hosts.
 
-    The same path on another host is other data. So only the claims of the task's own service or project count, or
-    else a restored path that nobody has claimed.
+    The same path on another host is other data. So a record counts only if the task's own service or Compose
+    project has kept data there, or else if the path was restored and no service has used it yet.
     """
     project = task.service_labels.get(PROJECT_LABEL, "")
     return (
@@ -140,7 +148,9 @@ def _path_for(task: Task, volumes: Collection[Volume]) -> list[Volume]:
 
 
 def is_of_project(volume: Volume, project: str) -> bool:
-    """Returns whether the volume has a claim of a service whose name begins with ``PROJECT_``."""
+    """Returns whether a service of the Compose project is recorded as keeping data in the volume, going by the
+    service's name, which begins with ``PROJECT_``. The service may have been removed.
+    """
     return any(claim.service_name.startswith(f"{project}_") for claim in volume.claims)
 
 
@@ -153,16 +163,16 @@ def _newest(volumes: Collection[Volume]) -> list[Volume]:
 
 
 def _of_slot(task: Task, volumes: Collection[Volume]) -> list[Volume]:
-    """Returns the volumes that the task's slot number has claimed under the name of the task's service, also in an
-    earlier service of that name.
+    """Returns the volumes in which the task's service replica (slot) is recorded to keep data. It goes by the
+    service's name and the replica's number, so an earlier service of that name counts too.
     """
     slot = (task.service_name, task.slot)
     return [v for v in volumes if any((c.service_name, c.slot) == slot for c in v.claims)]
 
 
 def _of_service(task: Task, volumes: Collection[Volume]) -> list[Volume]:
-    """Returns a list with the volume that the lowest slot has claimed under the name of the task's service, or an
-    empty list.
+    """Returns a list with the volume in which the task's service, or an earlier service of its name, keeps the
+    data of its lowest-numbered replica. The list is empty if no replica keeps data in any of ``volumes``.
     """
     by_slot = {}
     for volume in volumes:

@@ -1,5 +1,5 @@
-"""Writes the messages that say which data and which last copies the removal of a node or a volume affects.
-Pure.
+"""Writes the messages about the removal of a node or a volume: which services' data it affects, and which volumes
+lose their last backup or standby copy. Pure.
 """
 
 from collections.abc import Iterator
@@ -18,8 +18,8 @@ MAX_SHOWN = 5
 
 
 def slots_of_node(view: View, node_id: str) -> str:
-    """Returns a text that lists the slots whose data is on the node, each with its volumes. Empty if no slot is
-    bound to the node.
+    """Returns a text that lists the service replicas (slots) that have to run on the node because of their data,
+    such as ``db.1 (volume data)``. It names only the first few. Empty if there are none.
     """
     found: dict[tuple[str, int], list[str]] = {}
     for volume in view.volumes.values():
@@ -45,10 +45,11 @@ def remedies_of_node(view: View, node_id: str) -> list[str]:
 
 
 def last_copies_on(view: View, node_id: str, *, of_lost: bool) -> str:
-    """Returns a text that lists the volumes of other nodes whose only reachable standby or backups are on this
-    node. Empty if there are none.
+    """Returns a text that lists the volumes of other nodes whose only reachable standby copy or backups are on
+    this node. Empty if there are none.
 
-    With ``of_lost`` it lists only volumes that are lost, and otherwise only volumes that are not.
+    With ``of_lost`` it lists only volumes that are lost, because their own node is gone or no longer has them.
+    Otherwise it lists only volumes that are not.
     """
     names = []
     for volume in view.volumes.values():
@@ -62,7 +63,11 @@ def last_copies_on(view: View, node_id: str, *, of_lost: bool) -> str:
 
 def removal_notes(view: View, volume: Volume, *, keeps_standby: bool) -> Iterator[str]:
     """Yields a note for the user about the removal of a volume: whose data it had, and what becomes of its standby
-    and its newest backup. Yields nothing for a volume without copies and without a service's data.
+    (its copy on another node) and its newest backup. ``keeps_standby`` says that the standby becomes an ordinary
+    volume.
+
+    For a host path, the note says instead that its files stay. Yields nothing for a named volume without copies
+    and without a service's data.
     """
     name, ref = volume.spec.name, on_host(hostname_of(view, volume), volume.spec.name)
     users = sorted({claim.service_name for claim in volume.claims if claim.slot})

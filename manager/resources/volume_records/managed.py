@@ -18,10 +18,11 @@ from pyswarm.manager.resources.volume_records.mounts import holds_data, named_vo
 
 
 def with_managed_mounts(service: Service, present: Service | None, *, is_upgraded: bool) -> Service:
-    """Returns the service with ``managed_volumes`` set to the sources of the mounts whose options pyswarm acts on.
+    """Returns the service with ``managed_volumes`` set to the sources of the mounts whose volume options, such as
+    ``size`` or ``standby``, pyswarm acts on.
 
     ``present`` is the stored service, or None for a new service. A mount whose only option is ``size`` is left to
-    the engine unless all managers are upgraded (``is_upgraded``), and stays with the engine afterwards.
+    the Docker Engine unless all managers are upgraded (``is_upgraded``), and stays with the engine afterwards.
     """
     known = present.managed_volumes if present is not None else ()
     for_engine = {mount.source for mount in _with_settings(present)} if present is not None else set()
@@ -35,8 +36,9 @@ def with_managed_mounts(service: Service, present: Service | None, *, is_upgrade
 
 
 def _with_settings(service: Service, *, previous: bool = True) -> Iterator[Mount]:
-    """Yields the service's mounts that could be managed. With ``previous``, it also yields those of the spec that
-    a rollback would bring back.
+    """Yields the service's mounts of named volumes on the host's disk that have options, all of which are
+    pyswarm's own, such as ``size`` or ``standby``. With ``previous``, it also yields those of the spec that a
+    rollback would bring back.
     """
     for spec in (service.spec, service.previous_spec if previous else None):
         if spec is not None:
@@ -44,16 +46,17 @@ def _with_settings(service: Service, *, previous: bool = True) -> Iterator[Mount
 
 
 def can_be_managed(mount: Mount) -> bool:
-    """Returns whether the mount is a named volume on the host's disk that has options, all of which are settings
-    of pyswarm.
+    """Returns whether the mount is a named volume on the host's disk that has options, all of which are pyswarm's
+    own, such as ``size`` or ``standby``. A volume whose name is a template that differs by node or by task does
+    not count.
     """
     options = local_options(mount)
     return bool(options) and not engine_options(options) and holds_data(mount)
 
 
 def managed_volumes(task: Task, sources: Collection[str]) -> tuple[VolumeSpec, ...]:
-    """Returns the specs of the task's volumes whose options pyswarm acts on. ``sources`` is the field
-    ``managed_volumes`` of the task's service.
+    """Returns the specs of the task's volumes whose options, such as ``size`` or ``standby``, pyswarm acts on.
+    ``sources`` are the sources of those mounts, as the task's service has them in its field ``managed_volumes``.
     """
     container = task.spec.container_spec
     mounts = tuple(mount for mount in container.mounts if mount.source in sources and can_be_managed(mount))
@@ -62,8 +65,8 @@ def managed_volumes(task: Task, sources: Collection[str]) -> tuple[VolumeSpec, .
 
 
 def volumes_of_slot(service: Service, spec: ServiceSpec, slot: int) -> tuple[VolumeSpec, ...]:
-    """Returns the specs of the managed volumes that a task in this slot would mount if the service had
-    ``spec``.
+    """Returns the specs of the volumes with options that pyswarm acts on, such as ``size`` or ``standby``, which
+    the service's replica with the number ``slot`` would mount if the service had ``spec``.
     """
     task = Task(
         id="",
@@ -108,8 +111,8 @@ def with_mount_settings(volume: Volume, spec: VolumeSpec) -> Volume:
 
 
 def without_former_cache(volume: Volume, spec: VolumeSpec) -> Volume:
-    """Returns the volume's record without the setting ``cache`` if a mount option had set it, and ``spec`` no
-    longer has that option.
+    """Returns the volume's record without the setting ``cache``, which declares its data disposable, if a mount
+    option had set it, and the mount's ``spec`` no longer has that option.
 
     Other settings outlast the mount option that made them, but this setting would let a failover discard data.
     """
@@ -121,11 +124,12 @@ def without_former_cache(volume: Volume, spec: VolumeSpec) -> Volume:
 
 
 def changed_options(spec: VolumeSpec, volume: Volume) -> dict[str, str]:
-    """Returns the options of a mount that are to change the volume's settings.
+    """Returns those of pyswarm's options in a mount's ``spec``, such as ``size``, that are to change the volume's
+    settings.
 
-    Options that the record has seen before are left out, so that they do not undo a ``volume update``. So is
-    ``standby`` for a volume with a synchronous standby, which a rollback or another service's mount would
-    otherwise end unnoticed.
+    Options that the volume's record has seen before are left out, so that they do not undo a ``volume update``. So
+    is ``standby`` for a volume that is replicated synchronously to another node, as a rollback or another
+    service's mount would otherwise end that replication unnoticed.
     """
     known = volume.spec.options if volume.uid else {}
     changed = {name: text for name, text in own_options(spec.options).items() if known.get(name) != text}

@@ -42,8 +42,9 @@ def follows(extras: ServiceExtras) -> bool:
 
 
 def keeps_data(service: Service) -> bool:
-    """Returns whether the service's tasks follow data in a named volume or a recorded path. A slot's next task
-    then finds the data of its present task, so the two must not run at the same time.
+    """Returns whether the service's tasks stay on the node with their data, which is in a named volume or in a
+    host path that the swarm keeps like a volume. A replica's next task then finds the data of its present task, so
+    the two must not run at the same time.
     """
     mounts = service.spec.task_template.container_spec.mounts
     return follows(service.spec.pyswarm) and any(
@@ -52,8 +53,9 @@ def keeps_data(service: Service) -> bool:
 
 
 def finds_data(service: ServiceSpec, former: Task) -> bool:
-    """Returns whether a slot's next task, made from the spec ``service``, would use data of the ``former`` task.
-    The two tasks must then not run at the same time.
+    """Returns whether the task that replaces ``former``, made from the spec ``service``, would use data of the
+    ``former`` task. The two tasks must then not run at the same time. It is False for a service with
+    ``--volume-placement free``.
     """
     spec = service.task_template
     names = {volume.name for volume in named_volumes(former)} if follows(service.pyswarm) else set()
@@ -71,15 +73,18 @@ def volume_id(node_id: str, name: str) -> str:
 
 
 def claim_of(task: Task) -> VolumeClaim:
-    """Returns the claim that stands for the task's slot in a volume's record."""
+    """Returns the claim for the task's service replica (slot): the entry in a volume's record which says that this
+    replica keeps data there.
+    """
     return VolumeClaim(service_id=task.service_id, service_name=task.service_name, slot=task.slot)
 
 
 def named_volumes(task: Task) -> tuple[VolumeSpec, ...]:
-    """Returns the specs of the volumes and recorded paths in which the task keeps data on its host, each once.
+    """Returns the specs of the volumes in which the task keeps data on its host, each once. Host paths that the
+    swarm keeps like volumes are included, with the path as their name.
 
-    The named volumes come first, in the order of the mounts. A volume that is bound to a recorded path (``o:
-    bind``) is represented by that path.
+    The named volumes come first, in the order of the mounts. A volume that is bound to such a path (``o: bind``)
+    is represented by that path.
     """
     mounts = task.spec.container_spec.mounts
     if not mounts:
@@ -94,8 +99,10 @@ def named_volumes(task: Task) -> tuple[VolumeSpec, ...]:
 
 
 def unrecorded_binds(service: Service) -> list[Mount]:
-    """Returns the service's bind mounts that show whatever the task's host happens to have, because they are
-    neither in a recorded path nor on a known network file system.
+    """Returns the service's bind mounts that show whatever the task's host happens to have. These are neither in a
+    path that the swarm keeps like a volume nor on a known network file system. A mount also counts if the
+    service's ``PATHS_LABEL`` lists paths, but not this one, as happens when a symbolic link leads out of a kept
+    path.
     """
     label = service.spec.labels.get(PATHS_LABEL, "")
     known = (*service.paths, *(path for path, _ in shares_in(label)))
@@ -107,22 +114,23 @@ def unrecorded_binds(service: Service) -> list[Mount]:
 
 @lru_cache(maxsize=1024)
 def shares_in(label: str) -> tuple[tuple[str, str], ...]:
-    """Returns the paths in a service's ``PATHS_LABEL`` that are on a network file system, each with the source of
-    that file system.
+    """Returns the host paths that are on a network file system, each with the source of that file system, such as
+    ``nas:/export``. ``label`` is the value of a service's ``PATHS_LABEL``, in which ``compose up`` lists the host
+    paths that the service uses.
     """
     return tuple((path, use.share) for path, use in sorted(decode_paths(label).items()) if use.share)
 
 
 def innermost(records: Iterable[str], path: str) -> str:
-    """Returns the path among ``records`` that is ``path`` itself or the closest directory above it. Empty if no
-    record contains ``path``.
+    """Returns the one among the paths ``records`` that is ``path`` itself or the closest directory above it. Empty
+    if none of them contains ``path``.
     """
     return max((record for record in records if path and is_within(path, record)), key=len, default="")
 
 
 def holds_data(mount: Mount) -> bool:
-    """Returns whether the mount is a named volume in which a slot's data stays on its host from one task to the
-    next.
+    """Returns whether the mount is a named volume on the host's disk in which a service replica's data stays from
+    one task to the next. That excludes a name whose template differs by node or by task.
     """
     if mount.type != "volume" or not mount.source:
         return False
@@ -133,8 +141,8 @@ def holds_data(mount: Mount) -> bool:
 
 
 def outlives_task(mount: Mount) -> bool:
-    """Returns whether the slot's next task on the same node would find the files of this mount, wherever they are
-    stored.
+    """Returns whether the next task of the same service replica, on the same node, would find the files of this
+    mount, wherever they are stored.
     """
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
     if not mount.source or (driver is not None and driver.options.get("type") == "tmpfs"):
@@ -151,7 +159,7 @@ def _fields_in(source: str) -> frozenset[str]:
 
 def _is_fleeting(fields: Iterable[str]) -> bool:
     """Returns whether a volume name that is built from these template fields differs from node to node, or from
-    one task of a slot to the next. Such a name never leads to earlier data.
+    one task of a service replica to the next. Tasks do not follow the data of such a volume.
     """
     return any(field.startswith(".Node.") or field in _OF_ONE_TASK for field in fields)
 
@@ -189,7 +197,9 @@ def _volume_of(mount: Mount, name: str, task: Task) -> VolumeSpec:
 
 
 def _slot_values(task: Task) -> TemplateValues:
-    """Returns the template values that are the same for all tasks of the task's slot."""
+    """Returns the values for templates that are the same for all tasks of this task's service replica (slot): the
+    service's id, name and labels, and the slot.
+    """
     return TemplateValues(
         service_id=task.service_id,
         service_name=task.service_name,

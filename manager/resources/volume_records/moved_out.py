@@ -1,16 +1,18 @@
-"""Decides which volumes and paths have moved out of the swarm to Docker Compose, and deletes their records. Pure.
+"""Decides which volumes and host paths have moved out of the swarm, which means that Docker Compose has taken them
+back, and deletes their records. Pure.
 
 1. A node's data has moved out once a container of Docker Compose's project has mounted it, and no service mounts
    the volume. ``compose down`` alone changes nothing, as the project may come up again.
-2. The swarm then deletes its record. The data is the user's, as before it moved in, so no backup, failover or
-   drain touches it, and a later ``compose up`` finds it like any data that was there before the swarm.
-3. The data that has moved out may be an outdated copy, as its host may have failed over before the leader heard of
-   Docker Compose. The swarm forgets that copy, and so never renames it. If no task has used the volume since the
-   failover, the record is deleted too, and what the failover has restored becomes the outdated copy. Otherwise the
-   swarm keeps its volume, which has writes of its own.
-4. A volume with a synchronous standby keeps its record, as only the swarm can mount it.
+2. The swarm then deletes its record. The data is the user's, as before the swarm took it over, so no backup,
+   failover or drain touches it, and a later ``compose up`` finds it like any data that was there before the swarm.
+3. The data that has moved out may be an outdated copy: what a failover to another node has left on the former
+   host, before the leader heard of Docker Compose. The swarm forgets that copy, and so never renames it. If no
+   task has used the volume since the failover, the record is deleted too, and what the failover has restored
+   becomes the outdated copy. Otherwise the swarm keeps its volume, which has writes of its own.
+4. A volume that DRBD replicates keeps its record, as only the swarm can mount it.
 5. The volume of an image's ``VOLUME`` moves out only while a container still mounts it. Without its record, no
-   task would find it again, such as the first task of a profile that was not active when the project moved in.
+   task would find it again, such as the first task of a Compose profile that was not active when the swarm took
+   the project over.
 """
 
 from collections.abc import Iterator, Mapping
@@ -48,8 +50,8 @@ NEW_RECORD_TIME = timedelta(seconds=10)
 
 
 class NodeData(NamedTuple):
-    """The data that a node has under a volume's name: the volume itself, or a copy that is outdated or was given
-    up.
+    """The data that a node has under a volume's name. That is the volume itself, or what the node still has after
+    the volume has continued on another node, or was removed while this node did not answer.
     """
 
     node_id: str
@@ -62,7 +64,10 @@ def reports_foreign_use(node: Node) -> bool:
 
 
 def unmounted_data(view: View) -> list[NodeData]:
-    """Returns the data on all nodes that would move out if Docker Compose mounted it."""
+    """Returns the volume data on all nodes that services have used but no longer mount, and that the swarm would
+    therefore hand back to Docker Compose if that mounted it. It includes what a node still has of a volume that
+    has continued elsewhere or was removed without it, but no volume that is on DRBD.
+    """
     found = [NodeData(volume.node_id, volume) for volume in view.volumes.values() if not volume.is_on_drbd]
     found += [NodeData(copy.node_id, volume) for volume, copy in outdated_copies(view)]
     for removed in removed_volumes(view):
@@ -72,8 +77,8 @@ def unmounted_data(view: View) -> list[NodeData]:
 
 
 def can_move_out(view: View, volume: Volume) -> bool:
-    """Returns whether services have kept data in the volume, and no service mounts it now, not even a stopped
-    service.
+    """Returns whether the swarm may hand the volume back to Docker Compose: services have kept data in it, and
+    none of them or of their Compose projects' services mounts it now, not even a stopped service.
     """
     if not volume.claims:
         return False
@@ -89,7 +94,9 @@ def can_move_out(view: View, volume: Volume) -> bool:
 
 
 def _possible_users(view: View, volume: Volume) -> Iterator[Service]:
-    """Yields the services that have claimed the volume, and then all services of their projects."""
+    """Yields the existing services whose names are recorded as users of the volume, and then all services of those
+    users' Compose projects. A service may be yielded more than once.
+    """
     for claim in volume.claims:
         if (service := view.services.by_name(claim.service_name)) is not None:
             yield service
@@ -114,8 +121,9 @@ def compose_projects_of(record: Volume | None, use: ForeignUse) -> tuple[str, ..
 
 
 def record_to_release(view: View, data: NodeData) -> Volume | None:
-    """Returns the volume record that has to be deleted when this data has moved out. None if no record is
-    deleted.
+    """Returns the volume record that has to be deleted when Docker Compose has taken this data back from the
+    swarm. None if no record is deleted: because there is none, the volume is on DRBD, or the data is neither on
+    the volume's node nor on the node where tasks last used it.
     """
     record = view.volumes.get(data.volume.id)
     if record is None or record.is_on_drbd or data.node_id not in (record.node_id, record.last_used_on):
@@ -124,7 +132,8 @@ def record_to_release(view: View, data: NodeData) -> Volume | None:
 
 
 def must_wait(view: View, record: Volume, now: datetime) -> bool:
-    """Returns whether the record of data that has moved out has to stay for now.
+    """Returns whether the record of a volume that Docker Compose has taken back from the swarm has to stay for
+    now.
 
     It stays while a task still mounts the volume, or while a command may be about to deploy the project, as
     ``compose up --move-in`` does while Docker Compose's containers run.
@@ -135,8 +144,8 @@ def must_wait(view: View, record: Volume, now: datetime) -> bool:
 
 
 def forget_copies(tx: Transaction, data: NodeData) -> None:
-    """Deletes the swarm's notes that the node's data is an outdated copy or was given up. The data itself
-    stays.
+    """Deletes the swarm's notes that the node's data is left over from a volume which has continued on another
+    node, or which was removed while this node did not answer. The data itself stays.
     """
     name = data.volume.spec.name
     for volume, copy in outdated_on(tx.view, data.node_id, name):
@@ -146,8 +155,9 @@ def forget_copies(tx: Transaction, data: NodeData) -> None:
 
 
 def release(tx: Transaction, record_id: str, data: NodeData) -> None:
-    """Deletes the record that ``record_to_release`` has returned for data that has moved out. If the record is of
-    another node than ``data``, that node's volume is remembered as an outdated copy.
+    """Deletes the volume record ``record_id``, because Docker Compose has taken ``data`` back from the swarm. If
+    the record is of another node than ``data``, as after a failover, that other node's volume is remembered as an
+    outdated copy, which no task may use.
     """
     record = tx.view.volumes.find(record_id)
     if record.node_id != data.node_id:

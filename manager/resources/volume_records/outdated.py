@@ -31,7 +31,10 @@ _UNSENT_NAME = re.compile(r"(.+)-unsent(-\d+)?")
 
 
 def original_name(name: str) -> str:
-    """Returns the name that a volume or a path had before it was set aside as unsent data; empty for any other."""
+    """Returns the name that a volume or a host path had before it was renamed to ``NAME-unsent`` or
+    ``NAME-unsent-2``. The swarm keeps data under such a name if a failover has left behind writes that never
+    reached the other node. Empty for any other name.
+    """
     found = _UNSENT_NAME.fullmatch(name)
     if found is None:
         return ""
@@ -41,15 +44,19 @@ def original_name(name: str) -> str:
 
 
 def is_unsent(volume: Volume) -> bool:
-    """Returns whether a record is that of data which a failover has left behind, and which no service uses."""
+    """Returns whether a volume holds data that a failover has left behind, going by its name (``NAME-unsent``),
+    and no service uses it.
+    """
     return not volume.claims and bool(original_name(volume.spec.name))
 
 
 def with_own_copy(tx: Transaction, lost: Volume, *, loses_writes: bool = False) -> tuple[OutdatedCopy, ...]:
-    """Returns the outdated copies that a volume has once it is replaced: its earlier copies, and the data on its
-    present node.
+    """Returns the outdated copies that the volume ``lost`` has once it continues on another node: those known
+    already, and the data on its present node. An outdated copy is what a former node still has under the volume's
+    name. Only the newest few are kept, and none is added until all managers can store them.
 
-    ``loses_writes`` says that the volume continues from an older copy.
+    ``loses_writes`` says that the volume continues from an older copy, so that the present node has writes which
+    the volume will lack.
     """
     if not tx.can_store(features.OUTDATED_COPIES):
         return lost.outdated
@@ -61,8 +68,9 @@ def with_own_copy(tx: Transaction, lost: Volume, *, loses_writes: bool = False) 
 
 
 def with_passed_over_copies(tx: Transaction, lost: Volume) -> tuple[OutdatedCopy, ...]:
-    """Returns the outdated copies that a volume has once a backup replaces it. These include the data on its
-    present node, and a newer copy on another node that could not be reached.
+    """Returns the outdated copies, the data that nodes still have under the volume's name, that the volume
+    ``lost`` has once a backup replaces it. These include the data on its present node, and a newer copy on another
+    node that could not be reached.
     """
     copies = with_own_copy(tx, lost, loses_writes=True)
     newer = tx.view.nodes.get(lost.replication.newer_node_id)
@@ -73,7 +81,10 @@ def with_passed_over_copies(tx: Transaction, lost: Volume) -> tuple[OutdatedCopy
 
 
 def outdated_copies(view: View) -> Iterator[tuple[Volume, OutdatedCopy]]:
-    """Yields all outdated copies in the swarm, each with its volume, which may have been removed."""
+    """Yields all outdated copies in the swarm, as pairs of volume and copy. An outdated copy is the data that a
+    node still has under a volume's name after the volume has continued on another node. The volume may have been
+    removed.
+    """
     removed = [as_volume(volume) for volume in removed_volumes(view) if volume.outdated]
     return ((volume, copy) for volume in (*view.volumes.values(), *removed) for copy in volume.outdated)
 
@@ -90,8 +101,8 @@ def as_volume(removed: RemovedVolume) -> Volume:
 
 
 def note_copy(tx: Transaction, object_id: str, copy: OutdatedCopy) -> None:
-    """Adds an outdated copy that a node has reported to the volume's record, unless the record has a copy on that
-    node already.
+    """Notes in the volume record ``object_id`` that a node has reported an outdated copy: older data under the
+    volume's name. Does nothing if the record lists a copy on that node already.
     """
     volume = tx.view.volumes.get(object_id)
     if volume is not None and all(known.node_id != copy.node_id for known in volume.outdated):
@@ -99,23 +110,26 @@ def note_copy(tx: Transaction, object_id: str, copy: OutdatedCopy) -> None:
 
 
 def outdated_on(view: View, node_id: str, name: str) -> list[tuple[Volume, OutdatedCopy]]:
-    """Returns the outdated copies that a node has under this name, each with its volume."""
+    """Returns the outdated copies that a node has under this name, as pairs of volume and copy. An outdated copy
+    is the data that a node still has after the volume has continued on another node.
+    """
     return [(v, copy) for v, copy in outdated_copies(view) if (copy.node_id, v.spec.name) == (node_id, name)]
 
 
 def outdated_paths(view: View) -> set[tuple[str, str]]:
-    """Returns the host paths that hold an outdated copy and have no record on that node, as pairs of path and node
-    id. No task may start on them.
+    """Returns the host paths whose files are outdated because the data has continued on another node, and that
+    have no record on their own node. The result has pairs of path and node id. No task may start on them.
     """
     found = ((v.spec.name, copy.node_id) for v, copy in outdated_copies(view) if is_path(v.spec.name))
     return {(path, node_id) for path, node_id in found if volume_id(node_id, path) not in view.volumes}
 
 
 def can_set_aside(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
-    """Returns whether an outdated copy can be renamed on its node now, which frees the volume's name there.
+    """Returns whether an outdated copy, the data that a former node still has under the volume's name, can be
+    renamed there now, which frees that name.
 
-    The node must be up and support this, and the swarm must have no other use for that name there. For a path the
-    answer is False, because a path stays as it is until its place is needed.
+    The node must be up and support this, and the swarm must have no other use for that name there. For a host path
+    the answer is False, because a path stays as it is until its place is needed.
     """
     node = None if is_path(volume.spec.name) else view.nodes.get(copy.node_id)
     if node is None or node.status.is_away or read_by(node.description) < features.OUTDATED_COPIES:
@@ -124,8 +138,9 @@ def can_set_aside(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
 
 
 def is_overwritten(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
-    """Returns whether the entry for an outdated copy is obsolete, because the name on that node now stands for
-    current data: a volume of the swarm, as after ``volume adopt``, or a newer copy (later epoch).
+    """Returns whether ``copy``, the note that a node has outdated data under the volume's name, is obsolete. That
+    is so if the name on that node now stands for current data: a volume of the swarm, as after ``volume adopt``,
+    or a copy that is newer than the volume.
     """
     if volume.replication.newer_node_id == copy.node_id:
         return True
@@ -134,10 +149,11 @@ def is_overwritten(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
 
 
 def remember_removed(tx: Transaction, removed: Volume, *, is_given_up: bool) -> None:
-    """Adds a volume whose record is deleted to the swarm's list of removed volumes, if it has outdated copies or
-    may get a successor.
+    """Adds a volume whose record is deleted to the swarm's list of removed volumes, if other nodes have outdated
+    copies of it, or if its services would create a new volume of its name. That new volume must not start with one
+    of the outdated copies.
 
-    The next volume of its name becomes its successor, and must not start with one of its outdated copies.
+    ``is_given_up`` says that the volume's node has not answered, and may still have the data.
     """
     cluster = tx.view.cluster
     if is_given_up and is_path(removed.spec.name):
@@ -161,8 +177,8 @@ def remember_removed(tx: Transaction, removed: Volume, *, is_given_up: bool) -> 
 
 
 def may_have_successor(tx: Transaction, removed: Volume) -> bool:
-    """Returns whether the slots that have used a removed volume would get a new volume of the same name in its
-    place.
+    """Returns whether the service replicas that have used a removed volume would get a new volume of the same name
+    in its place. It is False until all managers can store that relation.
     """
     is_followed = bool(removed.claims) and not is_per_node(removed, tx.view.services.get)
     is_named = bool(removed.uid) and removed.spec.image_mount is None
@@ -170,10 +186,10 @@ def may_have_successor(tx: Transaction, removed: Volume) -> bool:
 
 
 def given_up_on(view: View, node_id: str, name: str) -> RemovedVolume | None:
-    """Returns the removed volume of this name that was given up while the node did not answer, and that the node
-    may still have. None if there is none.
+    """Returns the volume of this name that a user has removed from the swarm while the node did not answer, and
+    that the node may still have. None if there is none.
 
-    Its data stays as it is until a recovery needs its name, because a user may want to adopt it.
+    Its data stays as it is until a recovery needs its name, because a user may want it back with ``volume adopt``.
     """
     for removed in reversed(removed_volumes(view)):
         if (removed.given_up_on, removed.name) == (node_id, name):
@@ -182,12 +198,16 @@ def given_up_on(view: View, node_id: str, name: str) -> RemovedVolume | None:
 
 
 def forget_given_up(tx: Transaction, removed: RemovedVolume) -> None:
-    """Records that the node on which a removed volume was given up no longer has data under the volume's name."""
+    """Records that a node no longer has data under the name of a volume which was removed from the swarm while
+    that node did not answer.
+    """
     _change_given_up(tx, lambda other: "" if other == removed else other.given_up_on)
 
 
 def _change_given_up(tx: Transaction, node_of: Callable[[RemovedVolume], str]) -> None:
-    """Sets ``given_up_on`` of each removed volume to the node id that ``node_of`` returns for it."""
+    """Sets ``given_up_on`` of each removed volume to the node id that ``node_of`` returns for it. That field names
+    the node which may still have the volume, because it did not answer at the removal.
+    """
     if (cluster := tx.view.cluster) is not None:
         removed = tuple(replace(volume, given_up_on=node_of(volume)) for volume in cluster.removed_volumes)
         if removed != cluster.removed_volumes:
@@ -195,15 +215,16 @@ def _change_given_up(tx: Transaction, node_of: Callable[[RemovedVolume], str]) -
 
 
 def forget_copy(tx: Transaction, uid: str, copy: OutdatedCopy) -> None:
-    """Removes an outdated copy from the record of the volume with this ``uid``. Call it once the node no longer
-    has the copy under the volume's name.
+    """Deletes ``copy``, the note that a node still has outdated data under a volume's name, from the volume with
+    this ``uid``, which may have been removed. Call it once the node no longer has the data under that name.
     """
     _change_copies(tx, lambda volume: (known for known in volume.outdated if (volume.uid, known) != (uid, copy)))
 
 
 def move_copies(tx: Transaction, former_id: str, node_id: str) -> None:
-    """Reassigns the outdated copies and given-up volumes of the node ``former_id`` to ``node_id``, as which its
-    host has joined again.
+    """Reassigns the notes about leftover data on the node ``former_id`` to ``node_id``, the node as which its host
+    has joined again. That is the data of volumes which have continued on another node, or were removed while the
+    node did not answer.
     """
     _change_copies(
         tx, lambda v: (replace(c, node_id=node_id) if c.node_id == former_id else c for c in v.outdated)
@@ -212,7 +233,9 @@ def move_copies(tx: Transaction, former_id: str, node_id: str) -> None:
 
 
 def _change_copies(tx: Transaction, copies: Callable[[Volume | RemovedVolume], Iterable[OutdatedCopy]]) -> None:
-    """Sets the outdated copies of each volume, and of each removed volume, to what ``copies`` returns for it."""
+    """Sets ``outdated`` of each volume, and of each removed volume, to what ``copies`` returns for it. That field
+    lists the nodes which still have older data under the volume's name.
+    """
     for volume in list(tx.view.volumes.values()):
         if (new := tuple(copies(volume))) != volume.outdated:
             tx.update(replace(volume, outdated=new))

@@ -1,5 +1,6 @@
-"""Runs the leader's loop that keeps the records of host paths up to date with their services' labels, and with
-what the default backup schedule finds out about their size.
+"""Runs the leader's loop that keeps the records of bind-mounted host paths, which the swarm backs up like volumes,
+up to date. The records follow their services' labels, and what the default backup schedule finds out about the
+paths' size.
 """
 
 from functools import partial
@@ -13,8 +14,9 @@ from pyswarm.manager.resources.volume_records.paths import regroup
 
 
 class PathKeeper(StoreLoop):
-    """The leader's loop that updates the records of host paths (``regroup``) on each node that has any. It runs
-    when such a record or a service with paths changes, and when an operation ends.
+    """The leader's loop that keeps the records of bind-mounted host paths in line with their services' labels,
+    splitting and merging the records of nested paths (``regroup``). It runs when such a record or a service with
+    paths changes, and when a long operation on volumes, such as a backup or a move, ends.
     """
 
     name = "paths"

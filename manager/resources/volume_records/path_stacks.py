@@ -1,11 +1,12 @@
-"""Decides which stacks have data in a host's path. Pure.
+"""Decides which stacks have data in a bind-mounted host path that the swarm keeps like a volume. Pure.
 
 - A named volume has the label of one stack. Several stacks may write to a path, so its record lists them in
-  ``STACKS_LABEL``. Its backups, its operations and its replaced data copy that label.
+  ``STACKS_LABEL``. That label is copied to the path's backups, to operations on it such as moves, and to the data
+  that a restore has replaced.
 - A stack stays listed for as long as the record exists, because its files outlast its services.
 - A path includes the stacks of the recorded paths inside it, because its backups contain their files.
-- A claim of a removed service that fits none of the stacks counts as a stack that no user has. Release 0.5 did not
-  store the stacks of paths, so nothing says whose data that is.
+- A removed service that has used the path, and whose name fits none of the stacks, counts as a stack that no user
+  has. Release 0.5 did not store the stacks of paths, so nothing says whose data that is.
 """
 
 import json
@@ -27,7 +28,9 @@ NO_STACK = ""
 
 
 def stacks_in(labels: Mapping[str, str]) -> set[str]:
-    """Returns the stacks that the labels of a volume, a backup or an operation name."""
+    """Returns the stacks that are named in the labels of a volume, a backup, or an operation on volumes such as a
+    move.
+    """
     stacks = {labels[STACK_LABEL]} if STACK_LABEL in labels else set()
     try:
         return stacks.union(msgspec.json.decode(labels.get(STACKS_LABEL, "[]"), type=list[str]))
@@ -36,13 +39,17 @@ def stacks_in(labels: Mapping[str, str]) -> set[str]:
 
 
 def stacks_label(stacks: Iterable[str]) -> dict[str, str]:
-    """Returns the label that lists the stacks, or no label if none of them has a name."""
+    """Returns, as a dict, the label ``STACKS_LABEL`` with the stack names as a JSON list. The dict is empty unless
+    one of the names is not empty.
+    """
     listed = sorted(set(stacks))
     return {STACKS_LABEL: json.dumps(listed)} if any(listed) else {}
 
 
 def stacks_of_path(view: View, record: Volume) -> set[str]:
-    """Returns the stacks that have data in a path: those that its label lists, and those of its services."""
+    """Returns the stacks that have data in the host path of ``record``: those that its label lists, and those of
+    the services that use it. An empty name stands for a service that is in no stack, or whose stack is unknown.
+    """
     stacks = stacks_in(record.spec.labels)
     if record.claims:
         # Paths are recorded before their services are created, so an unknown claim may have become known.
@@ -61,7 +68,9 @@ def stacks_of_path(view: View, record: Volume) -> set[str]:
 
 
 def with_stacks(view: View, records: Mapping[str, Volume]) -> list[Volume]:
-    """Returns the records of one node's paths, given by path, with their stacks in their labels."""
+    """Returns the records of one node's host paths, given by path, each with a label that lists the stacks which
+    have data in the path or in the recorded paths inside it.
+    """
     own_stacks = {path: stacks_of_path(view, record) for path, record in records.items()}
     labelled = []
     for path, record in records.items():

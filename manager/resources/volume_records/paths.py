@@ -1,6 +1,8 @@
-"""Maintains the records of the host paths that Compose projects write to. Pure.
+"""Maintains the records of the bind-mounted host paths that Compose projects write to. With a record, the swarm
+keeps a path like a volume: it backs the path up, and keeps tasks on its host. Pure.
 
-- A service's ``PATHS_LABEL`` names its paths, and its claims say on which host they are.
+- A service's ``PATHS_LABEL`` names its paths. The records list the services that use them, and so say on which
+  host a service's paths are.
 - Nested paths share the record of the outermost path that is written to.
 - If that outer path gets no backups, the written paths inside it have records of their own.
 """
@@ -45,8 +47,9 @@ _MAX_TASKS = 100
 
 
 def recordable(label: str) -> dict[str, PathUse]:
-    """Returns the paths in a service's ``PATHS_LABEL`` that may get a record or join a record, each with its use.
-    Paths on network file systems and system paths may not.
+    """Returns the host paths that the swarm may keep like volumes, each with how the service uses it. ``label`` is
+    the value of a service's ``PATHS_LABEL``, in which ``compose up`` lists its host paths. Paths on network file
+    systems are left out, and so are unsuitable paths such as system directories and sockets.
     """
     return {path: use for path, use in decode_paths(label).items() if not use.share and not why_left_out(path)}
 
@@ -57,23 +60,24 @@ def _sources(spec: ServiceSpec) -> set[str]:
 
 
 def _uses_of(spec: ServiceSpec) -> dict[str, PathUse]:
-    """Returns how the service uses each recordable path in its label. Paths that it does not mount are left out,
-    so that a label alone gives a service no access.
+    """Returns how the service uses each host path in its ``PATHS_LABEL`` that the swarm may keep like a volume:
+    whether it writes there, and with which volume settings. Paths that it does not mount are left out, so that a
+    label alone gives a service no access.
     """
     sources = _sources(spec)
     return {path: use for path, use in recordable(spec.labels.get(PATHS_LABEL, "")).items() if path in sources}
 
 
 def paths_on(view: View, node_id: str) -> dict[str, Volume]:
-    """Returns the records of a node's host paths, by path."""
+    """Returns the records of the bind-mounted host paths that the swarm keeps like volumes on a node, by path."""
     return {v.spec.name: v for v in view.volumes.values() if v.node_id == node_id and is_path(v.spec.name)}
 
 
 def with_paths(tx: Transaction, service: Service) -> Service:
-    """Returns the service with ``paths`` set to the recorded paths that its tasks follow, including written paths
-    that are yet to get a record.
+    """Returns the service with ``paths`` set to the bind-mounted host paths that the swarm keeps for it like
+    volumes, so that its tasks stay with them. They include written paths that are yet to get a record.
 
-    A path stays listed for as long as the service has a claim on it, so that a rollback finds it.
+    A path stays listed for as long as its record names the service as a user, so that a rollback finds it.
     """
     is_named = PATHS_LABEL in service.spec.labels or bool(service.paths)
     if not (is_named and follows_by_name(service) and tx.can_store(features.HOST_PATHS)):
@@ -95,8 +99,9 @@ def _is_claimed(volume: Volume, service_name: str) -> bool:
 
 
 def record_paths(tx: Transaction, node_id: str, uses: Uses) -> None:
-    """Creates a record on the node for each written path in ``uses``, unless the record of an outer path covers
-    it. Also applies the paths' options, and gives the services their claims.
+    """Creates a record on the node for each host path that a service writes to, so that the swarm keeps the path
+    like a volume, unless the record of an outer path covers it. ``uses`` says how the services use paths, by
+    service name and path. Also applies the paths' volume settings, and notes the services as users of the records.
     """
     records = paths_on(tx.view, node_id)
     for path in sorted({path for own in uses.values() for path, use in own.items() if use.is_written}):
@@ -118,8 +123,8 @@ def record_paths(tx: Transaction, node_id: str, uses: Uses) -> None:
 
 
 def _covers_inner(outer: Volume) -> bool:
-    """Returns whether a path's record also stands for the paths inside it. It does unless the path gets no
-    backups, because they are turned off, it is a cache, or it is too large.
+    """Returns whether a host path's record also stands for the paths inside it. It does unless the path gets no
+    backups, because they are turned off, its data is declared disposable (``cache``), or it is too large.
     """
     settings = outer.settings
     if settings.backup_every_s:
@@ -129,8 +134,9 @@ def _covers_inner(outer: Volume) -> bool:
 
 
 def _options_of(path: str, uses: Uses) -> dict[str, str]:
-    """Returns the options that the services' labels give a path, merged. ``cache`` is dropped unless all services
-    that write to the path agree, because it allows the data to be discarded.
+    """Returns the volume options, such as ``backup-every``, that the services' labels give a host path, merged.
+    ``cache`` is dropped unless all services that write to the path agree, because it allows the data to be
+    discarded.
     """
     given = [uses[name][path] for name in sorted(uses) if path in uses[name]]
     options = {key: text for use in given for key, text in use.options.items()}
@@ -140,8 +146,8 @@ def _options_of(path: str, uses: Uses) -> dict[str, str]:
 
 
 def with_path_options(view: View, volume: Volume, options: Mapping[str, str]) -> Volume:
-    """Returns a path's record with the settings in the options of its label. Raises InvalidArgument if the path
-    cannot have them.
+    """Returns a host path's record with the volume settings in ``options``, such as ``backup-every``, which come
+    from services' labels. Raises InvalidArgument if the path cannot have them.
     """
     with_options(VolumeSettings(), options)
     spec = VolumeSpec(name=volume.spec.name, options=dict(options))
@@ -151,8 +157,9 @@ def with_path_options(view: View, volume: Volume, options: Mapping[str, str]) ->
 
 
 def _claims_of(view: View, service_name: str, node_id: str) -> list[VolumeClaim]:
-    """Returns the claims that a service gets on a path of the node: for slot 1, and for each slot with a wanted
-    task there. A service that does not exist yet gets a claim without an id.
+    """Returns the claims that a service gets on a host path of the node: the entries which say that its replicas
+    keep data there. There is one for replica 1, and one for each replica with a task there that was not told to
+    stop. A service that does not exist yet gets a claim without a service id.
     """
     if (service := view.services.by_name(service_name)) is None:
         return [VolumeClaim(service_name=service_name, slot=1)]
@@ -162,7 +169,9 @@ def _claims_of(view: View, service_name: str, node_id: str) -> list[VolumeClaim]
 
 
 def _with_claims(volume: Volume, claims: Iterable[VolumeClaim]) -> Volume:
-    """Returns the record with these claims added. Each replaces an earlier claim of the same slot."""
+    """Returns a volume's record with these claims added, each of which says that a service replica keeps data
+    there. Each replaces an earlier claim of the same replica.
+    """
     for claim in claims:
         if all(replace(other, first_task="") != claim for other in volume.claims):
             others = (other for other in volume.claims if not is_same_slot(other, claim))
@@ -171,9 +180,9 @@ def _with_claims(volume: Volume, claims: Iterable[VolumeClaim]) -> Volume:
 
 
 def regroup(tx: Transaction, node_id: str) -> None:
-    """Updates the records of a node's host paths to match their services' labels, splitting and merging the
-    records of nested paths as needed. Then updates ``paths`` of these services and their tasks to match the
-    records.
+    """Updates the records of the bind-mounted paths that the swarm keeps like volumes on a node, to match their
+    services' labels. It splits and merges the records of nested paths as needed. Then it updates ``paths``, the
+    list of such paths, in these services and their tasks.
     """
     view, records = tx.view, paths_on(tx.view, node_id)
     names = sorted({claim.service_name for volume in records.values() for claim in volume.claims})
@@ -197,8 +206,8 @@ def regroup(tx: Transaction, node_id: str) -> None:
 
 
 def _is_on_other_node(view: View, service: Service, path: str, node_id: str) -> bool:
-    """Returns whether the service keeps ``path`` in a record that is on another node than ``node_id``, as after an
-    inner path has moved away from its outer path.
+    """Returns whether the service's data in the host path ``path`` is recorded on another node than ``node_id``,
+    as after an inner path has moved away from its outer path.
     """
     claim = VolumeClaim(service_id=service.id, service_name=service.spec.name, slot=1)
     record = innermost(service.paths, path)
@@ -206,11 +215,13 @@ def _is_on_other_node(view: View, service: Service, path: str, node_id: str) -> 
 
 
 def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Service]) -> None:
-    """Removes the claims that a path's record no longer needs: all claims if an outer record takes them over, or
-    else those of services that have stopped using the record.
+    """Removes from a host path's record the claims (entries which say that a service keeps data there) that it no
+    longer needs: all claims if the record of an outer path takes them over, or else those of services that have
+    stopped using the record.
 
-    A record that loses its last claim is deleted, unless the path is lost. So is an unclaimed record whose path a
-    user has deleted.
+    A record that loses its last claim is deleted, unless the path is missing or its node is gone. The record of a
+    missing path without claims is deleted too, if the path has no backups or only held writes that a failover had
+    left behind.
     """
     view, path = tx.view, volume.spec.name
     others = {name: record for name, record in paths_on(view, volume.node_id).items() if name != path}
@@ -234,8 +245,9 @@ def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Servic
 
 
 def _takes_over(view: View, outer: Volume, inner: Volume) -> bool:
-    """Returns whether the record of an outer path takes over the claims of the record of a path inside it. The
-    inner path keeps its own record and backups until the outer path has shown that it gets backups too.
+    """Returns whether the record of an outer host path takes over the services of the record of a path inside it,
+    so that the inner record can go. If backups are in use, the inner path keeps its own record and backups until
+    the outer path has a backup that is newer than the inner record.
     """
     if not _covers_inner(outer) or not outer.claims or is_lost(view, outer) or is_lost(view, inner):
         return False
@@ -246,11 +258,12 @@ def _takes_over(view: View, outer: Volume, inner: Volume) -> bool:
 
 
 def _leaves(view: View, service: Service, path: str, others: Iterable[str]) -> bool:
-    """Returns whether the service's claims on the record of ``path`` are to be removed.
+    """Returns whether the service is to be removed as a user from the record of the host path ``path``.
 
-    They are if the service has mounts in that path, and each of them is left out by its label or belongs to one of
-    the ``others``, a record further in. The claims stay while the service may roll back. They also stay if
-    ``path`` is not among the service's ``paths`` yet, because they were then made for its next label.
+    It is if the service has mounts in that path, and each of them is missing from its ``PATHS_LABEL`` or lies in
+    one of the ``others``, a recorded path further in. The service stays while it may roll back. It also stays if
+    ``path`` is not among the service's ``paths`` yet, because it was then entered for an update that is still to
+    come.
     """
     if path not in service.paths or _may_roll_back(view, service):
         return False
@@ -276,8 +289,9 @@ def _differs_beyond_mounts(task: Task, service: Service) -> bool:
 
 
 def _update_service(tx: Transaction, service: Service) -> None:
-    """Updates ``paths`` of the service and of its tasks to match the records. A task that is placed already is
-    updated only if all these paths are recorded on its node.
+    """Updates ``paths``, the list of host paths that the swarm keeps like volumes, in the service and in up to
+    ``_MAX_TASKS`` of its tasks, to match the paths' records. A task that is placed already is updated only if all
+    these paths are recorded on its node.
     """
     if (changed := with_paths(tx, service)) != service:
         tx.update(changed)
@@ -288,9 +302,9 @@ def _update_service(tx: Transaction, service: Service) -> None:
 
 
 def _forget_bound_volumes(tx: Transaction, node_id: str) -> None:
-    """Deletes the node's records of volumes with ``o: bind`` whose services now follow the bound path itself,
-    unless such a volume has copies. Release 0.4 recorded these volumes by name, although the files belong to the
-    path.
+    """Deletes the node's records of named volumes with ``o: bind`` if the swarm now keeps the bound host path
+    itself for all their services, unless such a volume has a backup or standby. Release 0.4 recorded these volumes
+    by name, although the files belong to the path.
     """
     view = tx.view
     for volume in [v for v in view.volumes.values() if v.node_id == node_id and v.claims]:
@@ -301,10 +315,11 @@ def _forget_bound_volumes(tx: Transaction, node_id: str) -> None:
 
 
 def inclusion(service: Service, source: str = "") -> str:
-    """Returns advice on how a Compose project can make the swarm keep a bind-mounted path like a volume.
+    """Returns advice on how a Compose project can make the swarm keep a bind-mounted path like a volume, with
+    backups and with tasks that stay on its host.
 
-    The advice is about the path ``source``, or else about the service's first bind mount without a record. Empty
-    if there is no such way.
+    The advice is about the path ``source``, or else about the service's first bind mount that the swarm does not
+    keep yet, but could. Empty if there is no such way.
     """
     mounts = (m for m in unrecorded_binds(service) if source in ("", m.source) and not why_left_out(source_of(m)))
     if PROJECT_LABEL not in service.spec.labels or (mount := next(mounts, None)) is None:

@@ -10,9 +10,10 @@ from pyswarm.common.types import ServiceSpec
 
 
 def only_unpins(spec: ServiceSpec, present: ServiceSpec) -> bool:
-    """Returns whether ``spec`` differs from the ``present`` spec only by dropping the constraint that ``compose
-    up`` had added, or by naming its paths in ``PATHS_LABEL``. The constraint may stay if the user's file has it
-    too.
+    """Returns whether ``spec`` differs from the service's ``present`` spec, and only in one or both of two ways:
+    it drops the placement constraint that ``compose up`` had added to keep the service with its data, or it lists
+    the service's host paths in ``PATHS_LABEL``. The constraint may stay, without the label that marks it as added,
+    if the user's file has it too.
     """
     added, paths = present.labels.get(HOST_LABEL), spec.labels.get(PATHS_LABEL)
     if added is None and (paths is None or PATHS_LABEL in present.labels):

@@ -1,7 +1,8 @@
-"""Compares the records of volumes and paths with what their nodes actually have.
+"""Compares the stored records of volumes and host paths with what their nodes actually have.
 
-So a volume that was deleted on its host is noticed while no task runs, and the plain volumes of release 0.3 become
-known to have data. For a missing volume, the record notes which nodes have a volume of its name.
+So a volume that was deleted on its host is noticed while no task runs, and the volumes that release 0.3 has
+recorded without that fact become known to have data. For a missing volume, the record notes which nodes have a
+volume of its name.
 """
 
 import math
@@ -133,8 +134,8 @@ class PresenceWatcher(StoreLoop):
         self._retried |= node_ids
 
     async def _inspect(self, volumes: Iterable[Volume]) -> tuple[dict[str, PathInfo], list[str]]:
-        """Asks the nodes of these path records what they have at the paths. Returns the answers by record id, and
-        the ids of the nodes that did not answer.
+        """Asks the nodes of these records of host paths about the state of each path, such as whether it exists.
+        Returns the answers by record id, and the ids of the nodes that did not answer.
         """
         requests: dict[str, list[str]] = {}
         for volume in volumes:
@@ -144,9 +145,11 @@ class PresenceWatcher(StoreLoop):
 
 
 def _updated_path(view: View, record: Volume, info: PathInfo | None, *, can_record_links: bool) -> Volume:
-    """Returns a path's record, updated from its node's report, if there is a report.
+    """Returns a host path's record, updated from ``info``, its node's report about the path, if there is a report.
+    ``can_record_links`` says that all managers can store where the path's symbolic links lead.
 
-    While an operation works on the path, only its first report counts.
+    While an operation such as a backup or a move works on the path, a report counts only if it is the first about
+    the path.
     """
     if info is None or (record.mount_point and _is_busy(view, record)):
         return record
@@ -157,7 +160,10 @@ def _updated_path(view: View, record: Volume, info: PathInfo | None, *, can_reco
 def _updated_volume(
     view: View, volume: Volume, listed: Mapping[str, Mapping[str, VolumeInfo]], *, can_mark: bool
 ) -> Volume:
-    """Returns a named volume's record, updated from the volumes ``listed`` by node id and by name."""
+    """Returns a named volume's record, updated for whether its node has the volume and, if not, which nodes have
+    one of its name. ``listed`` has the volumes that nodes have just reported, by node id and by name. ``can_mark``
+    says that all managers know the field ``is_missing``.
+    """
     if volume.node_id in listed:
         info = listed[volume.node_id].get(volume.spec.name)
         is_there = info is not None and not is_substitute(volume, info)
@@ -183,8 +189,10 @@ def by_volume_id(
 async def ask_about_paths(
     queries: QueryBroker, view: View, paths: Sequence[str], node_ids: Collection[str], at_most_s: float = math.inf
 ) -> dict[str, PathInfo]:
-    """Asks these nodes what they have at the paths, and returns the answers by ``volume_id`` of node and path.
-    Nodes that are away, are too old or do not answer are left out.
+    """Asks these nodes about the state of the host paths, such as whether each exists. Returns the answers by the
+    ``volume_id`` of node and path.
+
+    Nodes that are down, run too old a release or do not answer are left out.
     """
     requests = {}
     for node in view.nodes.values():
@@ -198,8 +206,9 @@ async def ask_about_paths(
 
 
 async def ask_before_restore(queries: QueryBroker, view: View, volumes: Iterable[Volume]) -> dict[str, PathInfo]:
-    """Asks what hosts have at the paths among ``volumes``, and returns the answers by ``volume_id`` of node and
-    path. The paths' own nodes are asked, or all nodes if one of these nodes is gone.
+    """Asks nodes about the state of the host paths among the records ``volumes``, such as whether each exists.
+    Returns the answers by the ``volume_id`` of node and path. The paths' own nodes are asked, or all nodes if one
+    of these nodes is down or removed.
     """
     records = [volume for volume in volumes if is_path(volume.spec.name)]
     node_ids = {record.node_id for record in records}
@@ -232,11 +241,11 @@ def _mount_point(info: PathInfo) -> str:
 
 
 def as_inspected(volume: Volume, info: PathInfo) -> Volume:
-    """Returns a path's record, updated from its node's report: whether the path is missing, whether it is a file,
-    and its mount point.
+    """Returns a host path's record, updated from its node's report ``info``: whether the path is missing, whether
+    it is a file, and its mount point.
 
-    A report with a refusal does not remove the label for a file, because the node may not have seen what kind of
-    path it is.
+    If the report says that nothing may be restored to the path (``refusal``), the record keeps its label for a
+    file, because the node may not have seen what kind of path it is.
     """
     if volume.restore.is_incomplete:
         return volume
@@ -255,7 +264,7 @@ def _is_new_path(volume: Volume) -> bool:
 
 
 def _is_busy(view: View, volume: Volume) -> bool:
-    """Returns whether an operation on the volume is under way."""
+    """Returns whether a long operation on the volume, such as a backup or a move, is under way."""
     return any(volume.id in op.spec.volumes for op in view.operations.values() if not op.state.ended)
 
 
@@ -264,8 +273,8 @@ def _has_got_data(old: object, new: Volume) -> bool:
 
 
 def _present(listed: Iterable[VolumeInfo]) -> dict[str, VolumeInfo]:
-    """Returns a node's listed volumes by name, without the sized volumes whose files are gone. A node still lists
-    such a volume, but with a size of 0.
+    """Returns a node's listed volumes by name, without the fixed-size volumes whose backing files are gone. A node
+    still lists such a volume, but with a size of 0.
     """
     return {info.name: info for info in listed if info.usage is None or info.usage.size_bytes}
 

@@ -12,7 +12,9 @@ from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_s
 
 
 def is_proxy(service: Service) -> bool:
-    """Returns whether ``compose up`` has marked the service as Traefik, and the service stays on one host."""
+    """Returns whether ``compose up`` has marked the service as Traefik, and the service stays on one host: it is
+    not global or a job, lacks ``--volume-placement free``, and has no more replicas than one host may run.
+    """
     return TRAEFIK_LABEL in service.spec.labels and _stays_together(service)
 
 
@@ -29,8 +31,8 @@ def proxy_links(services: Collection[Service]) -> dict[str, list[str]]:
 
 
 def _behind(proxy: Service, services: Collection[Service]) -> Iterator[Service]:
-    """Yields the services that have to be on the proxy's node. They share a network with the proxy, and either
-    have Traefik's routing labels or give the proxy its access to the engine.
+    """Yields the services that have to be on the node of the Traefik service ``proxy``. They share a network with
+    the proxy, and either have Traefik's routing labels or give the proxy its access to the Docker socket.
     """
     named = {service.spec.name: service for service in services}
     networks = _networks(proxy, named)
@@ -51,14 +53,17 @@ def _is_routed(service: Service) -> bool:
 
 
 def _stays_together(service: Service) -> bool:
-    """Returns whether the service is a long-running service of a Compose project that does not ask for several
-    hosts, and follows its data.
+    """Returns whether the service is one whose tasks can be kept on one host with others. It belongs to a Compose
+    project, is not global or a job, lacks ``--volume-placement free``, and has no more replicas than one host may
+    run.
     """
     return follows_by_name(service) and not service.spec.mode.is_job
 
 
 def _networks(service: Service, named: Mapping[str, Service]) -> set[str]:
-    """Returns the networks that the service's tasks are on. A sidecar is on the networks of its owner."""
+    """Returns the networks that the service's tasks are on. A service that runs in the network namespace of
+    another service is on that service's networks. ``named`` has all services by name.
+    """
     owner = named.get(owner_name(service.spec))
     spec = owner.spec if owner is not None and same_stack(service.spec.labels, owner) else service.spec
     return {attachment.target for attachment in spec.task_template.networks} - {"none"}

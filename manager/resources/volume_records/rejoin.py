@@ -1,9 +1,10 @@
-"""Transfers the volume claims of a host's former node to the new node as which the host has joined again.
+"""Gives a host that has joined the swarm again as a new node the volumes of its former node, so that the services
+which keep data in them return to it.
 
-- The host has to show a proof that it was the former node (``common.security.node_proof``).
-- It gets claims and outdated copies, and nothing else: its id, role, labels and certificate are those of a new
-  node.
-- A claim that has moved to another node in the meantime stays there.
+- The host has to show a signed proof that it was the former node (``common.security.node_proof``).
+- It gets the volumes' records and the notes about its outdated data, and nothing else: its id, role, labels and
+  certificate are those of a new node.
+- A service replica whose data has moved to another node in the meantime stays there.
 """
 
 from collections.abc import Collection, Sequence
@@ -91,8 +92,8 @@ class RejoinWatcher(StoreLoop):
                 self._proofs[node_id] = []  # an earlier release does not know the query
 
     async def _use_proof(self, node: Node, proof: NodeProof) -> bool:
-        """Moves to ``node`` the claims to which its proof entitles it. Returns False if that has to be retried,
-        and True if it is done or has failed for good.
+        """Transfers to ``node`` the volumes of the former node that its host was, as the signed ``proof`` shows.
+        Returns False if that has to be retried, and True if it is done or has failed for good.
         """
         try:
             names = {volume.name for volume in await self._queries.ask(node.id, LIST_VOLUMES, VolumeQuery())}
@@ -117,11 +118,12 @@ class RejoinWatcher(StoreLoop):
 
 
 def take_over(tx: Transaction, node_id: str, proof: NodeProof, names: Collection[str]) -> list[str]:
-    """Moves the claims and outdated copies of the former node in ``proof`` to ``node_id``, and returns the names
-    of the volumes whose claims have moved.
+    """Transfers to ``node_id`` the volume records of the former node that its host was, as the signed ``proof``
+    shows, and the notes about outdated data on that host. Returns the names of the transferred volumes.
 
-    Only the volumes among ``names``, which the new node has, are moved. Raises PermissionDenied if the proof is
-    not genuine, or if the host may be a clone.
+    Only volumes among ``names``, which the new node has, are transferred, and none that a service uses there
+    already. Raises PermissionDenied if the proof is not genuine, or if the host may be a clone of the former
+    node's disk.
     """
     volumes = [volume for volume in stranded_volumes(tx.view) if volume.node_id == proof.node_id]
     node = tx.view.nodes.get(node_id)
@@ -140,8 +142,9 @@ def take_over(tx: Transaction, node_id: str, proof: NodeProof, names: Collection
 
 
 def _is_used(view: View, node_id: str, name: str) -> bool:
-    """Returns whether a slot has claimed the node's volume of this name already, as happens if the slot was placed
-    before the node's proof arrived. A second slot must not write to that volume.
+    """Returns whether a service replica is recorded as using the node's volume of this name already. That happens
+    on a host that has joined again, if the replica was placed before the host had proved which node it was. A
+    second replica must not write to that volume.
     """
     volume = view.volumes.get(volume_id(node_id, name))
     return volume is not None and any(claim.service_id and claim.slot for claim in volume.claims)
@@ -161,8 +164,8 @@ def _require_no_clone(node: Node, proof: NodeProof, seen_at: datetime) -> None:
 
 
 def _is_genuine(view: View, proof: NodeProof) -> bool:
-    """Returns whether the proof is for this swarm, and was signed with a key that the former node reported or that
-    the swarm certified for it.
+    """Returns whether a host's proof of its former node identity is for this swarm, and was signed with a key that
+    the former node reported or that the swarm certified for it.
 
     Former root certificates do not count, as a root may have been replaced because somebody has its key.
     """

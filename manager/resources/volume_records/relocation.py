@@ -1,4 +1,6 @@
-"""Moves a volume's record to another node, for every move, failover, rejoin and ``volume adopt``. Pure."""
+"""Moves a volume's stored record to another node: for a move, a failover, ``volume adopt``, or a host that has
+joined again as a new node. Pure.
+"""
 
 from msgspec.structs import replace
 
@@ -15,7 +17,7 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 
 def relocated(volume: Volume, node_id: str) -> Volume:
     """Returns the record that the volume has once its data is on another node. Everything is kept, except for the
-    fields that describe the former node, and the claims of global services.
+    fields that describe the former node and its tasks, and the entries that name global services as its users.
     """
     return replace(
         volume,
@@ -32,8 +34,8 @@ def relocated(volume: Volume, node_id: str) -> Volume:
 
 
 def move_record(tx: Transaction, volume: Volume, moved: Volume) -> Volume:
-    """Deletes the record ``volume`` and stores ``moved``, which overwrites any record of that name on its node.
-    Returns the stored record.
+    """Deletes the volume record ``volume`` and stores ``moved``, its counterpart on another node, which overwrites
+    any record of that name there. Returns the stored record.
     """
     if tx.can_store(features.MOVED_OUT_VOLUMES):
         moved = replace(moved, last_used_on=volume.last_used_on or volume.node_id)
@@ -42,11 +44,12 @@ def move_record(tx: Transaction, volume: Volume, moved: Volume) -> Volume:
 
 
 def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: bool) -> None:
-    """Makes the slots that keep data in ``volume`` use the volume of the same name that the node ``node_id`` has
-    already.
+    """Makes the service replicas that keep data in ``volume`` use the volume of the same name that the node
+    ``node_id`` has already.
 
-    ``is_same_data`` says that it is the same data, as on a host that has joined again. If the former node is gone,
-    the slots' tasks there are given up, so that their successors need not wait for them.
+    ``is_same_data`` says that it is the same data, as on a host that has joined again. If the former node is down
+    or removed, the replicas' tasks there are marked as orphaned, so that their replacements need not wait for
+    them.
     """
     # A host that joins again has the same links. Those of adopted data are recorded when its node reports them.
     moved = replace(relocated(volume, node_id), real_path=volume.real_path if is_same_data else "")
@@ -73,8 +76,9 @@ def with_other_data(tx: Transaction, volume: Volume) -> Volume:
 
 
 def _with_files_of(tx: Transaction, moved: Volume, found: Volume) -> Volume:
-    """Returns the ``moved`` record for the case that it stands for other files, those of ``found``. It is marked
-    as replaced, and the facts about its files are taken from ``found``.
+    """Returns ``moved``, the record of a volume that goes to another node, for the case that it takes over
+    different files there: those of the record ``found``. The result notes that its data was replaced now, and
+    takes the facts about its files from ``found``, such as the state of their restore.
     """
     return replace(
         with_other_data(tx, moved),
@@ -87,10 +91,12 @@ def _with_files_of(tx: Transaction, moved: Volume, found: Volume) -> Volume:
 
 
 def _merged(moved: Volume, found: Volume) -> Volume:
-    """Returns one record for a volume that moves to a node which has the record ``found`` under that name.
+    """Returns one record for the volume ``moved``, which moves to a node that has the record ``found`` under the
+    same name.
 
-    The result keeps the identity of ``moved``. From ``found`` it takes the spec, the claims, any settings, and a
-    later epoch.
+    The result keeps the identity of ``moved``. From ``found`` it takes the spec, the services that use it, and any
+    settings. It also takes the replication state of ``found`` if that has the higher epoch, the number that rises
+    with each failover.
     """
     settings = found.settings
     if settings == VolumeSettings():

@@ -1,4 +1,6 @@
-"""Decides whether a volume may have the settings that a user asks for. Pure."""
+"""Decides whether a volume may have the settings that a user asks for, such as a size, backups or a standby copy.
+Pure.
+"""
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import require_format

@@ -16,16 +16,16 @@ def owner_name(spec: ServiceSpec) -> str:
 
 
 def same_stack(labels: dict[str, str], other: Service) -> bool:
-    """Returns whether a service with these labels is in the same stack as ``other``. A sidecar may use only an
-    owner in its own stack.
+    """Returns whether a service with these labels is in the same stack as ``other``. It is False for services
+    without a stack. A service may join the network namespace of another service only within its own stack.
     """
     stack = labels.get(STACK_LABEL)
     return bool(stack) and other.spec.labels.get(STACK_LABEL) == stack
 
 
 def why_no_owner(owner: ServiceSpec, sidecar: ServiceSpec) -> str:
-    """Returns why the service ``owner``, which is in the same stack, cannot be the sidecar's owner. Empty if it
-    can.
+    """Returns why the service ``sidecar`` cannot run in the network namespace of the service ``owner``, which is
+    in the same stack. Empty if it can.
     """
     if owner.mode.is_job:
         return f"{owner.name} is a job"
@@ -39,8 +39,8 @@ def why_no_owner(owner: ServiceSpec, sidecar: ServiceSpec) -> str:
 
 
 def sharing_network(spec: ServiceSpec, services: Iterable[Service]) -> list[Service]:
-    """Returns the other services whose tasks share a network namespace with the tasks of ``spec``: its sidecars,
-    or its owner and that owner's other sidecars.
+    """Returns the other services whose tasks share a network namespace with the tasks of ``spec``: those that join
+    its namespace, or the service whose namespace it joins, and the others that join that.
     """
     owner = owner_name(spec) or spec.name
     return [
@@ -53,7 +53,7 @@ def sharing_network(spec: ServiceSpec, services: Iterable[Service]) -> list[Serv
 
 
 def has_network(task: Task) -> bool:
-    """Returns whether sidecars may join or stay in the network namespace of this task. The task must be wanted and
-    placed, and neither ended nor unhealthy.
+    """Returns whether the tasks of other services (sidecars) may join or stay in the network namespace of this
+    task. The task must be placed on a node, and must not have been told to stop, have ended or be unhealthy.
     """
     return task.is_wanted and task.is_placed and not task.status.state.ended and not task.status.unhealthy

@@ -25,10 +25,11 @@ def tasks_using(view: View, volume: Volume) -> list[Task]:
 
 
 def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
-    """Returns the volumes on which no task may run, each with the message that says why, such as an operation or a
-    newer copy on another node.
+    """Returns the volumes on which no task may run, each with the message that says why, such as a move or restore
+    that is under way, or a newer copy on another node.
 
-    Outdated copies and the standbys of removed volumes are included, as records that have only a name and a node.
+    The result also has leftover data on nodes, as records that have only a spec and a node: data that is outdated
+    since a failover, and the standby copies of removed volumes.
     """
     stops = ((view.volumes.get(volume_id), op) for op in view.operations.values() for volume_id in op.stops)
     found = [(v, f"{HELD}{op.spec.kind} of volume {v.spec.name}") for v, op in stops if v is not None]
@@ -59,8 +60,9 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
 
 
 def _later_host_advice(view: View, volume: Volume, backup: Backup) -> str:
-    """Returns the end of the message for a path that a restored swarm has recorded on an earlier host. It names
-    the later host, and the ways to continue that the present nodes allow.
+    """Returns the end of the message about a host path that has moved to another host since the backup from which
+    the swarm was restored. It names that later host, which made the path's ``backup``, and the ways to continue
+    that the present nodes allow.
     """
     ref, hostname = volume_ref(view, volume), backup.spec.hostname
     readable = newest_copy(view, volume)
@@ -80,10 +82,11 @@ def _later_host_advice(view: View, volume: Volume, backup: Backup) -> str:
 
 
 def why_held(stopped: list[tuple[Volume, str]], task: Task, node_id: str) -> str:
-    """Returns why the task must not run, or an empty text if it may.
+    """Returns why the task must be kept stopped because of its volumes, or an empty text if it may run.
 
-    ``stopped`` is the result of ``stopped_volumes``. The task is held if it mounts one of these volumes, and
-    either has a claim on it or would run on its node (``node_id``).
+    ``stopped`` lists the volumes on which no task may run, each with the reason. The task is kept stopped if it
+    mounts a volume of such a name, and either its service replica keeps data in that very volume, or ``node_id``,
+    where it would run, is the volume's node.
     """
     for volume, reason in stopped:
         has_data = task.slot and any((c.service_id, c.slot) == (task.service_id, task.slot) for c in volume.claims)

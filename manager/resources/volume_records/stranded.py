@@ -18,8 +18,8 @@ def is_gone(view: View, node_id: str) -> bool:
 
 
 def stranded_volumes(view: View) -> list[Volume]:
-    """Returns the volumes with data whose node is gone. Volumes that only global services have claimed are left
-    out.
+    """Returns the volumes with data whose node was removed or does not report. Volumes that only global services
+    have used are left out.
     """
     stranded = []
     for volume in view.volumes.values():
@@ -30,8 +30,8 @@ def stranded_volumes(view: View) -> list[Volume]:
 
 
 def is_needed(view: View, volume: Volume) -> bool:
-    """Returns whether a slot that has claimed the volume has a wanted task. A claim alone does not show that,
-    because claims outlast removed services and slots.
+    """Returns whether a service replica that keeps data in the volume has a task that was not told to stop. The
+    volume's list of users alone does not show that, because it outlasts removed services and replicas.
     """
     slots = (view.tasks.by_slot(claim.service_id, claim.slot) for claim in volume.claims)
     return any(task.is_wanted for tasks in slots for task in tasks)
@@ -45,14 +45,14 @@ def hostname_of(view: View, volume: Volume) -> str:
 
 
 def last_seen_at(view: View, volume: Volume) -> datetime:
-    """Returns until when the volume's node, which is away or was removed, is known to have run."""
+    """Returns until when the volume's node, which is down or was removed, is known to have run."""
     if volume.removed_node is not None:
         return volume.removed_node.last_seen_at
     return down_since(view, view.nodes.find(volume.node_id))
 
 
 def down_since(view: View, node: Node) -> datetime:
-    """Returns until when a node that is away is known to have run."""
+    """Returns until when a node whose agent no longer reports is known to have run."""
     if node.status.message in (RESTORED_MESSAGE, RECOVERED_MESSAGE):
         # The node's status has the time of the swarm's restore, and its host may have left long before that.
         started = (task.status.running_since for task in view.tasks.by_node(node.id))

@@ -1,9 +1,9 @@
 """Relates a new volume to the removed volume whose place it takes, so that a swarm which is restored from before
 the removal recognizes the new volume as its *successor*. Pure.
 
-A ``uid`` consists of a lineage, a generation and a random rest. A successor keeps the lineage and has the next
-generation. So everything that carries a ``uid`` (the volume, its standby and its backups) shows whose successor
-the volume is.
+A volume's ``uid``, its lasting identity, consists of a lineage (a prefix that successors keep), a generation (a
+counter that each successor raises by one) and a random rest. So everything that carries a ``uid`` (the volume, its
+standby copy and its backups) shows whose successor the volume is.
 """
 
 from collections.abc import Iterator
@@ -29,15 +29,19 @@ FIRST_EPOCH = 1
 
 
 def successor_uid(uid: str) -> str:
-    """Returns a ``uid`` for the successor of the volume with this ``uid``: the same lineage, the next generation,
-    and a new random rest.
+    """Returns the ``uid`` (lasting identity) for a new volume that takes the place of the removed volume with this
+    ``uid``. It has the same first 12 characters, then the counter in the next four raised by one, and a new random
+    rest.
     """
     generation = base36((_generation(uid) + 1) % _GENERATIONS, _GENERATION_CHARS)
     return _lineage(uid) + generation + new_id()[_LINEAGE_CHARS + _GENERATION_CHARS :]
 
 
 def succeeds(uid: str, earlier: str) -> bool:
-    """Returns whether ``uid`` belongs to a direct or indirect successor of the volume with the uid ``earlier``."""
+    """Returns whether the volume with the identity ``uid`` has taken the place of the removed volume with the
+    identity ``earlier``, directly or after other volumes. Its ``uid`` then has the same prefix and a later
+    counter.
+    """
     if len(uid) != ID_LENGTH or not (uid.isascii() and uid.isalnum()) or _lineage(uid) != _lineage(earlier):
         return False
     return 0 < (_generation(uid) - _generation(earlier)) % _GENERATIONS < _GENERATIONS // 2
@@ -59,7 +63,7 @@ def _removed(view: View, name: str) -> list[RemovedVolume]:
 
 
 def _removed_without_successor(view: View, name: str) -> list[RemovedVolume]:
-    """Returns the removed volumes of this name that have no existing successor, the most recently removed
+    """Returns the removed volumes of this name whose place no existing volume has taken, the most recently removed
     first.
     """
     taken = {_lineage(volume.uid) for volume in view.volumes.named(name)}
@@ -68,7 +72,7 @@ def _removed_without_successor(view: View, name: str) -> list[RemovedVolume]:
 
 def predecessor_for(view: View, task: Task, name: str) -> RemovedVolume | None:
     """Returns the removed volume of this name that the task would have used if it still existed. None if there is
-    no such volume, or if it has a successor already.
+    no such volume, or if another volume has taken its place already.
     """
     if not follows_data(task, view.services.get):
         return None
@@ -82,8 +86,9 @@ def predecessor_for(view: View, task: Task, name: str) -> RemovedVolume | None:
 
 
 def as_successor(volume: Volume, removed_uid: str) -> Volume:
-    """Returns the record of a new volume with the ``uid`` and epoch that make it the successor of a removed
-    volume.
+    """Returns the record of a new volume, changed to show that it takes the place of the removed volume
+    ``removed_uid``. Its ``uid`` (lasting identity) is derived from that one, and its epoch, the number by which
+    the newer of two copies is recognized, is ``FIRST_EPOCH``.
     """
     return replace(volume, uid=successor_uid(removed_uid), replication=Replication(epoch=FIRST_EPOCH))
 
@@ -92,8 +97,9 @@ def as_restored(view: View, volume: Volume, backup: Backup | None) -> Volume:
     """Returns the record of a volume that a restore creates, related to a removed volume of the same name if there
     is one.
 
-    If ``backup`` is from that removed volume, the new volume gets its next epoch. If the data comes from an
-    archive or from a volume of another name, the new volume becomes its successor, but only in a stack.
+    If ``backup`` is from that removed volume, the new volume gets the next higher epoch, the number by which the
+    newer of two copies is recognized. If the data comes from an archive or from a volume of another name, the new
+    volume gets a ``uid`` which shows that it takes the removed volume's place, but only if it belongs to a stack.
     """
     name, removed = volume.spec.name, _removed_without_successor(view, volume.spec.name)
     if backup is None or backup.spec.name != name:
@@ -109,18 +115,21 @@ def as_restored(view: View, volume: Volume, backup: Backup | None) -> Volume:
 
 
 def succeeded_by(view: View, uid: str, name: str) -> Volume | None:
-    """Returns the record that the volume with this ``uid`` has superseded (``outdated_record``), or None.
+    """Returns the record that a swarm which was restored from its own backup still has of a removed volume,
+    although a new volume with this ``uid`` and name has taken its place. None if there is no such record, or if
+    the swarm knows the new volume.
 
-    A record with a synchronous standby is never returned. It says which host may write, so only the reports of
-    DRBD's hosts may reset it.
+    The record of a volume on DRBD is never returned. It says which host may write, so only the reports of DRBD's
+    hosts may reset it.
     """
     found = outdated_record(view, uid, name)
     return None if found is None or found.is_on_drbd else found
 
 
 def outdated_record(view: View, uid: str, name: str) -> Volume | None:
-    """Returns the record that a restored swarm still has of a volume, although a successor with this ``uid`` has
-    taken that volume's place. None if there is no such record, or if the swarm knows the successor.
+    """Returns the record that a swarm which was restored from its own backup still has of a removed volume,
+    although a new volume with this ``uid`` and name has taken its place. None if there is no such record, or if
+    the swarm knows the new volume.
 
     Only records from before the swarm's restore are returned, so a node cannot change the identity of any other
     volume.
@@ -137,8 +146,9 @@ def outdated_record(view: View, uid: str, name: str) -> Volume | None:
 
 
 def backed_up_successors(view: View) -> Iterator[tuple[str, str]]:
-    """Yields the ``uid`` and name of each successor that the swarm knows only from a backup, where that backup is
-    newer than all copies of the lost volume on record.
+    """Yields the ``uid`` and name of each volume that has taken the place of a removed volume, and that a swarm
+    which was restored from before that removal knows only from a backup. It does so only if the volume on record
+    is lost, and that backup is newer than all its copies. A volume is yielded once for each such backup.
     """
     for backup in view.backups.values():
         volume = succeeded_by(view, backup.repository.volume_id, backup.spec.name)
@@ -149,11 +159,12 @@ def backed_up_successors(view: View) -> Iterator[tuple[str, str]]:
 
 
 def continue_as(uid: str, name: str, tx: Transaction) -> None:
-    """Gives the record that the volume with this ``uid`` has superseded (``succeeded_by``) that ``uid``, if there
-    is such a record.
+    """Makes the record of a removed volume, which a swarm that was restored from its own backup still has, stand
+    for the new volume that has taken its place, by giving the record that volume's ``uid``. Does nothing if there
+    is no such record, or if it is on DRBD.
 
-    Its epoch and its standby are reset, and then learnt from the nodes, as for any volume after a restore of the
-    swarm.
+    The record's replication state is reset, and then learnt from the nodes, as for any volume after a restore of
+    the swarm.
     """
     if (volume := succeeded_by(tx.view, uid, name)) is not None:
         tx.update(replace(volume, uid=uid, replication=Replication(), replacement=None))

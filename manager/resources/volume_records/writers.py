@@ -1,4 +1,4 @@
-"""Finds the volumes that the same task writes to. Their copies are of use only if they show the same moment.
+"""Finds the volumes that the same task writes to. Their backups are of use only if they show the same moment.
 Pure.
 """
 
@@ -13,8 +13,8 @@ from pyswarm.manager.resources.volume_records.mounts import named_volumes
 
 
 def writers_of(view: GroupView, volume: Volume) -> Iterator[Hashable]:
-    """Yields a key for each slot that writes to the volume, so that volumes with a common writer can be found. A
-    removed service counts as a writer, because it may be deployed again.
+    """Yields a hashable key for each service replica that writes to the volume, so that volumes with a common
+    writer can be found. A removed service counts as a writer, because it may be deployed again.
     """
     for claim in volume.claims:
         service = view.services.get(claim.service_id)
@@ -23,7 +23,9 @@ def writers_of(view: GroupView, volume: Volume) -> Iterator[Hashable]:
 
 
 def _writes(service: Service, slot: int, volume: Volume) -> bool:
-    """Returns whether the slot's next task would mount the volume writable."""
+    """Returns whether the next task of the service's replica with the number ``slot`` would mount the volume
+    writable.
+    """
     task = with_image_volumes([volume], next_task(service, slot, volume.node_id))
     container = task.spec.container_spec
     writable = replace(container, mounts=tuple(mount for mount in container.mounts if not mount.read_only))

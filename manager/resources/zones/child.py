@@ -44,7 +44,10 @@ def handle(request: ZoneRequest) -> ZoneReply:
 def apply_changes(
     provider: Provider, records: Sequence[RecordSet], changes: Sequence[RecordChange]
 ) -> list[Failure]:
-    """Makes the changes to a zone that has these ``records``, and returns those that have failed."""
+    """Makes the changes to a DNS zone at its provider, and returns those that have failed. ``records`` are the
+    zone's records as just read. A change fails without being sent if they no longer have the values that it
+    expects. Changes that remove a value begin first.
+    """
     present = {(record.name, record.type): record.values for record in records}
     failures: list[Failure] = []
     removals: list[RecordChange] = []

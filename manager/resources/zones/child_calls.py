@@ -1,4 +1,6 @@
-"""Reads and changes zones at their providers, by calling the child process."""
+"""Reads and changes DNS zones at their providers. Each call starts a child process, so that the manager never
+loads a provider's library.
+"""
 
 from collections.abc import Awaitable, Callable
 

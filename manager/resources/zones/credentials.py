@@ -1,4 +1,5 @@
-"""Reads the API token or TSIG key in a zone's secret, however an editor or a shell has saved it. Pure.
+"""Parses the credentials for a DNS provider, an API token or a TSIG key, from the content of a secret, however an
+editor or a shell has saved it. Pure.
 
 Errors have nothing of the secret's content.
 """

@@ -26,9 +26,9 @@ MAX_ADDRS = 20
 
 
 def address_of(node: Node, zone: str) -> str:
-    """Returns the IPv4 address to publish for the node in this zone, or an empty string if it has none. That is
-    its first public address, as a further one may be a floating address. In a private zone, its address among the
-    hosts is the fallback.
+    """Returns the IPv4 address to publish for the node in this DNS zone, or an empty string if it has none. That
+    is its first public IPv4 address, as a further one may be a floating address. In a zone that cannot be in the
+    public DNS, such as ``corp.internal``, the fallback is the address at which the other hosts reach the node.
     """
     advertised = [node.underlay_addr] if is_private_name(zone) else []
     return next((addr for addr in (*public_addrs(node), *advertised) if addr and ":" not in addr), "")
@@ -76,8 +76,8 @@ def chosen_addrs(
 
 
 def is_last(node: Node, zone: str, nodes: Collection[Node]) -> bool:
-    """Returns whether no other host with a different address could serve the zone's visitors in this node's
-    place.
+    """Returns whether the node is the last that can serve the visitors of a DNS zone's names: no host with a
+    different address is both allowed in DNS and not known to be broken.
     """
     others = {address_of(other, zone) for other in nodes if is_wanted(other) and not is_broken(other)}
     return not others - {"", address_of(node, zone)}

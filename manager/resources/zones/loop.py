@@ -1,4 +1,6 @@
-"""The leader's loop that keeps the records of each zone up to date."""
+"""The leader's loop that keeps the DNS records of services' domains up to date at the provider of each DNS
+zone.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -42,8 +44,9 @@ _MAX_JOBS = 4
 
 @dataclass
 class _Progress:
-    """The loop's state for one zone: when its next update is due, its backoff, and since when names are unused.
-    ``inputs`` are all that the last attempt depended on, so that a change of them starts a new attempt at once.
+    """The state of the leader's DNS loop for one zone: when its next update is due, its backoff after failures,
+    and since when each published name has been without a service. ``inputs`` are the wanted records and the zone's
+    settings and credentials at the last attempt, so that a change of them starts a new attempt at once.
     """
 
     inputs: object = None
@@ -55,8 +58,8 @@ class _Progress:
 class ZoneLoop(StoreLoop):
     """The leader's loop that keeps the DNS records of each zone up to date at its provider.
 
-    Each zone has its own job, so that a provider that hangs delays no other zone. Waiting times restart with each
-    leader, and so depend on no wall clock.
+    Each zone is updated in its own asyncio task, a few zones at a time, so that one provider that hangs delays no
+    other zone. Waiting times restart with each leader, and so depend on no wall clock.
     """
 
     name = "zones"
@@ -193,7 +196,9 @@ class ZoneLoop(StoreLoop):
         return CONFLICT_INTERVAL_S if plan.conflicts or plan.bypassed_wildcards else CHECK_INTERVAL_S
 
     async def _change(self, zone: Zone, change: Callable[[Zone, datetime], Zone]) -> None:
-        """Stores a change of the zone. Raises NotFound if the zone was removed, or given another spec."""
+        """Applies ``change`` to the store's object for a DNS zone, and commits the result. Raises NotFound if the
+        zone was removed, or if its settings (``spec``) have changed since ``zone`` was read.
+        """
 
         def build(tx: Transaction) -> None:
             current = tx.view.zones.get(zone.id)

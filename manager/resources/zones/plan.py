@@ -23,8 +23,13 @@ from pyswarm.manager.resources.zones.wanted import Values, WantedRecords
 
 @dataclass
 class ZonePlan:
-    """The record changes to make in a zone, and the values that the fields of its `Zone` have once they are
+    """The changes to make to the records of a DNS zone, and what the swarm stores about the zone once they are
     made.
+
+    The mappings are by DNS name. ``addrs`` and ``challenges`` have the A and TXT values that are the swarm's, and
+    ``originals`` the addresses that a name had before the swarm took it over. ``conflicts`` describes the records
+    of others that are in the way. ``bypassed_wildcards`` has the wildcard behind the provider's proxy that a
+    name's unproxied records override.
     """
 
     changes: list[RecordChange] = field(default_factory=list)
@@ -52,7 +57,7 @@ def plan_changes(zone: Zone, wanted: WantedRecords, records: Sequence[RecordSet]
 
 
 class _Planner:
-    """Builds the `ZonePlan` of one zone, name by name."""
+    """Works out, name by name, which records of one DNS zone to change, and collects the result in ``plan``."""
 
     def __init__(self, zone: Zone, wanted: WantedRecords, records: Sequence[RecordSet]) -> None:
         self._zone = zone
@@ -86,8 +91,9 @@ class _Planner:
             self.plan.originals[name] = originals
 
     def plan_unused_name(self, name: str) -> None:
-        """Plans to remove the swarm's addresses from a name that is no longer used. A name that the swarm had
-        adopted gets back those of its original addresses that still belong to hosts.
+        """Plans to remove the swarm's addresses from the A records of a name that no service uses any more. If the
+        name had A records before the swarm took it over, it gets back those of its original addresses that still
+        belong to hosts.
         """
         present = set(self._records.values(name, "A"))
         if present.isdisjoint(self._zone.addrs[name]):
@@ -117,8 +123,9 @@ class _Planner:
         return set(self._records.values(name, "AAAA")) - self._wanted.known_addrs
 
     def _obstacle_to_creating(self, name: str) -> str:
-        """Returns a description of the record that keeps the swarm from creating A records for the name: a foreign
-        AAAA record, or a proxied wildcard that points elsewhere. Returns an empty string if there is none.
+        """Returns a description of the record that keeps the swarm from creating A records for the name: an AAAA
+        record with an address that is no host's, or a wildcard behind the DNS provider's proxy (as at Cloudflare)
+        that points elsewhere than at the hosts. Returns an empty string if there is none.
         """
         if foreign := self._foreign_ipv6_addrs(name):
             return f"AAAA {abridged(sorted(foreign))}"
@@ -128,7 +135,10 @@ class _Planner:
         return ""
 
     def _points_at_hosts(self, name: str) -> bool:
-        """Returns whether the name leads to the swarm's hosts and nowhere else, perhaps through aliases."""
+        """Returns whether the name leads to the swarm's hosts and nowhere else, perhaps through aliases. Its A
+        records decide that, or its AAAA records if it has no A records. A name without either counts if the swarm
+        is about to give it A records.
+        """
         final = self._records.final_name(name, self._wanted.names)
         if self._records.values(final, "A"):
             return not self._foreign_addrs(final)
@@ -150,8 +160,9 @@ class _Planner:
         return bool(self._records.proxied_wildcard(name))
 
     def _set_values(self, name: str, record_type: str, ours: Collection[str], foreign: Iterable[str]) -> None:
-        """Plans that a record set has the values ``ours`` and ``foreign``, and notes ``ours`` as the swarm's. A
-        change is planned only if the values differ, or if the TTL has to be shortened.
+        """Plans that the name's DNS records of this type have the values ``ours`` and ``foreign``, and notes
+        ``ours`` as the swarm's. ``foreign`` are values of others, which stay. A change is planned only if the
+        values differ from the present ones, or if the TTL has to be shortened.
         """
         present = self._records.get(name, record_type)
         before, after = self._records.values(name, record_type), tuple(sorted({*ours, *foreign}))

@@ -43,7 +43,9 @@ class RecordChange(msgspec.Struct, frozen=True):
 
 
 class Failure(msgspec.Struct, frozen=True):
-    """A change that the provider has not confirmed. It may have been made, in whole or in part."""
+    """A change of DNS records that the DNS provider has not confirmed. It may have been made, in whole or in
+    part.
+    """
 
     name: str
     type: str
@@ -51,8 +53,9 @@ class Failure(msgspec.Struct, frozen=True):
 
 
 class ZoneRequest(msgspec.Struct, frozen=True):
-    """A request to the child process to read a DNS zone and then make the ``changes``. For RFC 2136, ``server`` is
-    a host. For other providers, it is the URL of their API, or empty for the default.
+    """A request to read a DNS zone and then make the ``changes``, which the leader sends to the child process that
+    talks to DNS providers. For the provider RFC 2136, ``server`` is the primary name server. For other providers,
+    it is the URL of their API, or empty for the default.
     """
 
     zone: str
@@ -64,8 +67,9 @@ class ZoneRequest(msgspec.Struct, frozen=True):
 
 
 class ZoneReply(msgspec.Struct, frozen=True):
-    """The child process's reply: the zone as it was before the changes, and the changes that have failed. An
-    ``error`` concerns the whole zone, and leaves open which changes were made.
+    """The reply of the child process that talks to DNS providers: the DNS zone as it was before the requested
+    changes, and the changes that have failed. An ``error`` concerns the whole zone, and leaves open which changes
+    were made.
     """
 
     records: tuple[RecordSet, ...] = ()

@@ -1,4 +1,4 @@
-"""Answers questions about a name from all records of its zone, with their aliases and wildcards. Pure."""
+"""Works out where a DNS name leads, from all records of its zone, following CNAMEs and wildcards. Pure."""
 
 from collections.abc import Collection, Iterable, Iterator
 
@@ -50,7 +50,9 @@ class ZoneRecords:
         return [own[record_type] for record_type in _ADDRESS_TYPES if record_type in own]
 
     def is_proxied(self, name: str) -> bool:
-        """Returns whether the name's own records are behind the provider's proxy."""
+        """Returns whether the name's own CNAME, A or AAAA records are behind the DNS provider's reverse proxy,
+        such as Cloudflare's.
+        """
         return any(record.is_proxied for record in self.address_records(name))
 
     def detour(self, name: str) -> RecordSet | None:
@@ -73,9 +75,9 @@ class ZoneRecords:
         return "" if self.detour(last) else last
 
     def proxied_wildcard(self, name: str) -> str:
-        """Returns the nearest wildcard above the name, if the provider proxies that wildcard or its target, and
-        otherwise an empty string. An unproxied wildcard that the swarm has created is passed over, as it is not
-        the user's choice.
+        """Returns the nearest wildcard with CNAME, A or AAAA records above the name, if that wildcard or its
+        target is behind the DNS provider's reverse proxy, such as Cloudflare's. Otherwise returns an empty string.
+        An unproxied wildcard that the swarm has created is passed over, as it is not the user's choice.
         """
         for wildcard in self._wildcards_above(name):
             if not self.address_records(wildcard):

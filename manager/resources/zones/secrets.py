@@ -13,14 +13,18 @@ from pyswarm.manager.resources.zones.credentials import read_credentials
 
 
 def require_no_service(view: View, secret: Secret) -> None:
-    """Raises InUse if a service has the secret, or would get it by a rollback."""
+    """Raises InUse if a service has the secret, or would get it by a rollback. The secret is meant to hold the
+    credentials of a DNS zone, which no service may read.
+    """
     service = next(iter(users_of(view, secret, previous=True)), None)
     if service is not None:
         raise InUse(f"service {service.spec.name} has the secret {secret.spec.name}: give the zone one of its own")
 
 
 def require_no_zone_secret(view: View, service: Service) -> None:
-    """Raises InvalidArgument if the service would get the credentials of a zone."""
+    """Raises InvalidArgument if the service's spec refers to a secret that holds the credentials for the provider
+    of a DNS zone.
+    """
     if not len(view.zones):
         return
     for kind, version in keys_in(service.spec):
@@ -31,15 +35,15 @@ def require_no_zone_secret(view: View, service: Service) -> None:
 
 
 def require_no_zone(view: View, file: Secret | Config) -> None:
-    """Raises InUse if a zone needs the secret."""
+    """Raises InUse if the secret holds the credentials for the provider of one of the swarm's DNS zones."""
     if zones := _zones_of(view, file.id):
         raise InUse(f"secret '{file.spec.name}' is in use by the DNS zone {zones[0].name}")
 
 
 def check_new_credentials(view: View, file: Secret | Config, data: bytes, caller: User | None) -> None:
-    """Checks an update of a secret that DNS zones use. Raises PermissionDenied unless the caller is an admin, and
-    InvalidArgument unless ``data`` has well-formed credentials for each zone's provider. Does nothing for any
-    other secret or config.
+    """Checks an update of a secret that DNS zones use. Raises PermissionDenied if there is a ``caller`` who is not
+    an admin, and InvalidArgument unless ``data`` has well-formed credentials for each zone's provider. Does
+    nothing for any other secret or config.
     """
     for zone in _zones_of(view, file.id):
         if caller is not None and caller.role != "admin":

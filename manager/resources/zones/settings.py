@@ -1,4 +1,6 @@
-"""Reads what an admin gives for a zone: its provider, its server and its secret. Pure."""
+"""Checks the settings that an admin gives for a DNS zone (its provider, its server and the secret with the
+credentials), and turns them into a request to read the zone. Pure.
+"""
 
 import re
 from contextlib import suppress
@@ -15,8 +17,9 @@ from pyswarm.manager.resources.zones.protocol import DNS_PORT, ZoneRequest
 
 
 def request_for(name: str, spec: ZoneSpec, secret: Secret) -> ZoneRequest:
-    """Returns the request with which the child process reads the zone ``name``, with the credentials from its
-    secret. Raises InvalidArgument for an unknown provider, an invalid server or malformed credentials.
+    """Returns the request to read the DNS zone ``name``, with the credentials from ``secret``, for the child
+    process that talks to DNS providers. Raises InvalidArgument for an unknown provider, an invalid server or
+    malformed credentials.
     """
     if spec.provider not in DNS_PROVIDERS:
         raise InvalidArgument(f'unknown provider "{excerpt(spec.provider)}": use {", ".join(DNS_PROVIDERS)}')

@@ -53,7 +53,9 @@ def secret_name(view: View, zone: Zone) -> str:
 
 
 def failure_summary(zone: Zone) -> str:
-    """Returns why the zone's records, or those of some names, cannot be updated. Empty if all are up to date."""
+    """Returns why the DNS zone's records, or those of some names, could not be updated at the last attempt. Empty
+    if that attempt had no error.
+    """
     if zone.error or not zone.failures:
         return zone.error
     first = min(zone.failures)
@@ -61,8 +63,9 @@ def failure_summary(zone: Zone) -> str:
 
 
 def zone_warnings(zone: Zone, nodes: Collection[Node]) -> Iterator[ZoneWarning]:
-    """Yields a warning for each name that bypasses the provider's proxy or points elsewhere, and one for all hosts
-    that have no address to publish.
+    """Yields the warnings about a DNS zone: one for each name whose records bypass the provider's reverse proxy
+    (as at Cloudflare) or point elsewhere than at the swarm, and one for all hosts that should be in DNS but have
+    no address to publish.
     """
     for name, wildcard in zone.bypassed_wildcards.items():
         yield ZoneWarning(

@@ -18,8 +18,9 @@ from pyswarm.manager.resources.zones.wanted import Values, WantedRecords, merged
 
 
 def before_changes(zone: Zone, plan: ZonePlan, now: datetime) -> Zone:
-    """Returns the zone as it has to be stored before the plan's changes are sent to the provider: with both the
-    old and the new values as the swarm's. Any change may fail, or be the leader's last act.
+    """Returns the store's object for a DNS zone as it has to be stored before the plan's changes are sent to the
+    DNS provider. It lists both the old and the new values of the records as the swarm's own, which the swarm may
+    remove later. The reason is that any change may fail, and that the leader may stop before it stores the result.
     """
     # The address of a host that is dropped from an adopted name is published until then.
     adopted: Values = {}
@@ -38,9 +39,10 @@ def before_changes(zone: Zone, plan: ZonePlan, now: datetime) -> Zone:
 def after_changes(
     zone: Zone, wanted: WantedRecords, plan: ZonePlan, failures: Sequence[Failure], now: datetime
 ) -> Zone:
-    """Returns the zone as it has to be stored after the plan's changes were sent to the provider. A value whose
-    removal is among the ``failures`` stays recorded as the swarm's, and the addresses that were withdrawn are
-    noted.
+    """Returns the store's object for a DNS zone as it has to be stored after the plan's changes were sent to the
+    DNS provider. A value whose removal is among the ``failures`` stays listed as the swarm's own, so that it is
+    removed later. Hosts' addresses that are no longer published are noted, with the time until which resolvers may
+    cache them.
     """
     failed = {failure.name: failure.reason for failure in failures}
     originals = {name: addrs for name, addrs in zone.originals.items() if name in failed}
@@ -64,7 +66,9 @@ def after_changes(
 
 
 def for_earlier_managers(zone: Zone) -> Zone:
-    """Returns the zone without the fields that managers of 0.5 cannot store. Failures become the zone's error."""
+    """Returns the store's object for a DNS zone without ``failures`` and ``bypassed_wildcards``, the fields that
+    managers of release 0.5 cannot store. A summary of the failures becomes the zone's ``error``.
+    """
     return replace(zone, error=failure_summary(zone), failures={}, bypassed_wildcards={})
 
 

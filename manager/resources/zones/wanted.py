@@ -45,7 +45,9 @@ def zone_of(view: View, name: str) -> Zone | None:
 
 
 def names_by_zone(view: View) -> dict[str, set[str]]:
-    """Returns the names that need A records, by the ID of their zone. Zones without such names are left out."""
+    """Returns the DNS names that need A records for the services' domains, by the ID of the swarm's DNS zone that
+    contains them. Zones without such names are left out.
+    """
     names = set(names_of(domain for service in view.services.values() for domain in service.endpoint.domains))
     # In DNS, a wildcard does not answer for a name that has any record below it (RFC 4592).
     names |= {above for name in names for above in name_and_parents(name) if wildcard_of(above) in names}

@@ -1,4 +1,4 @@
-"""Cloudflare's API, which has an object for each value of a record set.
+"""Reads and changes DNS zones through Cloudflare's API, which has an object for each value of a record set.
 
 An account may make 1,200 requests in five minutes, and is then blocked for five minutes.
 """
@@ -88,8 +88,9 @@ class _Cloudflare:
             self._call("POST", self._records_path, json=record)
 
     def _value(self, record: Any) -> str:
-        """Returns the value of one of Cloudflare's records in the notation of ``RecordSet``. Cloudflare writes a
-        target in full, but without the trailing dot.
+        """Returns the value of one of Cloudflare's DNS records in the provider-independent form: a target name is
+        in lower case, fully qualified and without a trailing dot, and a plain TXT value has no quotes. Cloudflare
+        writes a target in full, but without the trailing dot.
         """
         content = record.get("content") or ""
         if record["type"] in ("CNAME", "NS") and content != "@":

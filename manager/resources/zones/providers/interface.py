@@ -37,13 +37,18 @@ class Provider(Protocol):
         """Returns the records of all types. Raises an exception unless the whole zone was read."""
 
     def write(self, changes: Sequence[RecordChange]) -> list[Failure]:
-        """Begins the changes in their order, waits until they are made, and returns those that have failed. A
-        changed record set gets the TTL ``TTL_S``, and keeps its other settings. Raises ZoneError."""
+        """Begins the changes of DNS records in their order, waits until they are made, and returns those that have
+        failed. A changed record set gets the TTL ``TTL_S``, unless it is behind the provider's proxy, and keeps
+        its other settings. Raises ZoneError for an error that every further request would meet too, such as a rate
+        limit.
+        """
 
 
 def write_each(write_one: Callable[[RecordChange], None], changes: Sequence[RecordChange]) -> list[Failure]:
-    """Calls ``write_one`` for the changes, a few at a time, and returns the failures. A ZoneError is raised
-    instead, and the changes that have not begun are left out."""
+    """Calls ``write_one`` for each change of DNS records, in a few threads, and returns a failure for each call
+    that has raised an exception. A ZoneError, which every further request would meet too, is raised to the caller
+    instead, and the changes that have not begun by then are left out.
+    """
 
     def attempt(change: RecordChange) -> Failure | None:
         try:
@@ -64,8 +69,10 @@ def reason_of(exc: Exception) -> str:
 
 
 def value_of(record_type: str, text: str, origin: str) -> str:
-    """Converts a value from the notation of zone files to that of ``RecordSet``. A target without a trailing dot
-    is relative to ``origin``, and ``@`` is the origin itself. A plain TXT value loses its quotes."""
+    """Converts a DNS record's value from the notation of zone files to the provider-independent form. A target
+    name becomes fully qualified, without a trailing dot: one that lacks the dot is relative to ``origin``, and
+    ``@`` is the origin itself. A plain TXT value loses its quotes, and other values are put in lower case.
+    """
     if record_type == "TXT":
         quoted = _ONE_QUOTED_STRING.fullmatch(text)
         return quoted[1] if quoted else text
@@ -75,7 +82,9 @@ def value_of(record_type: str, text: str, origin: str) -> str:
 
 
 def absolute_name(name: str, origin: str) -> str:
-    """Converts a name from the notation of zone files to that of ``RecordSet``."""
+    """Converts a DNS name from the notation of zone files to a fully qualified name in lower case, without a
+    trailing dot. A name that lacks the dot is relative to ``origin``, and ``@`` is the origin itself.
+    """
     if name == "@":
         return origin
     if name.endswith("."):
