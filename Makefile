@@ -135,7 +135,8 @@ bench-scheduler: venv
 # the same run.
 bench-services: setup
 	@$(PY) benchmarks/services.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT)) \
-		$(if $(REPLICAS),--replicas $(REPLICAS)) $(if $(HOSTS),--hosts $(HOSTS))
+		$(if $(REPLICAS),--replicas $(REPLICAS)) $(if $(HOSTS),--hosts $(HOSTS)) \
+		$(if $(SYSTEMS),--systems $(SYSTEMS))
 
 # What further tasks cost a host's daemons as their number grows, beside Docker Swarm's.
 bench-growth: setup

@@ -9,6 +9,7 @@ import asyncio
 import json
 import sys
 from collections.abc import Container, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +27,7 @@ from servicebench.growth import bench_growth  # noqa: E402
 from servicebench.idle import bench_idle, bench_idle_with_tasks  # noqa: E402
 from servicebench.lost import bench_lost  # noqa: E402
 from servicebench.rotate import bench_rotate  # noqa: E402
-from servicebench.systems import both_systems  # noqa: E402
+from servicebench.systems import PREFIXES, both_systems, cluster_of  # noqa: E402
 from servicebench.table import Figure, account_table, table  # noqa: E402
 from servicebench.update import bench_update  # noqa: E402
 from storebench.figures import log, some_of  # noqa: E402
@@ -34,6 +35,8 @@ from storebench.figures import log, some_of  # noqa: E402
 PARTS = ("create", "update", "rotate", "remove", "lost", "paused", "leader", "heartbeats", "certificates")
 #: These need one host of their own.
 OF_AGENTS = {"heartbeats", "certificates"}
+#: These compare the systems that --systems names.
+UPDATES = {"update", "rotate"}
 #: Only measured when asked for. The first downloads engines of other releases.
 ENGINES, FOOTPRINT, GROWTH, IDLE = "engines", "footprint", "growth", "idle"
 HOSTS = 4
@@ -47,6 +50,12 @@ def main() -> None:
     parts = (*PARTS, ENGINES, FOOTPRINT, GROWTH, IDLE)
     parser.add_argument("--only", type=some_of(parts), default=PARTS, help=f"some of {','.join(parts)}")
     parser.add_argument("--rows", type=some_of(ROWS), default=ROWS, help=f"for 'footprint': of {','.join(ROWS)}")
+    parser.add_argument(
+        "--systems",
+        type=some_of(tuple(PREFIXES)),
+        default=("pyswarm", "swarm"),
+        help=f"for 'update' and 'rotate': of {','.join(PREFIXES)} [pyswarm,swarm]",
+    )
     parser.add_argument("--engine", default="own,26,28", help="for 'engines': as 'lab up' takes them [own,26,28]")
     parser.add_argument("--agents", type=int, default=1_000, help="how many send heartbeats [1000]")
     parser.add_argument("--hosts", type=int, default=30, help="for 'leader', at least 3 [30]")
@@ -65,8 +74,10 @@ def main() -> None:
         if GROWTH in args.only:
             log("measuring: growth")
             results["growth"] = bench_growth()
-        if set(args.only) - {*OF_AGENTS, "leader", ENGINES, FOOTPRINT, GROWTH}:
+        if set(args.only) - {*OF_AGENTS, *UPDATES, "leader", ENGINES, FOOTPRINT, GROWTH}:
             _beside_swarm(args.only, args.repeat, args.replicas, results)
+        if UPDATES & set(args.only):
+            _rolling_updates(args.only, args.repeat, args.systems, results)
         if "leader" in args.only:
             log("measuring: leader")
             results["replaced_when_leader_lost"] = replaced = bench_leader_lost(args.hosts)
@@ -100,12 +111,6 @@ def _beside_swarm(parts: Container[str], repeat: int, replicas: Sequence[int], r
         if IDLE in parts:
             log("measuring: idle with tasks")
             results["idle_with_tasks"] = bench_idle_with_tasks(systems)
-        if "update" in parts:
-            log("measuring: update")
-            _show(results, bench_update(systems, repeat))
-        if "rotate" in parts:
-            log("measuring: rotate")
-            _show(results, bench_rotate(systems, repeat))
         if "paused" in parts:
             log("measuring: paused")
             results["replaced_when_paused"] = replaced = bench_paused(systems, repeat)
@@ -113,6 +118,23 @@ def _beside_swarm(parts: Container[str], repeat: int, replicas: Sequence[int], r
         if "lost" in parts:
             log("measuring: lost")
             _show(results, bench_lost(systems, repeat))
+
+
+def _rolling_updates(parts: Container[str], repeat: int, systems: Sequence[str], results: dict[str, Any]) -> None:
+    """Measures the rolling updates among ``parts``, on a cluster of each of the ``systems``."""
+    with ExitStack() as stack:
+        clusters = {system: stack.enter_context(cluster_of(system, HOSTS)) for system in systems}
+        if "update" in parts:
+            log("measuring: update")
+            _show(results, bench_update(clusters, repeat))
+        if "rotate" in parts:
+            log("measuring: rotate")
+            rotation = bench_rotate(clusters, repeat)
+            results["processor_s_of_rotate"] = rotation.processor_s
+            results["counts_per_replaced_task"] = rotation.counts_per_task
+            _show(results, [rotation.figure])
+            log(f"{account_table(rotation.processor_s)}\n")
+            log(f"{account_table(rotation.counts_per_task, 'for each replaced task')}\n")
 
 
 def _show(results: dict[str, Any], figures: Sequence[Figure]) -> None:

@@ -6,18 +6,16 @@ from contextlib import ExitStack, contextmanager
 
 from storebench.figures import log, timed
 from support.cluster import Cluster
-from support.lab import Lab
-from upgrade.releases import RELEASES, Release
 
-from servicebench.operations import create_service, make_network, poll, remove_service
-from servicebench.systems import MANAGERS, Systems
+from servicebench.operations import create_service, poll, remove_service
+from servicebench.systems import Systems, cluster_of
 from servicebench.table import Figure
 
 REPLICAS = 8
 NAME = "moving"
 AIM = ("pyswarm s", 5.0)
 FIREWALL_AIM = ("pyswarm/swarm", 1.0)
-RELEASE = RELEASES["0.4"]
+RELEASE = "0.4"
 
 
 def lose_worker(cluster: Cluster) -> tuple[float, int]:
@@ -46,8 +44,8 @@ def bench_lost(systems: Systems, repeat: int) -> list[Figure]:
     """Measures how soon a lost worker's tasks run elsewhere, with and without a firewall on the worker, in
     pyswarm, Docker Swarm and pyswarm 0.4.
     """
-    with _cluster_of(RELEASE, len(systems.pyswarm.hosts)) as earlier:
-        clusters = [(RELEASE.version, earlier), *systems.in_turn(0)]
+    with cluster_of(RELEASE, len(systems.pyswarm.hosts)) as earlier:
+        clusters = [(RELEASE, earlier), *systems.in_turn(0)]
         plain = _rounds(clusters, repeat, "host lost")
         with ExitStack() as firewalls:
             for _, cluster in clusters:
@@ -69,19 +67,6 @@ def _rounds(clusters: Sequence[tuple[str, Cluster]], repeat: int, what: str) -> 
             log(f"{what}, {name}: {moving} tasks run elsewhere after {took_s:.2f} s")
         order.rotate()
     return samples
-
-
-@contextmanager
-def _cluster_of(release: Release, hosts: int) -> Iterator[Cluster]:
-    release.install()
-    with Lab("bold") as lab:
-        lab.down()
-        with release.daemons():
-            lab.up(hosts)
-        cluster = Cluster(lab, hosts, MANAGERS)
-        cluster.form()
-        make_network(cluster)
-        yield cluster
 
 
 @contextmanager

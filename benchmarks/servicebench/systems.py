@@ -1,17 +1,20 @@
 """Runs pyswarm and Docker Swarm side by side, each on a lab of its own with the same number of hosts."""
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 
 from support.cluster import Cluster
 from support.docker_swarm import DockerSwarm
 from support.lab import Lab
+from upgrade.releases import RELEASES
 
 from servicebench.operations import make_network
 
 MANAGERS = 3
+#: The lab's prefix for each system that can be measured: this checkout, Docker Swarm, and earlier releases.
+PREFIXES = {"pyswarm": "bserv", "swarm": "bswarm", "0.4": "bold", "0.5": "blast"}
 
 
 @dataclass(frozen=True)
@@ -25,16 +28,40 @@ class Systems:
         """Returns both clusters with their names, in the order for round ``number``. Each comes first in every
         other round.
         """
-        order = deque([("pyswarm", self.pyswarm), ("swarm", self.swarm)])
-        order.rotate(number)
-        return list(order)
+        return in_turn({"pyswarm": self.pyswarm, "swarm": self.swarm}, number)
+
+
+def in_turn(clusters: Mapping[str, Cluster], number: int) -> list[tuple[str, Cluster]]:
+    """Returns the clusters with their names, in the order for round ``number``. Each is first in turn."""
+    order = deque(clusters.items())
+    order.rotate(number)
+    return list(order)
+
+
+@contextmanager
+def cluster_of(system: str, hosts: int) -> Iterator[Cluster]:
+    """Makes a cluster of one of the systems in ``PREFIXES``, with the network of the services, and takes it down
+    afterwards.
+    """
+    with Lab(PREFIXES[system]) as lab:
+        lab.down()
+        if release := RELEASES.get(system):
+            release.install()
+            with release.daemons():
+                lab.up(hosts)
+        else:
+            lab.up(hosts, engines_only=system == "swarm")
+        cluster = DockerSwarm(lab, hosts, MANAGERS) if system == "swarm" else Cluster(lab, hosts, MANAGERS)
+        cluster.form()
+        make_network(cluster)
+        yield cluster
 
 
 @contextmanager
 def both_systems(
     hosts: int,
     outside: int = 0,
-    prefixes: tuple[str, str] = ("bserv", "bswarm"),
+    prefixes: tuple[str, str] = (PREFIXES["pyswarm"], PREFIXES["swarm"]),
     managers: int = MANAGERS,
     init_options: Sequence[str] = (),
 ) -> Iterator[Systems]:

@@ -6,8 +6,15 @@ from typing import Any
 
 from storebench.figures import median
 
-SYSTEMS = ("pyswarm", "swarm", "engines", "0.4")
-RATIOS = (("pyswarm", "swarm"), ("pyswarm", "engines"), ("swarm", "engines"), ("pyswarm", "0.4"))
+SYSTEMS = ("pyswarm", "swarm", "engines", "0.4", "0.5")
+RATIOS = (
+    ("pyswarm", "swarm"),
+    ("pyswarm", "engines"),
+    ("swarm", "engines"),
+    ("pyswarm", "0.4"),
+    ("pyswarm", "0.5"),
+    ("0.5", "swarm"),
+)
 
 
 @dataclass(frozen=True)
@@ -55,11 +62,11 @@ def table(figures: Sequence[Figure]) -> str:
     return aligned(lines)
 
 
-def account_table(accounts: dict[str, dict[str, float]]) -> str:
-    """Returns the processor seconds by kind of process, with a column for each system."""
+def account_table(accounts: dict[str, dict[str, float]], title: str = "processor seconds") -> str:
+    """Returns amounts by kind, such as processor seconds by kind of process, with a column for each system."""
     kinds = dict.fromkeys(kind for spent in accounts.values() for kind in spent)
     ordered = sorted(kinds, key=lambda kind: -max(spent.get(kind, 0.0) for spent in accounts.values()))
-    lines = [["processor seconds", *accounts]]
+    lines = [[title, *accounts]]
     lines += [[kind, *(_cell(spent.get(kind)) for spent in accounts.values())] for kind in ordered]
     return aligned(lines)
 

@@ -1,12 +1,13 @@
 """Measures a rolling update of six replicas, two at a time."""
 
 from collections import defaultdict
+from collections.abc import Mapping
 
 from storebench.figures import log, timed
 from support.cluster import Cluster
 
 from servicebench.operations import change_service, create_service, poll, remove_service, spec_of
-from servicebench.systems import Systems
+from servicebench.systems import in_turn
 from servicebench.table import Figure
 
 REPLICAS = 6
@@ -16,13 +17,13 @@ AIM = ("pyswarm/swarm", 0.5)
 NAME = "changing"
 
 
-def bench_update(systems: Systems, repeat: int) -> list[Figure]:
+def bench_update(clusters: Mapping[str, Cluster], repeat: int) -> list[Figure]:
     """Measures the time until only new tasks run, and until the update is reported as complete."""
     replaced: dict[str, dict[str, list[float]]] = {order: defaultdict(list) for order in ORDERS}
     complete: dict[str, dict[str, list[float]]] = {order: defaultdict(list) for order in ORDERS}
     for number in range(repeat):
         for order in ORDERS:
-            for name, cluster in systems.in_turn(number):
+            for name, cluster in in_turn(clusters, number):
                 create_service(cluster, NAME, REPLICAS)
                 replaced_s, complete_s = _update(cluster, order)
                 remove_service(cluster, NAME)
