@@ -17,9 +17,10 @@ from aiohttp import web
 from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.types import User
 from pyswarm.common.types.user import ROLES
+from pyswarm.gateway import versions
 
 #: The path at which clients have the engine look up the digest of an image's tag, before they create a service.
-_OF_REGISTRY = re.compile(r"/distribution/(?!.*\.\.)(?:[\w.:@-]+/)+json$")
+_OF_REGISTRY = re.compile(r"/distribution/(?!.*\.\.)(?:[\w.:@-]+/)+json")
 #: The key for the user who sent a request. It is absent for a caller with all rights, such as a local caller.
 USER = web.RequestKey[User]("user", User)
 
@@ -49,13 +50,14 @@ def may_use_engine(request: web.Request) -> bool:
 
 def require_engine_rights(request: web.Request) -> None:
     """Raises RoleRefused unless the caller may have this request forwarded to the Docker Engine. Admins, and
-    callers that are not one of the swarm's users, may send any request. Operators may only GET a path that ends in
-    ``/distribution/IMAGE/json``, the lookup of an image in a registry.
+    callers that are not one of the swarm's users, may send any request. Operators may only GET
+    ``/distribution/IMAGE/json``, the lookup of an image in a registry, with or without an API version.
     """
     user = request.get(USER)
     if user is None or may_use_engine(request):
         return
-    if user.role == "operator" and request.method == "GET" and _OF_REGISTRY.search(request.rel_url.raw_path):
+    _, path = versions.split(request.rel_url.raw_path)
+    if user.role == "operator" and request.method == "GET" and _OF_REGISTRY.fullmatch(path):
         return
     raise RoleRefused(
         f"user {user.name} has the role {user.role}: containers, images, volumes and all else of a host's engine "

@@ -330,14 +330,16 @@ async def test_users_reach_only_the_endpoints_of_their_role(api: UserApi, role: 
     reached = set()
     async with aiohttp.ClientSession() as session:
         engines = ("GET /containers/json", "POST /images/create", "POST /containers/x/start", "GET /system/df")
-        for endpoint in (*endpoints(), *engines, "GET /distribution/../containers/x/json"):
+        like_lookups = ("GET /distribution/../containers/x/json", "GET /images/x/distribution/y/json")
+        for endpoint in (*endpoints(), *engines, *like_lookups, "GET /v1.41/distribution/x/json"):
             method, path = endpoint.split()
             path = re.sub(r"{\w+}", "x", path)
             url = URL(f"https://127.0.0.1:{api.port}{path}", encoded=True)
             async with session.request(method, url, ssl=context, json={"Driver": "overlay"}) as answer:
                 if answer.status != 403:
                     reached.add(endpoint)
-    assert reached == {*FOR_VIEWERS, *(FOR_OPERATORS if role == "operator" else ())}
+    for_operators = (*FOR_OPERATORS, "GET /v1.41/distribution/x/json")
+    assert reached == {*FOR_VIEWERS, *(for_operators if role == "operator" else ())}
 
 
 async def test_only_present_users_certificates_open_a_connection(api: UserApi, tmp_path: Path) -> None:
