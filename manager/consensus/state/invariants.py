@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network, ip_address, ip_interface
 
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.secret_versions import file_of, version_id
 from pyswarm.common.docker.secrets_configs import key_of
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
@@ -21,6 +22,7 @@ from pyswarm.manager.consensus.state.references import (
     file_object,
     file_versions,
     missing_files,
+    protected_by,
     users_of,
     users_of_version,
 )
@@ -98,13 +100,19 @@ def removal_clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
     A secret or config cannot be removed while it has later versions, while a service's spec uses it, or while a
     service's domains take their certificate from it. A later version cannot be removed while a service's spec uses
     that version. A node cannot be removed until its volumes are removed, or marked as volumes of a removed node.
+
+    A secret with the passwords of a service's domains cannot be removed either, but only in a state that managers
+    of release 0.5 cannot read. They lack this rule, and all managers must apply a change with the same outcome.
     """
     if isinstance(obj, (Secret, Config)):
         if obj.number > 1:
             return _in_use(obj, users_of_version(view, obj))
         if any(version.number > 1 for version in file_versions(view, key_of(obj)[0], obj.id)):
             return TransactionOutcome("conflict", message=f"{kind_of(obj)} {obj.id} has a newer version")
-        return _in_use(obj, [*users_of(view, obj), *certificate_users(view, obj)])
+        users = [*users_of(view, obj), *certificate_users(view, obj)]
+        if view.format >= features.KEPT_PASSWORDS:
+            users += protected_by(view, obj)
+        return _in_use(obj, users)
     if isinstance(obj, Node):
         for volume in view.volumes.values():
             if volume.node_id == obj.id and volume.removed_node is None:

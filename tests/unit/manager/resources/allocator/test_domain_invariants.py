@@ -20,6 +20,7 @@ from pyswarm.common.types import (
     Service,
     ServiceSpec,
 )
+from pyswarm.common.types.domain import DomainOptions
 from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertificate
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.invariants import clash_of, problems_of, removal_clash_of
@@ -69,6 +70,19 @@ def test_a_secret_that_just_became_a_certificate_is_not_removed(view: LiveView) 
     assert removal_clash_of(view, secret) is None
     view.services.put(Service(id="a", endpoint=replace(SHOP, domain_certificate="tls")))
     assert removal_clash_of(view, secret) is not None
+
+
+def test_a_secret_that_just_became_passwords_is_not_removed(
+    view: LiveView, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    secret = Secret(id="logins", spec=SecretSpec(name="logins"))
+    view.secrets.put(secret)
+    view.services.put(Service(id="a", endpoint=replace(SHOP, domain_options=DomainOptions(auth="logins"))))
+    assert removal_clash_of(view, secret) is None, "a manager of 0.5 can read this state, and would remove it"
+    monkeypatch.setattr(LiveView, "format", 6)
+    assert removal_clash_of(view, secret) is not None
+    view.services.remove("a")
+    assert removal_clash_of(view, secret) is None
 
 
 def test_an_automatic_rollback_brings_a_domain_back_unless_it_is_taken(view: LiveView) -> None:
