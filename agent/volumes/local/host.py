@@ -106,11 +106,15 @@ class HostVolumes:
                 del found[sized]
         return list(found.values())
 
-    async def free_name(self, name: str, suffix: str) -> str:
+    async def free_name(self, name: str, suffix: str, *, for_copy: str = "") -> str:
         """Returns ``NAME-SUFFIX`` as an unused volume name, with a number appended if this host has such a volume
-        already.
+        already, even an incomplete volume.
+
+        ``for_copy`` is the present name of the incomplete volume that is to be renamed. That name counts as
+        unused, because an interrupted attempt may have renamed the volume already.
         """
         taken = {volume.name for volume in await self.all()}
+        taken.update(stored for stored in self.store.names() if stored != for_copy)
         stem = f"{name[:_MAX_STEM_CHARS]}-{suffix}"
         names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
         return next(free for free in names if free not in taken)

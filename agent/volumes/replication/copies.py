@@ -196,7 +196,7 @@ class Copies:
         """
         name = ""
         if (copy := await self._copy_to_promote(uid)) is not None:
-            name = await self._volumes.free_name(copy.record.name, "standby")
+            name = await self._volumes.free_name(copy.record.name, "standby", for_copy=copy.key)
             await self._make_writable(copy)
             await self._store.mark(copy.key, is_salvaged=True)
             await self._store.rename(copy.key, name)
