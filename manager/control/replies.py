@@ -57,10 +57,10 @@ def page(
     """Returns as many encoded objects after the cursor ``after`` as fit into one reply, and the cursor for the
     next page, which is empty on the last page.
 
-    ``objects`` are sorted oldest first. The cursor is a creation time and an ID, so objects may come and go
-    between two pages.
+    The cursor is the creation time and the ID of a page's last object, so objects may come and go between two
+    pages.
     """
-    start = bisect_right(objects, _position(after), key=_key) if after else 0
+    start = _index_after(objects, _position(after)) if after else 0
     found: list[bytes] = []
     size = 0
     for number in range(start, len(objects)):
@@ -71,6 +71,16 @@ def page(
             return found, f"{created_at.isoformat()} {object_id}"
         found.append(data)
     return found, ""
+
+
+def _index_after(objects: Sequence[Stored], position: tuple[datetime, str]) -> int:
+    """Returns the index that follows the object with this creation time and ID. If that object is gone, the index
+    is found by the time, which is exact for lists that are sorted oldest first: all lists but that of backups.
+    """
+    for index, obj in enumerate(objects):
+        if _key(obj) == position:
+            return index + 1
+    return bisect_right(objects, position, key=_key)
 
 
 def _key(obj: Stored) -> tuple[datetime, str]:

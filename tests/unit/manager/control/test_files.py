@@ -4,6 +4,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from support.loss_world import backup
 
 from pyswarm.common.docker.file_limits import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
 from pyswarm.common.errors import InvalidArgument
@@ -201,3 +202,16 @@ def test_a_long_list_is_sent_in_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     for bad in ("banana", "2020-01-01T00:00:00 c1"):
         with pytest.raises(InvalidArgument):
             replies.page(configs, bad)
+
+
+def test_pages_keep_an_order_other_than_that_of_creation(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A backup's copies are listed together, although each copy may have been made much later."""
+    backups = [
+        msgspec.structs.replace(backup(f"v{second}"), created_at=timestamp(second)) for second in (4, 1, 5, 2, 3)
+    ]
+    monkeypatch.setattr(replies, "PAGE_BYTES", 1)
+    after = ""
+    for expected in backups:
+        objects, after = replies.page(backups, after)
+        assert objects == [replies.encoded(expected)]
+    assert not after
