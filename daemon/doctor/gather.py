@@ -13,7 +13,7 @@ from typing import Any
 import aiohttp
 from cryptography import x509
 
-from pyswarm.agent.engine import ContainerInfo, DockerEngine, EngineError
+from pyswarm.agent.engine import ContainerInfo, DockerEngine, EngineError, NativeSwarmActive
 from pyswarm.agent.engine.endpoints import EGRESS
 from pyswarm.agent.host.facts import routes_now
 from pyswarm.common.docker.engine_settings import engine_settings
@@ -255,7 +255,7 @@ async def _engine(url: str) -> EngineFacts:
     try:
         await engine.check_usable()
         info = await engine.info()
-    except EngineError as exc:
+    except (EngineError, NativeSwarmActive) as exc:
         return EngineFacts(error=str(exc))
     finally:
         await engine.close()

@@ -31,6 +31,7 @@ from pyswarm.common.types.node import (
     NamedGenericResource,
     PluginDescription,
 )
+from pyswarm.daemon.doctor import gather
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 LOG_PROBE = "pyswarm-log-settings"
@@ -93,6 +94,12 @@ async def engine(
     engine = DockerEngine(f"unix://{tmp_path}/engine.sock", timeouts=getattr(request, "param", PullTimeouts()))
     yield engine
     await engine.close()
+
+
+async def test_the_doctor_notes_dockers_own_swarm_and_goes_on(fake: FakeHttpEngine, tmp_path: Path) -> None:
+    fake.swarm = "active"
+    facts = await gather._engine(f"unix://{tmp_path}/engine.sock")
+    assert "part of Docker's own swarm" in facts.error
 
 
 async def test_dockers_own_swarm_is_noticed(engine: DockerEngine, fake: FakeHttpEngine) -> None:
