@@ -114,7 +114,7 @@ def format_ports(sockets: Iterable[BoundSocket], ours: Iterable[tuple[str, int]]
 
 def read_sockets() -> tuple[list[BoundSocket], range]:
     """Returns the host's listening TCP and UDP sockets, and the kernel's range of ephemeral ports. The sockets of
-    pyswarm's DNS resolver, HTTPS proxy and IPv6 relays are left out. Blocks.
+    pyswarm's DNS resolver, HTTPS proxy and IPv6 relays, and of DRBD, are left out. Blocks.
     """
     found = [*_read_list("udp", "udp"), *_read_list("udp", "udp6")]
     for family, name in ((socket.AF_INET, "tcp"), (socket.AF_INET6, "tcp6")):
@@ -123,11 +123,10 @@ def read_sockets() -> tuple[list[BoundSocket], range]:
         except (OSError, OverlayError):  # a kernel without this interface
             found += _read_list("tcp", name)
             continue
-        found += [
-            BoundSocket("tcp", listener.port, str(listener.inode))
-            for listener in listeners
-            if listener.addr != RESOLVER_ADDR and listener.uid not in _OUR_UIDS
-        ]
+        for listener in listeners:
+            is_of_drbd = family == socket.AF_INET and IPv4Address(listener.addr) in REPLICATION_SUBNET
+            if listener.addr != RESOLVER_ADDR and listener.uid not in _OUR_UIDS and not is_of_drbd:
+                found.append(BoundSocket("tcp", listener.port, str(listener.inode)))
     low, high = _PORT_RANGE.read_text().split()
     return found, range(int(low), int(high) + 1)
 

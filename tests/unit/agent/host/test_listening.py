@@ -22,6 +22,7 @@ from pyswarm.agent.host.listening import (
     read_sockets,
 )
 from pyswarm.common.types.domain_status import ListeningPort
+from pyswarm.overlay.linux.listeners import TcpListener
 
 TCP = """\
   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
@@ -113,6 +114,15 @@ def test_real_listening_sockets_are_found() -> None:
         found = {(s.protocol, s.port) for s in sockets}
         assert {("tcp", server.getsockname()[1]), ("udp", other.getsockname()[1])} <= found
         assert other.getsockname()[1] in clients
+
+
+def test_the_listeners_of_drbd_are_not_the_hosts_own(monkeypatch: pytest.MonkeyPatch) -> None:
+    listeners = {
+        socket.AF_INET: [TcpListener("169.254.192.1", 7800, 0, 1), TcpListener("127.0.0.1", 22, 0, 2)],
+        socket.AF_INET6: [TcpListener("", 25, 0, 3)],
+    }
+    monkeypatch.setattr(listening, "tcp_listeners", listeners.get)
+    assert [found.port for found in read_sockets()[0] if found.protocol == "tcp"] == [22, 25]
 
 
 def test_netlink_and_proc_list_the_same_tcp_listeners(monkeypatch: pytest.MonkeyPatch) -> None:
