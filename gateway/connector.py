@@ -10,10 +10,12 @@ from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.proto.control.calls import CALLS
 from pyswarm.proto.control.client import ControlClient
+from pyswarm.proto.control.failover import RESTART_TIMEOUT_S
 
-#: How long a replaced client stays open, which is longer than any call to a manager takes.
-RETIRE_S = 60.0
+#: How long a replaced client stays open, which is the longest that a call to a manager takes with its retries.
+RETIRE_S = max(call.timeout_s for call in CALLS) + RESTART_TIMEOUT_S
 
 
 class ManagerConnector:

@@ -9,6 +9,7 @@ from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.gateway.connector import RETIRE_S, ManagerConnector
+from pyswarm.proto.control.calls import CALLS
 from pyswarm.proto.control.client import ControlClient
 
 
@@ -37,9 +38,9 @@ async def test_calls_under_way_end_in_peace_when_the_certificate_is_renewed(tmp_
     assert await connector(info) is first
     pki.identity("manager").save(tmp_path)
     assert await connector(info) is not first
-    await clock.advance(RETIRE_S - 1.0)
+    await clock.advance(max(call.timeout_s for call in CALLS))
     assert [client.closed for client in clients] == [False, False]
-    await clock.advance(2.0)
+    await clock.advance(RETIRE_S)
     assert [client.closed for client in clients] == [True, False]
     await connector.close()
     await tasks.stop()
