@@ -34,12 +34,11 @@ def _defined_names(files: list[Value], kind: str) -> set[str]:
 
 
 def _services(files: list[Value]) -> Iterator[tuple[str, Value, str]]:
-    """Yields the dotted path (``services.NAME``), the parsed definition and the name of each service in each file.
-    For a file without the key ``services``, it yields the file's top-level entries instead.
-    """
+    """Yields the dotted path (``services.NAME``), the definition and the name of each service in each file."""
     for file in files:
-        for name, service in (file.get("services") or file).items():
-            yield member("services", name), service, name
+        if (services := file.get("services")) is not None:
+            for name, service in services.items():
+                yield member("services", name), service, name
 
 
 def _used(service: Value, kind: str, path: str) -> list[tuple[str, Value, str]]:

@@ -371,6 +371,12 @@ def test_undefined_names_and_dependency_cycles_are_refused(folder: Path, text: s
     assert str(caught.value) == f"s.yml:{message}"
 
 
+def test_a_file_without_services_may_name_a_volume_like_a_key_of_services(folder: Path) -> None:
+    loaded = read("volumes: {secrets: {driver: local}}\n")
+    references.check(loaded.files)
+    assert list(loaded.config["volumes"]) == ["secrets"]
+
+
 def test_a_port_that_two_services_publish_is_refused(folder: Path) -> None:
     def check(*ports: str) -> None:
         services = "".join(f"  s{n}:\n    ports: [{port}]\n" for n, port in enumerate(ports))
