@@ -17,6 +17,7 @@ from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.text import has_control_characters
 
 _WITHOUT_DATA = ("/dev", "/proc", "/run", "/sys", "/var/run", "/etc/localtime", "/etc/timezone", "/lib/modules")
+_SOCKET_SUFFIXES = (".sock", ".socket")
 #: The names of the system's directories, by their parent directory.
 _SYSTEM_NAMES = {
     "": "bin boot dev efi etc lib lib32 lib64 libx32 nix proc run sbin snap sys tmp usr",
@@ -46,7 +47,7 @@ def why_left_out(source: str, own: Iterable[str] = (), homes: Iterable[str] = ()
     if "{{" in source:
         return "is a template"
     path = PurePosixPath(source)
-    if path.suffix in (".sock", ".socket"):
+    if path.suffix in _SOCKET_SUFFIXES:
         return "is a socket"
     for owner, directories in (
         ("the system", _SYSTEM),
@@ -65,10 +66,10 @@ def why_left_out(source: str, own: Iterable[str] = (), homes: Iterable[str] = ()
 
 def may_hold_data(source: str) -> bool:
     """Returns whether a host's path may have a user's data, whether or not the swarm can back it up. Paths that
-    end in ``.sock``, and system paths such as ``/proc`` or ``/etc/localtime``, have none.
+    end in ``.sock`` or ``.socket``, and system paths such as ``/proc`` or ``/etc/localtime``, have none.
     """
     path = PurePosixPath(source)
-    return path.suffix != ".sock" and not any(map(path.is_relative_to, _WITHOUT_DATA))
+    return path.suffix not in _SOCKET_SUFFIXES and not any(map(path.is_relative_to, _WITHOUT_DATA))
 
 
 def _why_part_of_a_home(path: PurePosixPath, known: Iterable[str]) -> str:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyswarm.common.docker.host_paths import why_left_out
+from pyswarm.common.docker.host_paths import may_hold_data, why_left_out
 
 
 @pytest.mark.parametrize(
@@ -51,3 +51,9 @@ def test_a_path_is_left_out_with_its_reason(path: str, reason: str) -> None:
 def test_a_host_adds_its_own_directories_and_homes(path: str) -> None:
     assert why_left_out(path, own=["/data/engine"], homes=["/srv/git"])
     assert not why_left_out("/srv/git/repositories", own=["/data/engine"], homes=["/srv/git"])
+
+
+@pytest.mark.parametrize("path", ["/srv/app/api.sock", "/var/snap/lxd/common/lxd/unix.socket"])
+def test_a_socket_has_no_data_and_is_left_out(path: str) -> None:
+    assert why_left_out(path) == "is a socket"
+    assert not may_hold_data(path)
