@@ -79,7 +79,7 @@ def _loss(volume: Any, source: str, target: str) -> str:
 def _warnings(plan: Any) -> Iterator[str]:
     source, volumes = plan["Source"], plan["Volumes"]
     if len(volumes) > 1:
-        yield "These volumes fail over together, but their copies are from different moments."
+        yield "These volumes fail over together, but their copies may be from different moments."
     if not plan.get("SourceIsUp"):
         yield f"If {source} is only cut off, its task keeps running until it reconnects."
     elif all("Age" in volume and not volume.get("IsSynchronous") for volume in volumes):

@@ -181,6 +181,13 @@ async def test_the_age_before_a_failover_is_rounded_up() -> None:
     ]
 
 
+def test_copies_of_one_age_are_not_said_to_differ() -> None:
+    plan = {"Source": "h1", "Target": "h2", "Volumes": [{"Name": "data", "Age": 3}, {"Name": "wal", "Age": 3}]}
+    assert "These volumes fail over together, but their copies may be from different moments." in consequences(
+        plan
+    )
+
+
 async def test_no_move_is_advised_for_a_volume_with_a_later_epoch_elsewhere() -> None:
     volume = data(newer_node_id="h2")
     assert consequences(msgspec.to_builtins(failover.plan(await view_of(volume), volume, NOW))) == [
