@@ -11,6 +11,7 @@ from pyswarm.common.types import Finding
 from pyswarm.overlay.types.mesh import (
     MESH_DEVICE,
     DelAddr,
+    DelPolicy,
     DelRoute,
     DelRule,
     KernelMesh,
@@ -85,6 +86,8 @@ def mesh_findings(ops: Iterable[MeshOp], have: KernelMesh) -> list[Finding]:
                 found.append(("route", SURPLUS, _route_text(route)))
             case PutPolicy(policy=policy):
                 found.append(("rule", MISSING, f"the XFRM policy for {policy.subnet}"))
+            case DelPolicy(policy=policy):
+                found.append(("rule", SURPLUS, f"the XFRM policy for {policy.subnet}"))
             case SetSetting(device=device, name=name, value=value):
                 if (seen := have.settings.get((device, name), value)) != value:
                     found.append(("setting", WRONG, f"net.ipv4.conf.{device}.{name} was {seen}"))

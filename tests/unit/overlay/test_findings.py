@@ -31,7 +31,17 @@ from pyswarm.overlay.types.findings import (
     network_findings,
     vip_findings,
 )
-from pyswarm.overlay.types.mesh import DelRule, KernelMesh, MeshRoute, MeshRule, PutAddr, PutRoute, PutRule
+from pyswarm.overlay.types.mesh import (
+    BlockPolicy,
+    DelPolicy,
+    DelRule,
+    KernelMesh,
+    MeshRoute,
+    MeshRule,
+    PutAddr,
+    PutRoute,
+    PutRule,
+)
 from pyswarm.overlay.types.network import (
     BridgeLink,
     CreateVxlan,
@@ -110,6 +120,11 @@ def test_findings_of_the_tunnel_name_rules_and_routes() -> None:
         ("rule", "missing", "101: mark 0x2000/0x2000 lookup 4095000"),
         ("rule", "surplus", "102: not mark 0x1000/0x1000 goto 4500"),
     }
+
+
+def test_a_surplus_policy_is_a_finding() -> None:
+    removal = DelPolicy(BlockPolicy("10.0.0.0/24", outbound=True))
+    assert told(mesh_findings([removal], KernelMesh())) == {("rule", "surplus", "the XFRM policy for 10.0.0.0/24")}
 
 
 def test_findings_of_tables_name_lines_and_chains() -> None:
