@@ -137,11 +137,12 @@ class HaproxyProcess:
     async def reload(self) -> None:
         """Reloads haproxy, so that a new worker reads the files, and returns once that worker serves.
 
-        Raises OverlayError if haproxy does not run, is still starting, or refuses the files. After a refusal the
-        previous worker keeps serving.
+        Raises OverlayError if haproxy does not run, is still starting, or refuses the files, and if its earlier
+        alerts cannot be cleared. After a refusal the previous worker keeps serving.
         """
         before = await self._status()
-        os.truncate(self.directory / _ALERTS_FILE, 0)
+        with _translated("cannot clear the proxy's alerts"):
+            os.truncate(self.directory / _ALERTS_FILE, 0)
         if _RELOAD_IGNORED in await self._ask_master("reload"):
             raise OverlayError("haproxy cannot reload yet, as it is still starting")
         after = await self._status(until=lambda now: (now.master, now.reloads) != (before.master, before.reloads))
