@@ -47,7 +47,8 @@ MAX_PATH_CHARS: Final = 255
 
 _NAME_PART = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 _PATH_SEGMENT = re.compile(r"[A-Za-z0-9._~-]+")
-#: Names below these are not in the public DNS: RFC 6761, 6762, 8375 and 9476, and what ICANN does not delegate.
+#: These domains and the names below them are not in the public DNS: RFC 6761, 6762, 8375 and 9476, and what ICANN
+#: does not delegate.
 _PRIVATE_SUFFIXES = (
     *(".test", ".localhost", ".example", ".invalid", ".local", ".home.arpa", ".alt"),
     *(".internal", ".lan", ".home", ".corp", ".localdomain"),
@@ -229,7 +230,7 @@ def is_private_name(name: str) -> bool:
     """Returns whether a domain name cannot be in the public DNS, like ``db.internal``, so that no public CA signs
     it.
     """
-    return "." not in name or name.endswith(_PRIVATE_SUFFIXES)
+    return "." not in name or f".{name}".endswith(_PRIVATE_SUFFIXES)
 
 
 def may_run_proxy(node: Node) -> bool:
