@@ -242,9 +242,9 @@ class VolumeIndex:
         advice for the other cases. It is also empty for a node that is down, whose advice is worked out elsewhere,
         and for a volume of release 0.3 that has no ``uid`` yet.
         """
-        if not self.nodes_for(task):
-            return ""
         volumes = self.volumes_for(task)
+        if not volumes or not self.nodes_for(task):
+            return ""
         node = find(volumes[0].node_id) if volumes[0].uid else None
         return self._advice(volumes[0]) if node is not None and not node.status.is_away else ""
 
