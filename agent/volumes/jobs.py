@@ -1,8 +1,9 @@
-"""Runs jobs on this node, and tells the leader how far they are. A job is one node's work in a step of a long
-operation on volumes, such as a backup or a move.
+"""Runs jobs on this node, and tells the leader how far they are. A job is work on volumes that the leader orders
+on one node, usually as a step of a long operation such as a backup or a move.
 
-The leader repeats its order to run a job until the job has ended, and so does the next leader. Nothing is stored
-here: after a restart of the daemon the same order starts the job again, so handlers have to be idempotent.
+The leader repeats its order to run a job until the job has ended, and for an operation so does the next leader.
+Nothing is stored here: after a restart of the daemon the same order starts the job again, so handlers have to be
+idempotent.
 """
 
 import asyncio
@@ -46,8 +47,8 @@ class HeldResources(AsyncExitStack):
 
 class Job(Generic[Request]):
     """One running job as its handler sees it: the request, the progress and the byte stream to another node. A job
-    is this node's work in a step of a long operation on volumes, such as a backup or a move. It is ended by
-    cancelling its handler's coroutine.
+    is work on volumes that the leader has ordered on this node, usually as a step of a long operation such as a
+    backup or a move. A job is interrupted by cancelling its handler's coroutine.
     """
 
     def __init__(self, order: JobOrder, of: type[Request], identity: Callable[[], TLSIdentity]) -> None:
@@ -114,8 +115,8 @@ class _Started:
 
 
 class Jobs:
-    """Runs the jobs that the leader orders on this node. A job is the node's work in a step of a long operation on
-    volumes, such as a backup or a move. Jobs with the same key, which is usually the operation's ID, run one at a
+    """Runs the jobs that the leader orders on this node. A job is work on volumes, usually a step of a long
+    operation such as a backup or a move. Jobs with the same key, which is usually the operation's ID, run one at a
     time. ``identity`` returns the node's current TLS identity.
     """
 
@@ -212,8 +213,8 @@ async def _outcome(action: str, handler: _Work, job: Job[Any]) -> NodeJobStatus:
 
 
 async def _nothing(job: Job[None]) -> None:
-    """Handles the empty job, by which the leader ends an operation's work on this node: closes the resources, such
-    as temporary copies of volumes, that the operation's earlier jobs have left open. Like any job, it has
-    cancelled its predecessor by starting.
+    """Handles the empty job, by which the leader ends the work of a failed or cancelled operation on this node:
+    closes the resources, such as temporary copies of volumes, that the operation's earlier jobs have left open.
+    Like any job, the empty job has cancelled its predecessor by starting.
     """
     await job.held.aclose()

@@ -18,7 +18,8 @@ _STEP_BYTES = 256 * _BLOCK_BYTES
 
 async def update_copy(source: Path, copy: Path, since_s: float) -> None:
     """Gives ``copy`` the content and the times of ``source``, if ``source`` has changed since the Unix time
-    ``since_s``. Removes ``copy`` if ``source`` is no longer a regular file.
+    ``since_s``. Removes ``copy`` if ``source`` is no longer a regular file, or if its path leads through a
+    symbolic link.
 
     Nothing else may write to either file meanwhile, and ``copy`` must have no further hard link.
     """

@@ -14,7 +14,7 @@ from pyswarm.proto import jobs as actions
 
 class CheckJobs:
     """Carries out the leader's requests (jobs) to check the backups in a restic repository for damage, and to
-    delete damaged backups. ``sources`` provides the temporary directory for restic's cache.
+    delete backups from a damaged repository. ``sources`` provides the temporary directory for restic's cache.
     """
 
     def __init__(self, sources: BackupSources, repositories: Repositories) -> None:
@@ -23,7 +23,7 @@ class CheckJobs:
 
     def register(self, jobs: Jobs) -> None:
         """Registers with ``jobs``, which runs the work that the leader orders on this node, the handlers that
-        check backups for damage and that delete damaged backups.
+        check backups for damage and that delete backups from a damaged repository.
         """
         jobs.register(actions.CHECK_BACKUPS, self._check)
         jobs.register(actions.DROP_BACKUPS, self._drop)

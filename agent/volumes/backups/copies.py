@@ -22,11 +22,11 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types.backup import Survey
 from pyswarm.common.volumes.settings import MIB
 
-#: Runs work that takes disk space, and ends it if the disk fills up.
+#: Runs work that takes disk space, and ends the work if the disk falls below its minimum of free space.
 Guard = Callable[[Callable[[], Coroutine[Any, Any, None]]], Awaitable[None]]
 
 _RSYNC_OPTIONS = ("-aHAX", "--no-devices", "--numeric-ids", "--delete", "--modify-window=-1", "--quiet")
-#: rsync's exit codes for files that changed or vanished while it ran.
+#: rsync's exit codes for a partial transfer, as when files have changed or vanished while it ran.
 _SOURCE_CHANGED = (23, 24)
 #: The tests of ``find`` that select large files without further hard links. Their copies are updated in place.
 _LARGE = ("(", "-size", "+4M", "-links", "1", ")")
@@ -36,9 +36,9 @@ _NESTED_SUBVOLUME_INODE = "2"
 
 
 class RsyncCopy:
-    """Copies a volume with rsync in two passes. The first pass copies everything while the containers write, and
-    the last pass copies the changes while they are paused. The copy of a single file is a directory with that
-    file.
+    """Copies a volume with rsync in up to two passes. The first pass copies everything while the containers write.
+    If a last pass is needed, it copies the changes while the containers are paused. The copy of a single file is a
+    directory with that file.
     """
 
     def __init__(self, rsync: str, source: Files, target: Path, guard: Guard) -> None:
@@ -81,9 +81,9 @@ class RsyncCopy:
 
     async def before_pause(self) -> None:
         """Prepares the last pass of rsync, for which the containers are paused. Lists the copy's large files
-        (above 4 MiB, with one hard link), which that pass updates block by block. Deletes the copy's other files
-        if their modification time is after the start of the first pass: the source of such a file may have changed
-        again without getting a new modification time, so rsync would skip it.
+        (above 4 MiB, with one hard link), which that pass updates block by block. Deletes the copy's other regular
+        files if they were modified after the start of the first pass, or just before it: the source of such a file
+        may have changed again without getting a new modification time, so rsync would skip it.
         """
         target, began_s = self.target, self._began_s
         await output_of(["find", target, "-type", "f", "!", *_LARGE, "-newermt", f"@{began_s}", "-delete"])
@@ -180,7 +180,7 @@ async def remove_tree(directory: Path) -> None:
 
 async def devices_in(directory: Path) -> list[Path]:
     """Returns the device files below a directory, which no restore could create. Raises FailedPrecondition if
-    there are too many.
+    there are more than ``_MAX_DEVICES``, or if their paths together reach 1 MiB.
     """
     output = await output_of(["find", directory, "-type", "b,c", "-print0"])
     found = [Path(os.fsdecode(name)) for name in output.split(b"\0") if name]

@@ -1,7 +1,8 @@
 """Restores large sparse files with their holes, which restic fills before release 0.15.
 
-restic cuts a run of zeros into chunks that are all the same blob, so it can name the files that have any. Those
-are left out of ``restic restore``, and written from ``restic dump``.
+restic cuts a long run of zeros into chunks that are all the same blob, so it can name the files that have such
+runs. With a restic before 0.15, the files that ``worthwhile`` chooses among them are left out of ``restic
+restore``, and written from ``restic dump``.
 """
 
 import asyncio
@@ -27,8 +28,8 @@ from pyswarm.common.text import excerpt
 #: restic's smallest chunk, which is what its chunker makes of zeros.
 _CHUNK_BYTES = 512 * 1024
 _ZERO_BLOB = hashlib.sha256(bytes(_CHUNK_BYTES)).hexdigest()
-#: The amount of zeros from which a file is restored with its holes. Each such file costs a run of restic, so the
-#: limit is above the size of PostgreSQL's many log segments.
+#: The amount of zeros from which a file is restored with its holes even if the disk has ample room. Each such file
+#: costs a run of restic, so the limit is above the size of PostgreSQL's many log segments.
 MIN_HOLE_BYTES = 32 * 1024**2
 #: The most files that are restored with their holes. It is limited because they are named on a command line.
 _MAX_FILES = 2000
@@ -76,7 +77,9 @@ class _Tree(msgspec.Struct):
 
 
 async def find(restic: Restic, snapshot_id: str) -> Counter[SnapshotFile]:
-    """Returns the files of a snapshot that have long runs of zeros, each with the total bytes of these runs."""
+    """Returns the files of a snapshot that have long runs of zeros, each with the bytes of its chunks that consist
+    of zeros. Files whose path is not UTF-8 are left out.
+    """
     found: Counter[SnapshotFile] = Counter()
     async with restic.started(
         "find", "--no-lock", "--json", "--snapshot", snapshot_id, "--blob", _ZERO_BLOB
@@ -92,8 +95,8 @@ async def find(restic: Restic, snapshot_id: str) -> Counter[SnapshotFile]:
 
 
 def _zero_bytes_by_file(hits: Iterable[bytes]) -> Counter[SnapshotFile]:
-    """Returns the bytes of zeros in each file, given fragments of ``restic find --json`` that name one chunk
-    each.
+    """Returns the bytes of zeros in each file, given fragments of ``restic find --json`` that name one chunk each.
+    Files whose path is not UTF-8 are left out.
     """
     found: Counter[SnapshotFile] = Counter()
     for text, count in Counter(hit.rstrip(b"[],\n") for hit in hits).items():

@@ -47,8 +47,8 @@ T = TypeVar("T")
 #: Writes the files of a new volume into its directory.
 _Fill = Callable[[Path], Coroutine[Any, Any, None]]
 
-#: The label with the ID of the operation that has created a volume. An operation's cleanup removes only volumes
-#: with its own ID.
+#: The label with the ID of the restore that has created a volume. By this label, the cleanup of a failed restore
+#: tells its own volume from another volume of the same name.
 RESTORE_LABEL = "com.pyswarm.restore"
 _TAR = ("tar", "--create", "--format=posix", "--numeric-owner", "--xattrs", "--xattrs-include=*")
 
@@ -135,7 +135,8 @@ class BackupJobs:
     ) -> tuple[dict[str, BackupResult], set[str]]:
         """Backs up the volumes in ``order`` so that all backups show the same moment. Returns the new backups by
         the volume's name, and the names of the volumes that have not changed since their last backup and so need
-        none. The error of each volume that fails is added to ``errors``.
+        none. The error of a single volume is added to ``errors``. Some errors that concern all volumes are raised
+        instead, for example if a container cannot be paused.
         """
 
         async def store(name: str, source: Path, pause_s: float, restic: VolumeRepository) -> BackupResult:
@@ -171,8 +172,8 @@ class BackupJobs:
 
     async def _freeze(self, job: Job[Any], order: BackupSetOrder) -> Frozen:
         """Creates the missing restic repositories of the volumes in ``order``, and then makes and returns
-        point-in-time copies of these volumes on this host. The copies exist until the exit stack ``job.held`` is
-        closed.
+        point-in-time copies of these volumes on this host. Volumes that fail, and usually those that are unchanged
+        since their last backup, get no copy. The copies exist until the exit stack ``job.held`` is closed.
         """
         errors: Errors = {}
         # The repositories come first, so that no task is paused for a store that is unreachable.
@@ -309,7 +310,8 @@ async def pack(
     directory: Path, volume: ArchivedVolume, write: Callable[[bytes], Awaitable[None]], path: str = ""
 ) -> None:
     """Passes to ``write`` the tar archive of a directory, or of one ``path`` in it, with owners, modes, xattrs,
-    hard links and holes. A checksum follows the archive. The directory must not change meanwhile.
+    hard links and holes. If ``path`` is a single file, its holes are packed as zeros. A checksum follows the
+    archive. The directory must not change meanwhile.
     """
     checksum, packed = Checksum(), directory.resolve() / path
     if packed.parent.resolve() != packed.parent:

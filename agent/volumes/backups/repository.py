@@ -175,10 +175,11 @@ class VolumeRepository:
         that was backed up.
 
         With a ``path``, only that file or directory is restored, and NotFound is raised if the snapshot lacks it.
-        Without one, ``require_room`` is first called with the bytes that the files will take, and may raise.
+        Without one, ``require_room`` is first called with an estimate of the bytes that the files will take, and
+        may raise.
 
-        Another node may have written the snapshot, and restic follows the links in a crafted snapshot. So restic
-        runs chrooted into a directory inside ``target``.
+        Another node may have written the snapshot, and restic follows the links in a crafted snapshot. So ``restic
+        restore`` runs chrooted into a directory inside ``target``.
         """
         keeps_holes = await self._restic.version() >= _FIRST_WITH_SPARSE
         # Holes may be filled only as long as half of the free space stays free.
@@ -236,9 +237,9 @@ class VolumeRepository:
             await self._retry_if_locked(lambda: self._restic.run("copy", "--no-lock", "--quiet", *snapshot_ids))
 
     async def origins(self, snapshot_ids: Sequence[str] = ()) -> dict[str, tuple[str, str]]:
-        """Returns the origin of each of these snapshots by its ID, or of all snapshots if no IDs are given. An
-        origin is the ID of the original snapshot and the hash of its tree. A snapshot and its copies have
-        different IDs, but the same origin.
+        """Returns the origin of each of these snapshots that the repository has, by its ID, or of all snapshots if
+        no IDs are given. An origin is the ID of the original snapshot and the hash of its tree. A snapshot and its
+        copies have different IDs, but the same origin.
         """
         output = await self._restic.run("snapshots", "--no-lock", "--json", *snapshot_ids)
         try:

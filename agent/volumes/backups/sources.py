@@ -68,8 +68,9 @@ class BackupSources:
         self._oversized: dict[str, tuple[Survey, float]] = {}
 
     async def remove_leftovers(self) -> None:
-        """Cleans up after a killed daemon: unpauses the containers that it left paused, and deletes its temporary
-        copies and snapshots. Only the first call has an effect.
+        """Cleans up after a killed daemon: unpauses the containers that it left paused, and deletes the temporary
+        copies and snapshots of its backups. A DRBD volume that is not writable on this host is skipped. Once a
+        call has completed, further calls have no effect.
         """
         async with self._cleaning:
             if not self._is_clean:

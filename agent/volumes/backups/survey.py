@@ -37,10 +37,11 @@ class _HardLinks:
 
 async def survey(files: Files, limit_bytes: int | None = None) -> Survey:
     """Returns the disk space that the files take, and a fingerprint of their metadata. The fingerprint is empty if
-    files have vanished during the walk, or if their size is above ``limit_bytes``, which ends the walk early.
+    the walk through the files has an error, as when files vanish meanwhile, or if their size is above
+    ``limit_bytes``, which ends the walk early.
 
-    Any change after the return gives another fingerprint, as no program can set a file's change time. A write
-    through a memory mapping does so only after the next flush.
+    A change after the return gives another fingerprint, as no program can set a file's change time. The exception
+    is a write through a memory mapping to a page that was not flushed since its last write.
     """
     found, changed_s = await _walk(files, limit_bytes)
     # A further change within the same tick would leave the time as it is.

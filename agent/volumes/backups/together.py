@@ -17,8 +17,7 @@ Pause = Callable[[Set[str]], AbstractAsyncContextManager[None]]
 #: The error of each volume that has failed, by the volume's name.
 Errors = dict[str, Exception]
 
-#: How many copies run in parallel, so that a pause takes as long as the slowest copy and not as long as all
-#: together.
+#: How many copies run in parallel, which shortens the pause of the containers.
 _MAX_AT_ONCE = 4
 
 
@@ -37,12 +36,13 @@ async def copy_together(copies: Mapping[str, Copy], pause: Pause, errors: Errors
     """Makes the point-in-time copies of several volumes so that all show one moment, and returns the names of the
     volumes that were copied.
 
-    Volumes that are not copied by a btrfs snapshot are first copied while their containers run. If none of these
-    volumes may have changed meanwhile, and at most one snapshot is needed, that is enough. Otherwise the
+    Volumes that are not copied by a btrfs snapshot are first copied while their containers run. If all of these
+    volumes are known to be unchanged since, and at most one snapshot is needed, that is enough. Otherwise the
     containers that write are paused with ``pause``, and all copies are brought up to date.
 
-    Each volume's failure is added to ``errors``. If the allowed pause is too short, the result is empty, and the
-    volumes that needed more time get PauseTooShort in ``errors``.
+    Each volume's failure is added to ``errors``. If the allowed pause is too short, the result is empty, and at
+    least one of the volumes, usually those that needed more time, gets PauseTooShort in ``errors``. Any other
+    error of ``pause`` is raised.
     """
     limit = asyncio.Semaphore(_MAX_AT_ONCE)
 

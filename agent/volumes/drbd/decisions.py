@@ -11,17 +11,18 @@ The rules:
    down.
 3. While the hosts are paired, the primary is promoted only after DRBD has compared both disks. A primary that is
    alone is promoted even if its disk is inconsistent or outdated.
-4. The hosts connect only while they are paired and the managers are preparing no change of roles.
+4. The hosts open a connection only while they are paired and the managers are preparing no change of roles.
 5. A former primary disconnects and detaches its disk before it resumes I/O, so that its frozen writes fail.
-6. A copy that may have writes which a user has given up, by choosing another host's copy, is kept as an ordinary
-   volume of another name.
+6. A copy that may have writes which the volume lacks, for example because a user has chosen another host's copy,
+   is kept under another name, as a volume without DRBD.
 7. A host that has neither role deletes its copy only once the standby is up to date, or the volume no longer has a
    synchronous standby.
 
 One loop for each volume takes the newest order, then reads the copy's state (``DrbdCopy``), reports it with that
 order's counter, which tells the managers which order the host has seen, and carries out ``next_step``. A step may
-fail or be cut short at any point. Without an order there is no step, and orders are not kept across a restart of
-the daemon. See docs/design/failover.md.
+fail or be cut short at any point. Without an order, the only steps are those of ``release_step``, which take the
+resource down when a caller asks for that. Orders are not kept across a restart of the daemon. See
+docs/design/failover.md.
 """
 
 from enum import StrEnum
@@ -43,12 +44,12 @@ class DrbdStep(StrEnum):
 
     #: Nothing, until the order or the copy changes.
     WAIT = "wait"
-    #: Nothing, until the managers have stopped the tasks that use the volume.
+    #: Nothing, until no container has the volume mounted. The managers stop the tasks that use the volume.
     WAIT_FOR_TASKS = "wait-for-tasks"
     #: Write the order's roles to the disk, and flush them.
     SAVE_ROLES = "save-roles"
     #: Make the image if there is none, without a file system, and new metadata in place of any other. Record the
-    #: generation last. An existing image is not changed.
+    #: generation last. The data in an existing image is not changed.
     CREATE_METADATA = "create-metadata"
     #: Configure the resource and attach its disk, but do not connect: not ``drbdadm up``.
     UP = "up"
@@ -72,17 +73,17 @@ class DrbdStep(StrEnum):
     DETACH = "detach"
     #: ``resume-io``, after which writers get errors.
     RESUME_IO = "resume-io"
-    #: Kill whatever uses the mount, and unmount.
+    #: Kill the containers that use the volume, and unmount.
     EVICT = "evict"
     #: ``down``.
     DOWN = "down"
     #: Grow the image and its loop device; where the volume is mounted, also the resource and the file system.
     GROW = "grow"
-    #: Delete the metadata, which leaves an ordinary volume.
+    #: Delete the metadata, which leaves a fixed-size volume without DRBD.
     REMOVE_METADATA = "remove-metadata"
-    #: Delete the image, then the metadata. The saved roles stay.
+    #: Delete the image and the metadata. The saved roles stay.
     REMOVE_COPY = "remove-copy"
-    #: Keep the image as an ordinary volume of another name, and delete the metadata. The saved roles stay.
+    #: Keep the image as a fixed-size volume of another name, and delete the metadata. The saved roles stay.
     SET_ASIDE = "set-aside"
 
 
@@ -200,9 +201,9 @@ def _has_every_write(copy: DrbdCopy) -> bool:
 
 
 def _has_diverged(node_id: str, copy: DrbdCopy) -> bool:
-    """Returns whether this host's DRBD copy may have writes that a user has given up by choosing to continue from
-    another host's copy. That is so if the copy's DRBD metadata was created before that choice, and this node is
-    not the chosen one.
+    """Returns whether this host's DRBD copy may have writes that the volume lacks, for example because a user has
+    chosen to continue from another host's copy. That is so if the copy has an image, its DRBD metadata was created
+    before the ``diverged_generation`` of the saved roles, and this node is not the one whose copy was chosen.
     """
     is_earlier = 0 < copy.metadata_generation < copy.roles.diverged_generation
     return node_id != copy.roles.chosen_id and copy.has_image and is_earlier

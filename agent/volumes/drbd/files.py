@@ -73,7 +73,7 @@ class CopyFiles:
 
     def record(self) -> DrbdRecord | None:
         """Returns the content of ``drbd.json``, the file in the volume's directory that marks the disk image as
-        DRBD's. Returns None if there is no such file, or if it names another volume's ID or name.
+        DRBD's. Returns None if the file is missing or corrupt, or if it names another volume's ID or name.
         """
         record = drbd_record(self.paths)
         return record if record is not None and record.uid == self.uid else None

@@ -17,8 +17,8 @@ from pyswarm.agent.volumes.drbd import fence_peer
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.system.durable import link_durably, write_durably
 
-#: The handler's shell script. DRBD would also resume writes after the exit codes 3, 5 and 7, so the script passes
-#: no exit code on unchanged.
+#: The handler's shell script. DRBD would also resume writes after the exit codes 3, 5 and 7, so the script exits
+#: only with 4 after a grant or with 1 after a refusal, and otherwise starts the program again.
 _SCRIPT = """\
 cd {directory}
 while :; do

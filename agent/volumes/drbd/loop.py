@@ -208,6 +208,6 @@ class VolumeLoop:
 def _goal(order: SyncOrder | None) -> object:
     """Returns the fields that say which state the managers' order wants for a DRBD volume, so that two orders can
     be compared, or None without an order. The order's sequence number ``counter`` is left out, because it also
-    rises with each attempt to connect.
+    rises whenever the managers grant an attempt to connect.
     """
     return order and (order.state.roles, order.state.intent, order.state.is_restored, order.size_bytes)

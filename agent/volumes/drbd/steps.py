@@ -89,7 +89,9 @@ class DrbdSteps:
         self._on_disk: DrbdCopy | None = None
 
     async def read(self) -> DrbdCopy:
-        """Returns the current state of the copy, from its files and from DRBD."""
+        """Returns the current state of the copy, from its files and from DRBD. If the files cannot be read, what
+        an earlier call has read from them is used; without such a call, the error is raised.
+        """
         resource = self._resource = await self._drbd.read(self.resource_name)
         try:
             self._on_disk = self.files.read()
@@ -274,7 +276,9 @@ class DrbdSteps:
         files.forget_roles()
 
     async def _set_aside(self, suffix: str) -> None:
-        """Keeps the copy as an ordinary volume named ``NAME-SUFFIX``, and deletes DRBD's files."""
+        """Keeps the copy as a fixed-size volume without DRBD, and deletes DRBD's files. The volume is named
+        ``NAME-SUFFIX``, with a number appended if that name is taken.
+        """
         name = self.files.name
         await self._remove_from_engine()
         kept = await self._host.volumes.free_name(name, suffix)

@@ -1,7 +1,8 @@
 """Manages this host's copies of the volumes that DRBD replicates between two hosts: runs a reconciliation loop for
 each, reports their state to the leader, and asks the managers whether a primary may continue without its peer.
 
-DRBD resources and mounts outlive the daemon. A host that has no such copy runs nothing of this.
+DRBD resources and mounts outlive the daemon. No loop runs on a host that has had no such copy, no saved DRBD roles
+and no order for such a volume since its daemon started.
 """
 
 import asyncio
@@ -35,7 +36,7 @@ from pyswarm.common.volumes.settings import VOLUME_NAME
 
 log = get_logger("volumes")
 
-#: How long a task or a job waits for its volume before it says why, and tries again.
+#: How long a task or a job waits for its volume to become writable, before it gets the retryable error NotPrimary.
 READY_TIMEOUT_S = 10.0
 #: The timeout for taking one resource down when this host leaves its swarm.
 _LEAVE_TIMEOUT_S = 60.0
@@ -87,8 +88,9 @@ class SynchronousVolumes(Replicas):
         self._changed = asyncio.Event()
 
     async def start(self) -> None:
-        """Starts a reconciliation loop for each DRBD copy on this host that has none yet. A loop changes nothing
-        until the managers have said which state they want, or a caller has the resource taken down.
+        """Starts a reconciliation loop for each volume of which this host has a DRBD copy or saved DRBD roles,
+        unless the volume has a loop. A loop changes nothing until the managers have said which state they want, or
+        a caller has the resource taken down.
         """
         for uid, saved in saved_volumes(self._store).items():
             if uid not in self._loops:
@@ -296,8 +298,9 @@ class SynchronousVolumes(Replicas):
             log.warning("a volume stays frozen", volume=loop.files.name, reason=str(exc))
 
     async def leave(self) -> str:
-        """Takes all DRBD resources down when this host leaves its swarm, and keeps their usable data as ordinary
-        volumes. Returns a warning about the volumes for which that has failed, or an empty string.
+        """Takes all of pyswarm's DRBD resources down when this host leaves its swarm, and keeps their data as
+        fixed-size volumes without DRBD. A standby's copy is deleted if DRBD reports it as inconsistent. Returns a
+        warning about the volumes for which that has failed, or an empty string.
         """
         await self.start()
         staying = []

@@ -86,8 +86,8 @@ class VolumePaths(NamedTuple):
     @property
     def replica_record(self) -> Path:
         """The JSON file with the volume's swarm-wide ID and its epoch (a number that rises with each failover or
-        recovery). It is written for volumes that are copied to other hosts with ``btrfs send``, and for their
-        copies.
+        recovery). It is written for volumes that are copied to other hosts with ``btrfs send``, for their copies,
+        and for a btrfs volume whose data ``volume restore --replace`` replaces.
         """
         return self.directory / "replica.json"
 
@@ -98,8 +98,8 @@ class VolumePaths(NamedTuple):
 
     @property
     def live(self) -> Path:
-        """The directory that containers mount, which on btrfs is a subvolume. Unlike the mount point, it exists
-        only while the file system is mounted.
+        """The directory that containers mount, which on btrfs is a subvolume. While the file system is not
+        mounted, this path is a symbolic link that leads nowhere.
         """
         return self.mount_point / "live"
 

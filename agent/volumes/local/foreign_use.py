@@ -4,8 +4,10 @@ The leader stops managing a volume that Docker Compose has taken back from the s
 (``volume_records/moved_out.py``). Docker Compose's containers may be gone again before the leader asks, so this
 host remembers what they have mounted:
 
-1. A volume or path is remembered for a project as soon as a container of that Compose project mounts it.
-2. It is forgotten when a task of the same project mounts it, or when the volume is removed.
+1. A volume or path is remembered for a project when a scan finds a container of that Compose project that mounts
+   it.
+2. It is forgotten when a task of the same project mounts it or a directory above it, or when the volume is
+   removed. Beyond ``MAX_REMEMBERED_MOUNTS``, the mounts that were seen longest ago are forgotten too.
 3. A stopped container whose volume or path a task of its project has mounted does not count until it runs again.
    Such containers are left if the swarm is interrupted while it takes a project over from Docker Compose.
 """

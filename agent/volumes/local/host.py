@@ -108,7 +108,7 @@ class HostVolumes:
 
     async def free_name(self, name: str, suffix: str, *, for_copy: str = "") -> str:
         """Returns ``NAME-SUFFIX`` as an unused volume name, with a number appended if this host has such a volume
-        already, even an incomplete volume.
+        already, even an incomplete volume. A very long ``name`` is shortened.
 
         ``for_copy`` is the present name of the incomplete volume that is to be renamed. That name counts as
         unused, because an interrupted attempt may have renamed the volume already.
@@ -231,7 +231,9 @@ class HostVolumes:
             return (await self.store.create(name, size, file_system, labels, is_complete=False)).live
 
     async def grow(self, name: str, size_bytes: int) -> None:
-        """Grows a volume to at least ``size_bytes``."""
+        """Grows a fixed-size volume to at least ``size_bytes``. For a volume that DRBD replicates, it only checks
+        that the volume is writable here and that the disk has the room.
+        """
         async with self.store.lock(name):
             await self.store.grow(name, size_bytes)
 
@@ -256,8 +258,9 @@ class HostVolumes:
 
     async def prune(self, order: VolumePrune) -> list[VolumeInfo]:
         """Removes the unused volumes that match the filters in ``order``, and returns them, each with the bytes
-        that it has freed. Volumes stay if their data is being moved or restored, was replaced by a restore, or may
-        be the only copy of some writes, as after a failover. A volume that cannot be removed is skipped.
+        that it has freed, or 0 if that is unknown. Some volumes always stay, for example the temporary volumes of
+        a move or of ``volume restore --replace``, the data that a restore has replaced, and the data that was set
+        aside after a failover. A volume that cannot be removed is skipped.
         """
         sizes = await self._sizes()
         gone: list[VolumeInfo] = []

@@ -86,7 +86,7 @@ class Replicas:
     @asynccontextmanager
     async def released(self, name: str) -> AsyncIterator[None]:
         """Keeps the volume's DRBD resource down during the block, so that the volume can be replaced or removed.
-        This base class has nothing to take down. The caller must not hold the volume's lock yet. Subclasses raise
-        VolumeInUse.
+        This base class has nothing to take down. The caller must not hold the volume's lock yet. A subclass raises
+        VolumeInUse if the resource cannot be taken down.
         """
         yield

@@ -1,5 +1,5 @@
 """Takes and deletes read-only snapshots of btrfs volumes. Snapshots count towards a volume's size, so they are
-deleted when the volume is nearly full.
+deleted when the volume is fuller than ``DROP_RATIO``.
 """
 
 import asyncio
@@ -79,9 +79,10 @@ class Snapshots:
 
     @asynccontextmanager
     async def held(self, volume: str) -> AsyncIterator[None]:
-        """Marks the volume's btrfs snapshots as being read during the block. If they have to be deleted meanwhile,
-        for example because the volume is nearly full, the block is cancelled first and raises NoRoomForSnapshots.
-        So a reader never takes a half-deleted snapshot for the volume's data.
+        """Marks the volume's btrfs snapshots as being read during the block. If ``drop_all`` is called meanwhile,
+        for example because the volume is too full for snapshots, the block is cancelled and raises
+        NoRoomForSnapshots, and that call deletes nothing. So a reader does not take a half-deleted snapshot for
+        the volume's data. The block does not keep ``delete`` from deleting a single snapshot.
         """
         reader = asyncio.timeout(None)
         try:
@@ -99,7 +100,7 @@ class Snapshots:
             raise
 
     def is_held(self, volume: str) -> bool:
-        """Returns whether any snapshot of the volume is being read."""
+        """Returns whether a ``held`` block is reading the volume's snapshots."""
         return volume in self._readers
 
     async def drop_all(self, volume: str) -> list[str]:

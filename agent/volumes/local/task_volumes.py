@@ -28,8 +28,9 @@ log = get_logger("agent")
 
 
 class TaskVolumes:
-    """Creates, checks and mounts a task's volumes before its container starts. A task gets a volume's data or is
-    rejected: it never gets an empty volume in place of a lost one.
+    """Creates, checks and mounts a task's volumes before its container starts. If the managers say that a volume
+    of the driver ``local`` has data, and this host has lost the volume, the task is rejected instead of getting an
+    empty volume.
     """
 
     def __init__(self, engine: Engine, host: HostVolumes) -> None:
@@ -57,8 +58,11 @@ class TaskVolumes:
 
     async def require_paths(self, task: Task) -> None:
         """Checks the host paths that a task mounts. Raises FailedPrecondition if the task would start without the
-        data of a path that the swarm tracks like a volume, for example because its disk is not mounted, or if a
-        symbolic link in restored data would redirect one of the task's mounts.
+        data of a path that the swarm tracks like a volume, for example because its disk is not mounted.
+
+        For the task of a Compose project, it also raises FailedPrecondition if a symbolic link leads a mount out
+        of restored or moved data, and the swarm tracks the mounted path or would refuse to back up the link's
+        target.
         """
         for volume in task.volumes:
             if is_path(volume.name):
@@ -108,8 +112,8 @@ class TaskVolumes:
     async def _ensure(self, mount: Mount, wanted: TaskVolume, created: list[str]) -> bool:
         """Returns whether the task's volume is a fixed-size volume (a file system in an image file), and creates
         it if it is new and ``wanted`` has a size. The name of a created volume is added to ``created``. Raises
-        FailedPrecondition if this host has lost the volume's data, or has an ordinary Docker volume where a
-        fixed-size one is needed.
+        FailedPrecondition if, for example, this host has lost the volume's data, or has both an ordinary Docker
+        volume and a usable fixed-size volume of this name.
         """
         name, host = wanted.name, os.uname().nodename
         existing = next(iter(await self._engine.volumes(name)), None)

@@ -29,7 +29,7 @@ _FILE_SYSTEMS = (b"ext2/ext3", b"xfs", b"btrfs")
 RECENT_S = 5.0
 _LIST = r"""find . -type f "$@" -printf '%i %C@ %P\0' | LC_ALL=C sort -z"""
 _CHANGED = f'{_LIST} | LC_ALL=C comm -z -23 - "$0" | cut -z -d " " -f 3-'
-#: A modification time that no file of the source has.
+#: A modification time in 1970 that a file of the source is very unlikely to have.
 _OUTDATED_NS = 86_401_000_000_001
 _MAX_PATH_BYTES = 64 * 1024
 
@@ -87,8 +87,9 @@ async def receive_changed(stream: ByteStream, copy: Path) -> None:
 
 
 def _mark_outdated(copy: Path, paths: list[bytes]) -> None:
-    """Makes rsync transfer these files of the copy again: gives each a modification time that no source file has,
-    or unlinks it if it has further hard links. No symbolic link is followed.
+    """Makes rsync transfer these regular files of the copy again: gives each a modification time in 1970, which
+    its source is very unlikely to have, or unlinks it if it has further hard links. No symbolic link inside the
+    copy is followed.
     """
     for path in paths:
         *parents, name = path.split(b"/")

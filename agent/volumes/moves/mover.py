@@ -1,7 +1,7 @@
 """Does this host's part in moving a volume or a host path to another host. The leader's part is in
 ``manager.volume_data.operations.move``.
 
-No task can mount the copy on the target host before the move has finished:
+The copy on the target host is kept from the tasks until all of its data has arrived:
 
 - An ordinary Docker volume is copied into a Docker volume of another name, whose directory is renamed in the end.
 - The copy of a fixed-size xfs volume is marked as incomplete.

@@ -4,11 +4,13 @@ renamed. All calls block.
 The work happens in ``EXCHANGE_DIRECTORY`` (``.pyswarm-exchange``), and the former data ends up in
 ``KEPT_DIRECTORY`` (``.pyswarm-kept``). Both are inside the mount point:
 
-1. The present entries move into ``EXCHANGE_DIRECTORY/old-NAME``.
+1. The entries with the present data move into ``EXCHANGE_DIRECTORY/old-NAME``.
 2. The directory with the new data becomes ``EXCHANGE_DIRECTORY/new``. This rename commits the exchange.
-3. ``old-NAME`` becomes ``KEPT_DIRECTORY/NAME``.
+3. ``old-NAME`` becomes ``KEPT_DIRECTORY/NAME``, or is removed if it has no data.
 4. The entries of ``new`` move into the mount point, which gets the owner, mode and ACLs of ``new``.
 5. ``new`` and ``EXCHANGE_DIRECTORY`` are removed, and both are empty by then.
+
+If the mount point is only emptied, there is no ``new``, and step 3 commits the exchange.
 
 So these directories say how far an interrupted exchange has come, and ``settle`` needs nothing else: it undoes one
 that was not committed, and completes any other. No step deletes or overwrites a file, and no symbolic link is

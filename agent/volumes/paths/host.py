@@ -1,5 +1,6 @@
 """Reads, fills and renames the host directories and files that the swarm backs up, restores and moves like
-volumes. The host makes its own safety checks here, which no request of the leader can skip.
+volumes. The host makes its own safety checks here instead of relying on the leader's, for example that no system
+directory is copied or filled.
 """
 
 import asyncio
@@ -29,7 +30,7 @@ from pyswarm.common.types.volume import TaskVolume
 
 T = TypeVar("T")
 
-#: The timeout for inspecting a path for a query. It is shorter than the leader waits for the answer.
+#: The timeout for inspecting a path for a query. The leader usually waits longer than this for the answer.
 _QUERY_TIMEOUT_S = 2.0
 #: The timeout for inspecting a path for a job or a task. A disk may have to spin up.
 _TIMEOUT_S = 30.0
@@ -309,8 +310,8 @@ class HostPaths:
                 await output_of(["rm", "-rf", "--one-file-system", "--", holder / staging.name])
 
     async def rename(self, path: str, new_path: str) -> None:
-        """Renames a path within its file system. Raises AlreadyExists if ``new_path`` exists. The caller has
-        checked ``require_writable``.
+        """Renames a path within its file system. Raises AlreadyExists if ``new_path`` exists. It does not check
+        whether the swarm may write the two paths.
         """
 
         def work() -> None:
@@ -349,7 +350,8 @@ class HostPaths:
         returns the new path. Returns an empty string if the path has no data. A mount point cannot be renamed, so
         its entries move into a directory of such a name below ``.pyswarm-kept`` inside it.
 
-        Raises VolumeInUse while a running task or any other container, even a stopped one, mounts the path.
+        Raises FailedPrecondition if the path may not be written. If the path has data, raises VolumeInUse while a
+        running task mounts it, or a container that is not a task's, even a stopped one.
         """
         await self.require_writable(path, replaces=True)
         await self.settle_exchange(path)
