@@ -17,7 +17,7 @@ from pyswarm.common.text import abridged
 _PATH = "/pyswarm/zones"
 _COLUMNS = {"Name": "NAME", "Provider": "PROVIDER", "Domains": "DOMAINS", "Hosts": "HOSTS", "Status": "STATUS"}
 _FIRST_RELEASE = (0, 5)
-#: How long ``zone add`` waits for the first check. It is longer than the leader waits for a provider.
+#: How long ``zone add`` waits for the first check. It is longer than the leader waits for one call to a provider.
 _WAIT_S = 180.0
 _POLL_S = 0.25
 
@@ -65,8 +65,9 @@ def add(client: Client, name: str, provider: str, secret: str, server: str) -> N
 
 
 def _wait_until_checked(client: Client, name: str) -> Any:
-    """Waits until the leader has checked the records of the DNS zone ``name`` at its provider, and returns the
-    zone. Raises CliError after a timeout, or if the zone was removed.
+    """Waits until the leader has tried to update the records of the DNS zone ``name`` at its provider, and returns
+    the zone, whose ``Error`` tells of a failure. Raises CliError, for example after a timeout or if the zone was
+    removed.
     """
     deadline_s = time.monotonic() + _WAIT_S
     while time.monotonic() < deadline_s:

@@ -57,7 +57,7 @@ def consequences(plan: Any) -> list[str]:
 
 
 def _loss(volume: Any, source: str, target: str) -> str:
-    """Returns the sentence that says which writes a volume's copy on ``target`` lacks."""
+    """Returns the text that says whether a volume's copy on ``target`` may lack writes, and which writes."""
     name, age = volume["Name"], go_duration(volume.get("Age", 0) * 10**9)
     if volume.get("IsCurrent"):
         return f"The standby of {name} on {target} has every write."

@@ -67,8 +67,9 @@ def restore_unsent(client: Client, refs: tuple[str, ...], force: bool) -> None:
 def _back_up(client: Client, ref: str) -> str:
     """Backs up a volume or host path, waits for the end, and returns the backup's ID.
 
-    The request does not allow pausing containers, so a backup that needs a pause fails if a container still writes
-    to the data. That makes the separate backups of several volumes show one moment.
+    The request does not allow pausing containers, so a backup that needs a pause fails if a running container can
+    still write to the data. The separate backups of several volumes show one moment only if nothing writes to the
+    volumes meanwhile.
     """
     node, name = split_ref(ref)
     started = client.post(f"/pyswarm/volumes/{quote(name, safe='')}/backup", node=node)

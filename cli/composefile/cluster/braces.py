@@ -23,8 +23,9 @@ def escape_braces(name: str, spec: dict[str, Any], notices: Notices) -> None:
     """Escapes the double braces in the hostname, environment variables and mounts of a service's API spec, in
     place, so that the swarm keeps them as text instead of reading them as Go templates.
 
-    Template actions that use the swarm's fields, such as ``{{.Task.Slot}}``, stay, and so does any valid template
-    in a mount. ``name`` is the service's name in the Compose file, for the notices to the user.
+    Template actions that begin with one of the swarm's fields, such as ``{{.Task.Slot}}``, stay. A valid template
+    stays as a whole if it has such an action, or is in a mount. ``name`` is the service's name in the Compose
+    file, for the notices to the user.
     """
 
     def is_valid(text: str) -> bool:
@@ -55,15 +56,15 @@ def escape_braces(name: str, spec: dict[str, Any], notices: Notices) -> None:
 
 
 def is_template(text: str) -> bool:
-    """Returns whether the swarm would treat this text in a mount as a Go template: it contains ``{{``, and it
-    mentions ``.Service``, ``.Node`` or ``.Task`` or is a valid template.
+    """Returns whether this text in a mount counts as a Go template: it contains ``{{``, and it mentions
+    ``.Service``, ``.Node`` or ``.Task`` or is a valid template.
     """
     return "{{" in text and (bool(_SWARM_FIELD.search(text)) or _is_valid(text, "", {}))
 
 
 def _escaped(text: str) -> str:
     """Returns the text with its double braces escaped, so that a Go template prints them literally. Template
-    actions that use the swarm's fields, such as ``{{.Task.Slot}}``, stay as they are.
+    actions that begin with one of the swarm's fields, such as ``{{.Task.Slot}}``, stay as they are.
     """
     parts = _SWARM_ACTION.split(text)
     parts[:-1:2] = map(escaped_before_action, parts[:-1:2])

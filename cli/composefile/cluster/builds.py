@@ -71,8 +71,8 @@ def build_of(project: Project, image: str) -> Build | None:
 
 
 def is_remote(context: str) -> bool:
-    """Returns whether a build context is a URL or an image instead of a local directory. Loading a project makes
-    its paths absolute, so any context that does not start with ``/`` is remote.
+    """Returns whether a build context counts as a URL or an image instead of a local directory, which it does
+    unless it starts with ``/``. Loading a project has made the relative paths of local contexts absolute.
     """
     return not context.startswith("/")
 
@@ -120,8 +120,8 @@ def _secret(project: Project, key: str, reference: dict[str, Any]) -> dict[str, 
 
 
 def _context(project: Project, key: str, context: str) -> str:
-    """Returns an additional build context, with ``service:NAME`` replaced by a reference to that service's image.
-    That image is in the engine by the time it is needed. Raises ComposeError.
+    """Returns an additional build context, with ``service:NAME`` replaced by a ``docker-image://`` reference to
+    that service's image. Raises ComposeError.
     """
     if not context.startswith(_SERVICE_PREFIX):
         return context

@@ -14,7 +14,8 @@ from pyswarm.cli.composefile.syntax.value import InvalidValue
 class KeySupport(NamedTuple):
     """How a swarm treats one key of a Compose file. ``effect`` is one of:
 
-    - ``applied``: the key works as on one host.
+    - ``applied``: the key works as on one host. Some of its values, such as ``pid: service:NAME``, may still be
+      refused or adapted when the key is translated.
     - ``adapted``: it works differently, and the code that translates the key says how.
     - ``no effect``: nothing that runs depends on it.
     - ``ignored``: the user gets a notice.

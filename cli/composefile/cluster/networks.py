@@ -25,8 +25,8 @@ Links = dict[tuple[str, str], list[str]]
 
 
 def network(key: str, given: Config, notices: Notices) -> Config:
-    """Translates the top-level network ``key`` of a Compose file into an overlay network. Raises InvalidValue for
-    what a swarm cannot do.
+    """Translates the top-level network ``key`` of a Compose file into an overlay network. An external network
+    keeps only its ``name`` and ``external``. Raises InvalidValue for what a swarm cannot do.
     """
     if given.get("external"):
         return picked(given, ("name", "external"))
@@ -87,9 +87,11 @@ def _subnets(key: str, given: Config, notices: Notices) -> list[Config]:
 
 
 def network_mode(name: str, model: Config, notices: Notices) -> str:
-    """Returns Docker Engine's predefined network, such as ``host`` or ``none``, that the service uses instead of
-    overlay networks. Returns "" if it uses no such network. Raises InvalidValue for ``network_mode:
-    container:NAME``.
+    """Returns the network mode, such as ``host`` or ``none``, that the service uses instead of overlay networks,
+    or "" if it has none. The mode is the service's ``network_mode``, or the name of its only network if Docker
+    Engine predefines that network.
+
+    Raises InvalidValue for ``network_mode: container:NAME``. Other unknown modes are returned unchecked.
     """
     service = model["services"][name]
     mode = str(service.get("network_mode", ""))
@@ -158,9 +160,9 @@ def attachments(
 
 
 def _check_unused(address: str, services: dict[str, Config], *where: str) -> None:
-    """Raises InvalidValue if this fixed IP address, which a swarm would not assign, appears in any service's
-    command, entry point, DNS servers, environment, extra hosts, health check or labels. ``where`` are the keys in
-    the file that the error points to.
+    """Raises InvalidValue if this fixed IP address, which a swarm would not assign, appears in the command, entry
+    point, DNS servers, environment, extra hosts, health check or ``labels`` of one of the ``services``. ``where``
+    are the keys in the file that the error points to.
     """
     pattern = re.compile(rf"(?<![0-9.]){re.escape(address)}(?![0-9])")
     for name, service in services.items():

@@ -2,8 +2,8 @@
 containers. Pure.
 
 A name such as ``shop-db-1`` becomes an alias of the service. The names of several replicas become the host names
-of their tasks, so that ``shop-web-2`` still means the second replica. If the service needs another host name,
-these names are aliases too, and each leads to any replica.
+of their tasks, so that ``shop-web-2`` still means the second replica. If that is not possible, for example because
+the service needs another host name, these names are aliases too, and each leads to any replica.
 """
 
 import re

@@ -1,7 +1,7 @@
 """Lets a task reach itself by its service's name. Pure.
 
-On one host that name is the container's own address. In a swarm it is a virtual IP, which a program cannot listen
-on, and which leads to healthy tasks only: a health check that uses it would never pass.
+On one host that name is the container's own address. In a swarm it is by default a virtual IP, which a program
+cannot listen on, and which leads to healthy tasks only: a health check that uses it would never pass.
 """
 
 import re
@@ -16,11 +16,13 @@ _BEFORE_PORT = re.compile(r"(?<![\w./-])([\w.-]+)(?=:[0-9]{2,5}(?![\w.@]))")
 
 
 def resolve_own_names(name: str, service: Config, notices: Notices) -> None:
-    """Makes a service's own name or alias resolve to its own container instead of its virtual IP, if its command,
-    variables or health check use that name as a host. Changes ``service`` in place.
+    """Looks for a service's own name or aliases where its command, variables or health check use them as a host,
+    and makes some of these names resolve to its own container instead of its virtual IP. Changes ``service`` in
+    place.
 
     The first such name becomes the ``hostname``, unless the service has one. Other names that the health check
-    uses are mapped to 127.0.0.1 in ``extra_hosts``.
+    uses are mapped to 127.0.0.1 in ``extra_hosts``, unless they are listed there already. The remaining names
+    resolve as before.
     """
     if not service["networks"]:
         return

@@ -1,5 +1,5 @@
-"""Translates a service's published ports. No port is opened on more addresses than the Compose file names.
-Pure.
+"""Translates a service's published ports. A port that the Compose file publishes on a specific address, such as
+127.0.0.1, is opened on that address only. Pure.
 """
 
 from ipaddress import ip_address

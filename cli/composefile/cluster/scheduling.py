@@ -79,8 +79,8 @@ def _restart_policy(name: str, service: Config, notices: Notices) -> Config:
 
 
 def _placement(name: str, service: Config, notices: Notices) -> Config:
-    """Returns the service's ``placement``, with a constraint on the architecture if it names a ``platform``.
-    Raises InvalidValue for a platform that is not Linux.
+    """Returns the service's ``placement``, with a constraint on the architecture if its ``platform`` names one.
+    Raises InvalidValue for a platform ``SYSTEM/ARCHITECTURE`` whose system is not Linux.
     """
     placement: Config = service.get("deploy", {}).get("placement", {})
     platform = service.get("platform", "").lower()

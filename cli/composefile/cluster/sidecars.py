@@ -14,9 +14,10 @@ _OWNER_ONLY_KEYS = ("dns", "expose", "extra_hosts", "hostname", "ports")
 
 
 def owner_of(name: str, services: dict[str, Config]) -> str:
-    """Returns the service whose network namespace the service ``name`` uses, by following ``network_mode:
-    service:NAME`` to the end of the chain. That is ``name`` itself if its ``network_mode`` names no service.
-    Raises InvalidValue for a cycle or an undefined service.
+    """Returns the service whose network namespace the service ``name`` uses, by following ``network_mode`` to the
+    end of the chain. That key names a service with ``service:NAME``, or with ``container:NAME`` and the service's
+    ``container_name``. The result is ``name`` itself if its ``network_mode`` names no service. Raises InvalidValue
+    for a cycle or an undefined service.
     """
     chain = [name]
     while other := _named_by_network_mode(services[chain[-1]], services):

@@ -1,5 +1,5 @@
 """Translates a Compose project into a stack, the API specs to deploy in a swarm. What a swarm cannot do is refused
-here, as far as that is known without asking the swarm.
+here, or is left out with a notice to the user. The managers may refuse more when the stack is deployed.
 """
 
 from typing import NamedTuple
@@ -38,7 +38,8 @@ class Translation(NamedTuple):
     - ``resolve_image`` says for each service, by its name in the swarm, when to ask a registry for a digest, as
       ``stack deploy --resolve-image`` does.
     - ``notices`` tell the user where the swarm differs from Docker Compose.
-    - ``needs`` has the permissions, such as for bind mounts, that the swarm must allow its services.
+    - ``needs`` has permissions, such as for bind mounts, that the swarm must allow its services. The managers may
+      ask for more.
     - ``storage`` describes the project's volumes and bind mounts.
     """
 
@@ -52,8 +53,8 @@ class Translation(NamedTuple):
 
 
 def translate(project: Project) -> Translation:
-    """Translates a Compose project into the stack that does in a swarm what the project does on one host. Raises
-    CliError for what a swarm cannot do.
+    """Translates a Compose project into a stack that does in a swarm, as far as possible, what the project does on
+    one host. Raises CliError for an invalid value, and for a setting that a swarm can neither apply nor ignore.
     """
     notices = Notices()
     try:
@@ -154,7 +155,7 @@ def _network_mode(project: Project, name: str, jobs: set[str], notices: Notices)
     joins. Each is "" if there is none.
 
     For ``network_mode: service:NAME`` the mode is ``none``, except that the result is ``("host", "")`` if the
-    other service uses the host's network.
+    service that owns the namespace has ``network_mode: host``.
     """
     services = project.all_services
     if (owner := sidecars.owner_of(name, services)) == name:

@@ -1,4 +1,4 @@
-"""Checks that no two services of a stack publish the same port. Pure."""
+"""Checks that no two services of a stack publish the same port through the routing mesh. Pure."""
 
 from typing import Any
 

@@ -12,7 +12,7 @@ from pyswarm.cli.specs.values import parse_address, parse_search_domain
 
 Spec = dict[str, Any]
 
-#: The keys of a service whose values are copied unchanged, each with its field in the container spec.
+#: The keys of a service whose values are copied to the container spec, each with its field there.
 _SAME = {
     "entrypoint": "Command", "command": "Args", "hostname": "Hostname", "working_dir": "Dir", "user": "User",
     "stop_grace_period": "StopGracePeriod", "stop_signal": "StopSignal", "tty": "TTY", "stdin_open": "OpenStdin",

@@ -50,8 +50,9 @@ def domain_secrets(service: Config) -> dict[str, str]:
 
 
 def check_domains(services: dict[str, Config]) -> None:
-    """Raises InvalidValue for a label about HTTPS domains or access restrictions (``pyswarm.domain*``,
-    ``pyswarm.ports.allow``) that a manager would refuse, and for a domain that two services have.
+    """Raises InvalidValue for an invalid label about HTTPS domains or access restrictions (``pyswarm.domain*``,
+    ``pyswarm.ports.allow``), and for a domain that two of these services have with the same path. A manager may
+    refuse more, as it also knows the swarm's other services.
     """
     owners: dict[str, str] = {}
     for key, service in services.items():

@@ -119,8 +119,11 @@ class NeededPermission(NamedTuple):
 
 
 def needs(config: Config) -> list[NeededPermission]:
-    """Returns the permissions, such as ``bind`` or ``cap-add``, that the swarm must allow (``swarm update
-    --allow``) for the services of a loaded stack, each with the service and key that need it.
+    """Returns permissions, such as ``bind`` or ``cap-add``, that the swarm must allow (``swarm update --allow``)
+    for the services of a loaded stack, each with the service and key that need it.
+
+    The managers may ask for more, such as ``blkio``, or ``bind`` for a volume whose options mount a directory of
+    the host.
     """
     return [
         NeededPermission(name, *pair)
@@ -144,8 +147,9 @@ def check_policy(found: Collection[NeededPermission], files: list[Value], allowe
 
 
 def _permissions(service: Config) -> list[tuple[str, str]]:
-    """Returns the keys of a service that the swarm accepts only with a permission (``swarm update --allow``), each
-    with that permission, such as ``("cap_add", "cap-add")``.
+    """Returns keys of a service that the swarm accepts only with a permission (``swarm update --allow``), each
+    with that permission, such as ``("cap_add", "cap-add")``. Some needs, such as ``blkio``, are left for the
+    managers to find.
     """
     found = [("devices", "device")] if service.get("devices") else []
     found += [

@@ -1,4 +1,6 @@
-"""Checks that names used in a stack file are defined, and that services do not depend on themselves. Pure."""
+"""Checks that the networks, volumes, secrets and configs that a stack's services use are defined, and that
+services do not depend on themselves. Pure.
+"""
 
 from collections.abc import Iterator
 

@@ -16,7 +16,7 @@ def without_schedule_labels(labels: dict[str, str]) -> dict[str, str]:
 
 def schedule_labels(key: str, service: Config) -> dict[str, str]:
     """Returns the service's ``pyswarm.schedule*`` labels, which make it run at set times, from ``labels`` and
-    ``deploy.labels``. Raises InvalidValue if a manager would refuse them.
+    ``deploy.labels``. Raises InvalidValue if they cannot be read as a schedule.
     """
     of_deploy = service.get("deploy", {}).get("labels", {})
     written = {**service.get("labels", {}), **of_deploy}

@@ -1,7 +1,7 @@
 """Converts a loaded stack file or translated Compose project to the networks, secrets, configs and services of
 Docker's API. Pure.
 
-The same files always give the same result, so that deploying them again changes nothing.
+The same configuration always gives the same specs, so that deploying them again causes no needless update.
 """
 
 import re
@@ -23,7 +23,8 @@ from pyswarm.common.docker.image import is_image_reference
 
 IMAGE_LABEL = "com.docker.stack.image"
 MAX_SERVICE_NAME_CHARS = 63
-#: The networks that every engine has. Containers have no aliases on them.
+#: The names of the networks that every engine has, and ``default``, which stands for ``bridge``. Containers have
+#: no aliases on them.
 PREDEFINED_NETWORKS = ("bridge", "host", "none", "default")
 _RESTART = re.compile(r"(no|always|unless-stopped|on-failure)(?::([0-9]+))?")
 _SERVICE_NAME = re.compile(r"[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?")
@@ -34,8 +35,9 @@ Spec = dict[str, Any]
 class FileObject(NamedTuple):
     """A secret or config of a stack, called ``key`` in the stack's files.
 
-    ``spec`` is its spec without the content, which is in the file ``path``. If ``path`` is empty, the Compose file
-    itself has given the content, as ``data``.
+    ``spec`` is its spec without the content, which is in the file ``path``. If ``path`` is empty, ``data`` is the
+    content. In a Compose project, it comes from the key ``content``, from a variable, or from bind-mounted files
+    that are sent as secrets.
     """
 
     key: str

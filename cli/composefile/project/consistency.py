@@ -1,5 +1,5 @@
-"""Refuses projects that Compose refuses although each key is valid by itself, because they refer to undefined
-names or have keys that contradict each other. Pure.
+"""Refuses projects in which each key is valid by itself, but which refer to undefined names, lack a needed key, or
+have keys that contradict each other. Pure.
 """
 
 from collections.abc import Iterator
@@ -25,8 +25,8 @@ _SOURCES = {"secrets": ("file", "environment"), "configs": ("file", "environment
 
 
 def check_consistency(project: Project) -> None:
-    """Raises ComposeError for the first undefined name, contradiction between keys, or dependency cycle in the
-    project.
+    """Raises ComposeError for the first problem that it finds in the project, such as an undefined name, a
+    contradiction between keys, or a dependency cycle. The services in ``project.disabled`` are not checked.
     """
     if (problem := next(_problems(project), None)) is not None:
         keys, message = problem
@@ -105,8 +105,8 @@ def _reference_problems(project: Project, service: dict[str, Any]) -> Iterator[_
 
 
 def _setting_problems(service: dict[str, Any]) -> Iterator[_Problem]:
-    """Yields an error for each of a service's own settings that is missing, is invalid, or contradicts another. An
-    error is the keys that lead to the setting within the service, and a message.
+    """Yields the errors that it finds among a service's own settings, such as a missing image, or two keys that
+    exclude each other. An error is the keys that lead to the setting within the service, and a message.
     """
     build = service.get("build", {})
     if not service.keys() & {"image", "build", "provider"}:

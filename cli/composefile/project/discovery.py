@@ -97,8 +97,9 @@ def _from_working_directory(path: str) -> str:
 
 
 def _working_directory() -> str:
-    """Returns the working directory as the shell names it (``$PWD``). So in a directory that was entered through a
-    symbolic link, the project gets the link's name. Raises CliError if the directory was removed.
+    """Returns the working directory, as the shell names it if ``$PWD`` leads to that directory. So in a directory
+    that was entered through a symbolic link, the project gets the link's name. Raises CliError if the directory
+    was removed.
     """
     logical = os.environ.get("PWD", "")
     with suppress(OSError):

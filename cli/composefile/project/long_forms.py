@@ -1,7 +1,8 @@
 """Rewrites the short syntax in a Compose file, such as the port ``8080:80``, as the long syntax with named keys,
 so that files can be merged key by key. Pure.
 
-A value of the wrong type is left as it is, for the schema to report.
+A value of the wrong type is left as it is, for the schema to report. The exception is an item that is no string in
+a list that becomes a mapping, such as ``environment``: that raises ComposeError here.
 """
 
 from collections.abc import Callable

@@ -2,10 +2,12 @@
 
 - Mappings are merged key by key.
 - A list gets the later items that it lacks.
-- An empty value changes nothing.
-- A value with the tag ``!override`` replaces the earlier value, and ``!reset`` removes it.
+- A null value, as of a key with nothing after it, changes nothing. Any other scalar, even "", replaces the earlier
+  value.
+- A value with the tag ``!override`` replaces the earlier value, and ``!reset`` removes it. A ``!reset`` of a
+  single variable or label that was written as the list item ``name=value`` raises ComposeError.
 
-The tables at the end of the module have the exceptions.
+The tables at the end of the module have the keys with other rules.
 """
 
 import json
@@ -48,8 +50,8 @@ def settled(value: Value) -> Value:
 
 
 def without_repeats(document: Value) -> Value:
-    """Returns the document without duplicates in its services' lists, such as two mounts at the same target. The
-    last duplicate counts, and takes the position of the first.
+    """Returns the document without duplicates in those lists of its services that ``_IDENTITIES`` names, such as
+    two mounts at the same target. The last duplicate counts, and takes the position of the first.
     """
     return rewritten(document, _UNIQUE)
 

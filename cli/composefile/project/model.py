@@ -16,7 +16,7 @@ class ProjectOptions(NamedTuple):
     """The command-line options that choose a Compose project and its services.
 
     With ``services``, the project has only these services, whatever their profiles, and the services that they
-    depend on.
+    depend on. An optional dependency that has only inactive profiles stays out.
     """
 
     files: tuple[str, ...] = ()
@@ -38,11 +38,13 @@ class MovedIn(NamedTuple):
     volumes: Mapping[str, Mapping[str, str]]
     #: The services whose containers had the engine's socket.
     socket_users: tuple[str, ...]
-    #: Whether the move has finished. Until then, Docker Compose's containers still exist.
+    #: Whether the move has finished. Until then, pyswarm keeps Docker Compose's containers, to be able to go back.
     is_finished: bool
-    #: The server's ``paths`` that are backed up although the services only read them.
+    #: The absolute paths, among the server's ``paths``, that count as data to back up even if the services only
+    #: read them.
     live_paths: tuple[str, ...] = ()
-    #: The server's paths of which the services get a copy, by their spelling.
+    #: The server's paths that the services no longer mount, by their spelling. The services get a copy of the
+    #: user's own files instead.
     copied_paths: Mapping[str, str] = {}
     #: The project's directory on the server. Release 0.5 did not record it.
     directory: str = ""

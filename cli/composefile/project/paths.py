@@ -1,4 +1,4 @@
-"""Makes the relative paths in a Compose file absolute, such as build contexts and the sources of bind mounts."""
+"""Makes relative paths in a Compose file absolute, such as build contexts and the sources of bind mounts."""
 
 import os
 import re
@@ -26,7 +26,9 @@ def absolute(path: str, directory: Path, environment: Mapping[str, str]) -> str:
 def with_absolute_paths(
     document: Value, directory: Path, environment: Mapping[str, str], written_binds: dict[str, str]
 ) -> Value:
-    """Returns the document, which is in long form, with its relative paths made absolute from ``directory``.
+    """Returns the document, which is in long form, with relative paths such as build contexts, env files and the
+    sources of bind mounts made absolute from ``directory``. A build's ``dockerfile`` stays relative to its
+    context.
 
     Each source of a bind mount that this changes is added to ``written_binds``, which maps the absolute path to
     the path as it was written.

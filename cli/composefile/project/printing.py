@@ -1,5 +1,5 @@
-"""Writes a loaded Compose project as JSON or YAML, as ``docker compose config`` does. Loading the text gives the
-same project again.
+"""Writes a loaded Compose project as JSON or YAML, as ``docker compose config`` does. The text has only the
+selected services, with their variables replaced and with paths such as the sources of bind mounts made absolute.
 """
 
 import json

@@ -1,6 +1,6 @@
 """The keys of the Compose specification in long form, and how their values are read.
 
-Their order is that in which ``compose config`` prints them.
+A service's keys are listed in the order in which ``compose config`` prints them as YAML.
 """
 
 import re

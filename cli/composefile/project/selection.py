@@ -27,8 +27,8 @@ def with_profiles(project: Project, profiles: Collection[str], named: Collection
 
 
 def with_services(project: Project, named: Collection[str]) -> Project:
-    """Returns the project with only the ``named`` services and all that they depend on. The other services move to
-    ``disabled``. If no service is named, all stay.
+    """Returns the project with only the ``named`` services and all that they depend on, except dependencies that
+    are in ``disabled`` already. The other services move to ``disabled``. If no service is named, all stay.
     """
     if not named:
         return project
@@ -61,7 +61,8 @@ def without_unused_objects(project: Project) -> Project:
 
 def references(service: dict[str, Any]) -> Iterator[tuple[str, str, tuple[str | int, ...]]]:
     """Yields the kind and name of each top-level object that the service uses, with the keys in the service that
-    refer to it, such as ``("volumes", "data", ("volumes", 0))``.
+    refer to it, such as ``("volumes", "data", ("volumes", 0))``. Secrets that only the service's labels name are
+    not included.
     """
     for kind in ("networks", "models"):
         for name in service.get(kind, ()):

@@ -1,6 +1,6 @@
 """Writes the warnings of the stack commands about what Docker Compose would read differently in the same files.
 
-The warnings name variables, and never show their values.
+The warnings about env files and empty variables name the variables, and do not show their values.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -94,8 +94,9 @@ def in_file(file: Value, environment: Mapping[str, str]) -> Iterator[str]:
 
 
 def _tags(value: Value, path: str) -> Iterator[_Finding]:
-    """Yields the dotted path, the value and a warning text for each unquoted date and each YAML tag, such as
-    ``!reset``, in ``value``. Compose treats these differently from the stack commands.
+    """Yields the dotted path, the value and a warning text for each unquoted date in ``value``, and for each tag
+    that YAML itself does not define, such as ``!reset``. Compose reformats such dates, and the stack commands
+    ignore such tags.
     """
     if value.tag == DATE_TAG:
         yield path, value, "Compose would reformat this date; put it in quotes"

@@ -65,16 +65,16 @@ def as_yaml(data: Any) -> str:
 
 
 def _service(service: Config) -> Config:
-    """Returns a service as it is printed: with its keys in the schema's order, and its durations and memory sizes
-    as text.
+    """Returns a service as it is printed: with its keys in the schema's order, and its durations and the sizes
+    under ``memory`` as text.
     """
     ordered = {key: service[key] for key in schema.SERVICE.keys if key in service}
     return {key: _printed(key, value) for key, value in {**ordered, **service}.items()}
 
 
 def _printed(key: str, value: Any) -> Any:
-    """Returns the value under ``key`` as it is printed: durations and memory sizes as text, and a ulimit with a
-    single value as that number.
+    """Returns the value under ``key`` as it is printed: durations and the sizes under ``memory`` as text, and a
+    ulimit with a single value as that number.
     """
     if isinstance(value, dict):
         if set(value) == {"single"}:

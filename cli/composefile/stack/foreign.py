@@ -1,6 +1,6 @@
-"""Refuses the keys that Compose files have and stack files do not, and says what to use instead. Pure.
+"""Refuses keys that Compose files have and stack files do not, and says what to use instead. Pure.
 
-Docker's stack commands refuse them too, as additional properties.
+Docker's stack commands refuse them too.
 """
 
 from pyswarm.cli.composefile.syntax.matching import matching
@@ -87,7 +87,9 @@ _KEYS: dict[str, dict[str, str]] = {
 
 
 def check_foreign(file: Value) -> None:
-    """Raises ComposeError, with advice, for the first key in a stack file that only Compose files may have."""
+    """Raises ComposeError, with advice, if a stack file has one of the keys in ``_KEYS``, which only Compose files
+    may have.
+    """
     for pattern, keys in _KEYS.items():
         for path, mapping in matching(file, pattern):
             for key, item in mapping.items():

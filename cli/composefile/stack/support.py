@@ -9,7 +9,7 @@ from pyswarm.cli.composefile.syntax.matching import matching
 from pyswarm.cli.composefile.syntax.shapes import plain
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value
 
-#: Keys of a service that have no effect in a swarm.
+#: Keys of a service, or of one of its networks, that have no effect in a swarm.
 _IGNORED = (
     "build", "cgroup_parent", "cgroupns_mode", "domainname", "external_links", "ipv4_address", "ipv6_address",
     "links", "mac_address", "userns_mode",
@@ -57,7 +57,9 @@ _NOT_YET: tuple[tuple[str, Accepts], ...] = (
 
 
 def check_supported(file: Value) -> None:
-    """Raises ComposeError for the first value in a stack file that this version of pyswarm does not support."""
+    """Raises ComposeError if a stack file has one of the settings in ``_NOT_YET``, which this version of pyswarm
+    does not support, such as a network driver other than ``overlay``.
+    """
     for pattern, accepts in _NOT_YET:
         for path, value in matching(file, pattern):
             given = plain(value)

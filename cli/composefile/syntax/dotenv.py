@@ -1,5 +1,7 @@
 """Reads ``.env``, ``env_file`` and ``label_file`` as Docker Compose does: with quotes, comments after values,
-``export`` and variables. The stack commands read such files as ``docker run --env-file`` does."""
+``export`` and variables. The stack commands take variables only from ``env_file``, and read it as ``docker run
+--env-file`` does.
+"""
 
 import re
 from collections import ChainMap
@@ -53,8 +55,8 @@ class EnvFiles:
 
     @property
     def missing(self) -> set[str]:
-        """The names of the variables that values in the env files have referred to without a default, and that
-        were not defined.
+        """The names of the undefined variables that values in the env files have referred to without a default or
+        another operator.
         """
         return self._interpolation.missing
 

@@ -16,8 +16,9 @@ MAX_VOLUME_NAME_CHARS = 128
 
 
 def client_path(declared: Declared, paths: ClientPaths) -> str:
-    """Returns the absolute source of a bind mount if the Compose file writes it as a relative path or with ``~``.
-    Such a path is on the client, the machine on which the command runs. Returns "" for any other mount.
+    """Returns the absolute source of a bind mount if that path is on the client, the machine on which the command
+    runs. That is so if this or another mount of the project writes the path as a relative path or with ``~``, as
+    recorded in ``paths.written``. Returns "" for any other mount.
     """
     source: str = declared.mount.get("source", "")
     return source if declared.mount["type"] == "bind" and source in paths.written else ""

@@ -20,13 +20,13 @@ _SETTINGS = ("backup-every", "backup-keep", "backup-to", "backup-max-pause", "ca
 
 
 class HostPath(NamedTuple):
-    """A service's bind mount of a path of its host, with the facts that decide whether the swarm tracks and backs
-    up that path like a volume.
+    """A service's mount of a path of its host (a bind mount, or a volume with ``o: bind``), with the facts that
+    decide whether the swarm tracks and backs up that path like a volume.
 
-    - ``has_data`` says that the service may write to the path, or that the user wants it backed up anyway, for
-      example with a ``pyswarm.path.TARGET`` label.
+    - ``has_data`` says that the service may write to the path, or that the path counts as data anyway, for example
+      because of a ``pyswarm.path.TARGET`` label.
     - ``left_out`` says why the swarm does not track the path, as words that follow "it", such as "is a socket". It
-      is empty if there is no such reason.
+      is empty if the project shows no such reason. The host may still find one.
     - ``options`` are the path's settings, such as ``backup-every``, from the labels of all services.
     """
 
@@ -60,8 +60,9 @@ class Mounted(NamedTuple):
 
     - ``path`` is the host's path that is mounted, and is empty for other kinds of mounts.
     - ``is_of_client`` says that the source is a path of the machine on which the command runs.
-    - ``is_live`` says that the services have gone on using this path on the server since the swarm took the
-      project over from Docker Compose. The path is then backed up even if they only read it.
+    - ``is_live`` says that the path is among the ``live_paths`` of a project that the swarm has taken over from
+      Docker Compose. These are relative paths that the services still mount from the project's server, and that
+      count as data even if the services only read them.
     """
 
     path: str

@@ -44,10 +44,10 @@ class ServiceGroup(NamedTuple):
     - ``services`` are their names in the project.
     - ``paths`` are the host's paths that they mount, each with whether it is written to or is to be backed up
       anyway.
-    - ``is_shared`` says that several tasks use the group's data or network.
+    - ``is_shared`` says that the group has several services, or one service whose replicas share a volume.
     - ``has_tmpfs`` says that one of the ``volumes`` is in the host's memory, and so unknown to the managers.
-    - ``owners`` are the services whose network namespaces they use. That is the service itself, unless it has
-      ``network_mode: service:NAME``.
+    - ``owners`` are the services whose network namespaces they use. A service is its own owner, unless its
+      ``network_mode`` names another service.
     """
 
     services: tuple[str, ...]
@@ -91,19 +91,20 @@ class Absent(NamedTuple):
 
 
 class ProjectStorage(NamedTuple):
-    """Everything that ``compose up`` has to know about a project's volumes and bind mounts. The *client* is the
-    machine on which the command runs.
+    """What ``compose up`` has to know about a project's volumes and bind mounts. The *client* is the machine on
+    which the command runs.
 
     - ``paths`` converts between the client's absolute paths and forms such as ``./data``.
     - ``directories`` are the client's directories that become volumes, by the volume's name. Services that
       profiles or the command line have left out count too.
-    - ``groups`` are the sets of services that must share a host, and have volumes or host paths.
-    - ``sent`` are the client's paths that are sent as secrets, and ``missing`` has an error for each of them that
-      must exist and does not.
-    - ``absent`` are the mounts of paths that the client does not have.
+    - ``groups`` are the sets of one or more services that must share a host, and have volumes or host paths.
+    - ``sent`` are the client's paths that are sent as secrets to the selected services, and ``missing`` has an
+      error for each mount of such a path that must exist and does not.
+    - ``absent`` are the mounts of the client's paths, such as ``./data``, that do not exist on the client.
     - ``singles`` has a group for each service alone, by name, without the services that run on several hosts.
     - ``host_paths`` are the bind mounts of paths of the swarm's hosts.
-    - ``home`` is the ID of the node that has all data, while the swarm takes the project over from Docker Compose.
+    - ``home`` is the ID of the node on which Docker Compose ran the project. It is set while the swarm takes the
+      project over, or when ``--keep-live`` later adds paths of that node, and is otherwise empty.
     """
 
     paths: ClientPaths

@@ -41,7 +41,7 @@ def walk(top: str, mount_points: Mapping[str, int], missing_mode: int = DIRECTOR
 
     ``mount_points`` has the relative names that other mounts cover, with their file modes. They are yielded empty,
     whether they exist or not. A ``top`` that does not exist is a directory with ``missing_mode``. Raises OSError,
-    or ValueError for what cannot be sent to another host, such as a device.
+    also if ``top`` is a broken link, or ValueError for what cannot be sent to another host, such as a device.
     """
     try:
         status = os.stat(top)
