@@ -35,8 +35,9 @@ def doctor(managers: tuple[str, ...], config: str) -> None:
 
 
 def _run_dir() -> str:
-    """Returns the run directory of the daemon to examine: the directory of the chosen socket if it has pyswarmd's
-    pid file, or else ``/run/pyswarm``. Raises CliError if ``--host`` or ``--context`` names a remote daemon.
+    """Returns the run directory of the daemon to examine: the directory of its socket if that has pyswarmd's pid
+    file, or else ``/run/pyswarm``. ``--host`` or ``--context`` names the socket, or else ``PYSWARM_HOST`` or
+    ``DOCKER_HOST``. Raises CliError if one of the two options names a remote daemon.
     """
     flags = click.get_current_context().find_root().params
     is_named = flags.get("host") or flags.get("context")

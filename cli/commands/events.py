@@ -65,8 +65,8 @@ def events(
 
 
 def follow_events(client: Client, query: dict[str, str]) -> Iterator[str]:
-    """Yields the daemon's events as lines of JSON. If the manager fails and the Docker context knows another one,
-    the stream continues there after the last event.
+    """Yields the daemon's events as lines of JSON. If the stream breaks off and the client can switch to another
+    manager of the Docker context, the stream continues there from the time of the last event.
     """
     while True:
         reply, last = client.stream("/events", query), ""

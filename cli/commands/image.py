@@ -24,7 +24,7 @@ _COLUMNS = {
 _DEFAULT = ("Repository", "Tag", "ID", "CreatedSince", "Size", "Nodes")
 _WITH_DIGESTS = ("Repository", "Tag", "Digest", "ID", "CreatedSince", "Size", "Nodes")
 _NONE = "<none>"
-#: How many nodes a table names for an image.
+#: The most nodes that a table names for an image, unless ``--no-trunc`` is given.
 _MOST_NODES = 4
 _POLL_S = 0.5
 
@@ -75,7 +75,7 @@ def ls(
 
 def rows_of(images: list[Any], now: datetime, *, no_trunc: bool = False) -> list[Row]:
     """Returns the table rows for the images of all nodes. Images with the same repository, tag and content share
-    one row, which names their nodes.
+    one row, which names their nodes. A long list of nodes is shortened unless ``no_trunc`` is set.
     """
     rows: dict[tuple[str, ...], Row] = {}
     for image in images:

@@ -163,7 +163,7 @@ def silence(client: Client, duration_ns: int) -> None:
 
 
 def silence_reboot(client: Client, node_id: str, duration_s: int) -> None:
-    """Suppresses for ``duration_s`` the notifications of the problems that a node's reboot causes. Managers of
-    release 0.5 suppress all notifications for that time instead.
+    """Suppresses for ``duration_s`` the notifications of the problems that a node's reboot causes. While the swarm
+    has a manager of release 0.5, the notifications of all problems are suppressed for that time instead.
     """
     client.post(f"{_PATH}/silence", {"Seconds": duration_s}, reboot=node_id)

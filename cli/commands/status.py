@@ -29,7 +29,8 @@ _INDENT = " " * 11
 _KEPT_SPACE = "\0"
 _MAX_NOTICES = 50
 _WATCH_INTERVAL_S = 1.0
-#: How long an old verdict can stay on the screen after the connection was cut.
+#: The timeout of the requests of ``--watch``, so that an old verdict does not stay on the screen for long after
+#: the connection was cut.
 _WATCH_TIMEOUT_S = 15.0
 
 
@@ -75,8 +76,9 @@ def _show(found: Any, form: str | None) -> None:
 
 
 def _watch(client: Client, found: Any, form: str | None) -> None:
-    """Fetches and shows the status every second, until it is interrupted. A terminal is redrawn, and other output
-    gets the status whenever it has changed. Watching goes on through a restart of the daemon.
+    """Fetches and shows the status about every second, until it is interrupted. A terminal is redrawn, unless
+    ``form`` gives a format. Otherwise the status is printed whenever it has changed. Watching goes on through a
+    restart of the daemon.
     """
     redraws = not form and sys.stdout.isatty()
     shown = None
@@ -147,8 +149,8 @@ def status_lines(found: Any) -> list[str]:
 
 
 def _notice_lines(unprotected: Sequence[Any]) -> list[str]:
-    """Returns the lines of the notice about data that has no copy on another host. Entries with the same remedy
-    are listed together.
+    """Returns the lines of the notice about data that has no copy on another host. Up to ``_MAX_NOTICES`` entries
+    are listed, and consecutive entries with the same remedy share one line for that remedy.
     """
     if not unprotected:
         return []

@@ -92,8 +92,8 @@ def _project_if_readable() -> Project | None:
 
 
 def _leave_images(client: Client, name: str, services: list[Service]) -> None:
-    """Points the hosts' image tags at the images that the services last ran, so that Docker Compose can take the
-    project back. Does nothing unless the user is an admin, as only admins may change the images of hosts.
+    """Points the image tags at the images that the services last ran, on the hosts where Docker Compose could take
+    the project back. Does nothing unless the user is an admin, as changing a host's tags needs that role.
     """
     from pyswarm.cli.deploy.move_in.record import load_move
     from pyswarm.cli.deploy.move_out.images import leave_last_images
@@ -105,12 +105,14 @@ def _leave_images(client: Client, name: str, services: list[Service]) -> None:
 
 def _undo_move(client: Client, name: str, move: MoveInRecord, timeout_s: int | None, *, volumes: bool) -> bool:
     """Undoes an interrupted ``compose up --move-in``, which takes a project over from Docker Compose: removes the
-    project from the swarm, starts Docker Compose's old containers again, and returns True.
+    project from the swarm, restores Docker Compose's old containers, starts those that ran before, and returns
+    True. The takeover strips those containers of their networks and restart policies, so they would not run again
+    by themselves.
 
-    Those containers lack their networks and restart policies, so nothing else would make them run again. Returns
-    False, and changes nothing, if their host has left the swarm, if none of them is left, or if the services now
-    keep their data on another host. Raises CliError if the user is no admin, or if ``volumes`` asks to delete the
-    volumes that the containers need.
+    Returns False, and changes nothing, if their host has left the swarm, if none of them is left, or if the
+    services now keep their data on another host. Raises CliError, for example if the user is no admin, if
+    ``volumes`` asks to delete the volumes that the containers need, or, after the project's removal, if their host
+    does not answer.
     """
     from pyswarm.cli.deploy.move_in.hosts import foreign_hosts
     from pyswarm.cli.deploy.move_in.old_project.way_back import go_back, has_left

@@ -116,12 +116,13 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
 def _show(
     client: Client, project: str, number: int, *, with_data: bool, waits: bool
 ) -> "tuple[RollbackPlan, RestorePlan | None]":
-    """Prints and returns the plan for rolling a project back to its deployment ``number`` (0 for the last healthy
-    one before the present). The second result is the plan for restoring that deployment's data, or None if no data
-    is to be restored.
+    """Prints and returns the plan for rolling a project back to its deployment ``number``. 0 lets the leader
+    choose, usually the last healthy deployment before the present one. The second result is the plan for restoring
+    that deployment's data, or None if no data is to be restored.
 
-    With ``waits``, a restore that is already running is followed to its end first. Raises CliError if
-    ``with_data`` is set and the deployment has no backup.
+    If data is to be restored and ``waits`` is set, a restore that is already running is followed to its end first.
+    Raises CliError if the rollback is impossible, for example if ``with_data`` is set and the deployment has no
+    backup.
     """
     from pyswarm.cli.deploy.history.rollback import plan_lines, plan_rollback
     from pyswarm.cli.deploy.project_data import restore

@@ -35,7 +35,7 @@ from pyswarm.cli.shared.output import emit, emit_lines, note, warn
 from pyswarm.common.docker.ownership import is_network_of_project
 from pyswarm.common.text import escaped
 
-#: The options that ``--move-in`` refuses, as they would leave a part of the project behind, or change its images.
+#: The options that ``--move-in`` refuses whatever their value, each with its name for the error message.
 _INCOMPATIBLE = {"services": "SERVICE", "no_recreate": "--no-recreate", "take_over": "--take-over"}
 
 
@@ -58,10 +58,10 @@ class MoveRequest(NamedTuple):
 def moving_in(client: Client, request: MoveRequest) -> Iterator[Selection]:
     """Takes a project over from Docker Compose, for ``compose up --move-in``. Yields the project, its translation
     to a stack and the deployment's options, which the ``with`` block deploys and waits for. Afterwards, Docker
-    Compose's old containers are removed.
+    Compose's old containers are removed if their node is ready.
 
     If the block fails with a CliError after the old containers were stopped, they are started again, unless the
-    daemon has become unreachable.
+    daemon has become unreachable or another command has finished the takeover meanwhile.
     """
     for key, name in _INCOMPATIBLE.items():
         if request.options[key]:
@@ -135,7 +135,7 @@ def _confirm(client: Client, request: MoveRequest) -> None:
 
 class _Mover:
     """Takes one project over from Docker Compose (``compose up --move-in``): stops Docker Compose's containers for
-    the deployment, and then removes them, or starts them again if the takeover fails.
+    the deployment, and then removes them, or tries to start them again if the deployment fails.
     """
 
     def __init__(self, client: Client, project: Project, request: MoveRequest, *, is_unfinished: bool) -> None:
@@ -147,11 +147,12 @@ class _Mover:
     @contextmanager
     def moving(self) -> Iterator[Selection]:
         """Plans the takeover of the project from Docker Compose, and yields what the ``with`` block is to deploy.
-        Afterwards backs the project up and removes Docker Compose's old containers, or starts them again if the
-        deployment has failed.
+        Afterwards backs the project up, and removes Docker Compose's old containers if their node is ready. If the
+        block raises a CliError other than NoDaemon once the takeover has begun, tries to undo the takeover
+        instead.
 
-        If the project was taken over before, only removes what is left of those containers, and yields an ordinary
-        deployment.
+        If the project was taken over before, removes what is left of those containers, and yields a deployment
+        like one without ``--move-in``.
         """
         client, project = self._client, self._project
         found = find_project(client, project, live_spellings(project, self._request.live_paths))

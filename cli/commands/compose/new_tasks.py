@@ -41,8 +41,9 @@ def new_tasks(
     runs, healthy or not. Returns the project's services and tasks at that moment, and all such tasks of the
     service.
 
-    With ``index``, only that replica counts. With ``every``, it waits for all replicas. Raises NotRunning if no
-    such task is to come, or CliError if the new tasks fail.
+    With ``index``, only that replica counts. With ``every``, it waits for all replicas that are still to get such
+    a task. Raises NotRunning if no such task is to come, and another CliError if, for example, the service is not
+    deployed or its new tasks fail.
     """
     project = project_name()
     name, before = service_name(project, key), take_snapshot(client, project)
@@ -109,8 +110,8 @@ def _may_come(service: Service, snapshot: ProjectSnapshot, index: int | None) ->
 
 
 def _was_rolled_back(service: Service) -> bool:
-    """Returns whether the swarm has rolled the service's last update back by itself. A rollback that a user asked
-    for does not count; it is recognized by the ``PreviousSpec`` that it leaves in the service.
+    """Returns whether the swarm has begun or finished rolling the service's last update back by itself. A rollback
+    that a user asked for does not count; it is recognized by the ``PreviousSpec`` that it leaves in the service.
     """
     state = service.get("UpdateStatus", {}).get("State", "")
     return state.startswith("rollback") and "PreviousSpec" not in service
@@ -118,7 +119,7 @@ def _was_rolled_back(service: Service) -> bool:
 
 def _require_version_of_files(client: Client, key: str, service: Service) -> None:
     """Raises CliError if a service whose last update was rolled back differs from what the project's Compose files
-    describe. Without Compose files it only warns.
+    describe. If the user has given only the project's name, so that no files are loaded, it only warns.
 
     After a rollback the old tasks match the service's spec again, so only the files tell whether they are the
     tasks that the user wants.

@@ -1,4 +1,6 @@
-"""Options that ``compose exec``, ``run`` and ``build`` share."""
+"""The options that ``compose exec`` and ``run`` share, and the parsing of ``NAME[=VALUE]`` options for ``compose
+run`` and ``build``.
+"""
 
 import sys
 from collections.abc import Mapping, Sequence

@@ -112,7 +112,8 @@ def _create(
     client: Client, project: Project, job: "OneOffJob", options: dict[str, Any], *, is_attached: bool
 ) -> None:
     """Creates the temporary service (``job``) that runs the command of ``compose run``, and the parts of the
-    project that it needs. Then waits until its dependencies are up. Existing services stay as they are.
+    project that it needs. Then waits until its dependencies are up. Dependencies that exist already are not
+    updated to the Compose files, but are started if they were stopped.
     """
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.deploy.applying.generated_secrets import generate_secrets
@@ -143,8 +144,8 @@ def _create(
 @contextmanager
 def _removed_afterwards(client: Client, name: str) -> Iterator[None]:
     """Removes ``name``, the temporary service of ``compose run``, and the copies of secrets and configs that were
-    made for it, when the ``with`` block ends, also after an error or a signal. That stops a command that still
-    runs.
+    made for it, when the ``with`` block ends, also after an error, SIGINT, SIGTERM or SIGHUP. That stops a command
+    that still runs.
     """
     from pyswarm.cli.deploy.one_off.copies import remove_copies
 

@@ -54,12 +54,13 @@ class SelectedServices(NamedTuple):
 def targets(
     client: Client, keys: Sequence[str], *, orphans: bool = False, one_offs: bool = False
 ) -> SelectedServices:
-    """Returns the deployed services that the Compose files call ``keys``. Without keys, returns the services of
-    the active profiles, or all of the project's services if ``orphans`` is set or the project is used without its
-    files.
+    """Returns the deployed services that the Compose files call ``keys``. Without keys, returns the services that
+    have no profile or an active one, or all of the project's services if ``orphans`` is set or the project is used
+    without its files.
 
     The temporary services that ``compose run`` has made of the selected services are included only with
-    ``one_offs``. Raises CliError if ``compose up`` did not make the stack.
+    ``one_offs``. Raises CliError, for example if ``compose up`` did not make the stack, or if a key names no known
+    service.
     """
     # Imported here, so that `--help` does not need the translation.
     from pyswarm.cli.deploy.current.ownership import is_foreign

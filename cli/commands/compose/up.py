@@ -157,12 +157,12 @@ def _locked_selection(
     move_in: bool,
     asks: bool,
 ) -> Iterator[tuple[Selection, "HeldProjectLock"]]:
-    """Takes the lock that keeps other commands from changing the project, and yields what is to be deployed
-    together with the lock.
+    """Takes the project's lock, for which commands such as ``compose up``, ``down`` and ``rollback`` wait, and
+    yields what is to be deployed together with the lock.
 
     With ``move_in``, the takeover from Docker Compose surrounds the ``with`` block, and with only ``live_paths``
     the steps of ``--keep-live`` do. The lock is then held from before the hosts are examined until those steps
-    have finished or were undone. ``asks`` says whether the user must confirm them.
+    have ended. ``asks`` says whether the user must confirm them.
     """
     from pyswarm.cli.deploy.history.lock import project_lock
 

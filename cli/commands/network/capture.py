@@ -1,10 +1,11 @@
 """``pyswarm network capture``: shows the frames of one network between this host and others, with names in place
 of addresses.
 
-A raw socket on the device that carries the traffic between hosts has a BPF filter. It passes only VXLAN frames
-with the network's VNI and, if the network is routed without encapsulation, the packets within its subnet. An
-encrypted network is read on its tunnel device instead. scapy decodes the frames. It is imported only when it is
-needed, as it is an optional dependency and takes half a second to load.
+A raw socket listens on the device that carries the traffic between hosts, or on all devices if the daemon names
+none. Its BPF filter passes only VXLAN frames with the network's VNI and, if the network is routed without
+encapsulation, the packets within its subnet. An encrypted network is read on its tunnel device instead. scapy
+decodes the frames. It is imported only when it is needed, as it is an optional dependency and takes half a second
+to load.
 """
 
 import contextlib
@@ -258,8 +259,8 @@ class NetworkNames:
 
 def decode(frame: bytes, port: int | None) -> dict[str, Any] | None:
     """Decodes a frame into its addresses, its ports and a summary. For VXLAN to ``port``, these are of the inner
-    frame, and the VNI and the hosts' addresses are added. Returns None for a malformed frame, as a container may
-    send anything.
+    frame, and the VNI and the hosts' addresses are added. Returns None for a frame that cannot be decoded, as a
+    container may send anything.
     """
     try:
         return _decoded(frame, port)

@@ -14,8 +14,8 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, emit_lines, natural, table, template_of
 from pyswarm.common.text import abridged
 
-#: The most hosts that are shown as a matrix. With more, each host gets one line that names the hosts that it does
-#: not reach.
+#: The most hosts that are shown as a matrix. With more, each host gets one line that sums up its probes of the
+#: other hosts.
 MAX_COLUMNS = 12
 
 
@@ -140,8 +140,9 @@ def _hosts(node_ids: Collection[str], names: dict[str, str]) -> str:
 
 
 def report_lines(found: Any) -> list[str]:
-    """Returns the lines of the report of ``network check``: a table of which hosts reach each other, followed by
-    what each host has found broken or has repaired.
+    """Returns the lines of the report of ``network check``: a table of which hosts reach each other, in a large
+    swarm also a table of the working transports (such as VXLAN), and then what each host has found broken or has
+    repaired.
     """
     nodes = _nodes(found)
     is_small = len(nodes) <= MAX_COLUMNS

@@ -56,9 +56,10 @@ def found_node(client: Client, ref: str) -> Node:
 
 
 def shown_state(node: Node, *, in_table: bool) -> str:
-    """Returns a node's state as Docker shows it, such as ``Ready``. With ``in_table``, adds in parentheses if the
-    node's disk is not writable, its Docker Engine is down, its address as a manager has changed, or a change of
-    its role has failed.
+    """Returns a node's state as Docker shows it, such as ``Ready``. With ``in_table``, adds in parentheses the
+    first of these that applies: the node's disk is not writable, its Docker Engine is down, or it reports an error
+    about its role. That error is shown as "address changed" if the node's address differs from its address as a
+    manager, and otherwise as "role not changed".
     """
     state = node["Status"]["State"].capitalize()
     if in_table and disk_not_writable(node):

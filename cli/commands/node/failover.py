@@ -61,12 +61,13 @@ def _plan(client: Client, ref: str, **query: str) -> Any:
 
 
 def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> tuple[Any, Any]:
-    """Shows the plan for continuing a lost node's services on other nodes, asks for confirmation if data would be
-    lost and ``force`` is not set, and starts that failover. Returns the plan and the API's object for the running
-    failover. Starts over, a few times at most, if the plan has changed in the meantime.
+    """Shows the plan for continuing a lost node's services on other nodes, and starts that failover. Unless
+    ``force`` is set, first asks for confirmation if the failover would move volumes, or replicas that are tied to
+    the node by their ports. Returns the plan and the API's object for the running failover. Starts over, a few
+    times at most, if the plan has changed in the meantime.
 
-    For a node that is not down, nothing is shown: the managers refuse the request if the node is up, or wait until
-    a silent node counts as down.
+    For a node that is not down, nothing is shown: the managers refuse the request if the node is up, and wait a
+    limited time for a silent node to count as down.
     """
     for _ in range(_MAX_PLANS):
         plan = _plan(client, ref, **query)
@@ -85,8 +86,9 @@ def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> t
 
 
 def _loses_data(plan: Any) -> bool:
-    """Returns whether a node's failover plan continues any volumes on another node, from copies that may lack the
-    latest writes.
+    """Returns whether a node's failover plan moves any of its ``Groups`` to another node. A group usually has
+    volumes, which continue from copies that may lack the latest writes. A group without volumes, of replicas that
+    are tied to the node by their ports, counts too.
     """
     return any(not group["Problem"] for group in plan["Groups"])
 
@@ -99,7 +101,9 @@ def _confirm(client: Client, hostname: str, *, force: bool) -> None:
 
 def _wait(client: Client, plan: Any, operation: Any) -> None:
     """Waits until a node's failover has ended, and until each service that it has moved is up, has failed or is
-    stuck. Raises CliError if the failover was cancelled or is incomplete, or if such a service is not up.
+    stuck. Jobs (services whose tasks run to completion) and services that the plan shows as blocked are not waited
+    for. Raises CliError if the failover was cancelled or is incomplete, or if an awaited service has failed or
+    cannot start.
     """
     ended = wait_ended(client, operation)
     if ended["State"] == "cancelled":

@@ -18,8 +18,9 @@ def fetch_plan(client: Client, ref: str, **query: str) -> Any:
 
 
 def is_complete(plan: Any) -> bool:
-    """Returns whether the plan for the loss of a host has no gap: the managers keep their quorum, all services and
-    volumes can continue on other nodes, and no DNS name of a service resolves to that host alone.
+    """Returns whether the plan for the loss of a host has no gap: the managers keep their quorum, no service is
+    blocked or would continue with fewer tasks, all volumes that must move can do so, and no DNS name of a service
+    resolves to that host alone.
     """
     has_problem = any(part["Problem"] for part in (*plan["Services"], *plan["Groups"]))
     return not (has_problem or plan["Quorum"] or plan["Domains"])

@@ -20,8 +20,8 @@ _POLL_S = 0.3
 
 
 def wait_until_manager(client: Client, before: Node, ref: str, timeout_s: float = TIMEOUT_S) -> None:
-    """Waits until a promoted node counts for the quorum, and raises CliError with the reason if it cannot. For a
-    worker that is down, only prints a warning.
+    """Waits until a promoted node counts for the quorum. Raises CliError if the node reports a new error about its
+    role, is demoted again, or is no manager after ``timeout_s``. For a worker that is down, only prints a warning.
 
     ``before`` is the node as it was before the promotion. An error that it had then does not end the wait, as the
     cause may have been fixed since.

@@ -72,7 +72,8 @@ def copy_out(
     client: Client, task: RunningTask, path: str, target: str, *, keep_owner: bool, follow_link: bool = False
 ) -> None:
     """Copies a path from a task's container to ``target`` on this host, or for ``-`` to standard output as a tar
-    archive. With ``follow_link``, a symbolic link's target is copied under the link's name.
+    archive. With ``follow_link``, what a symbolic link points to is copied in place of the link; if ``target`` is
+    an existing directory, the copy there gets the link's name.
     """
     name, content_only = files.split_name(path)
     if follow_link and not content_only:
@@ -89,7 +90,8 @@ def copy_out(
 
 
 def _check_source(client: Client, task: RunningTask, path: str) -> None:
-    """Raises CliError if the path to copy is on a tmpfs of the container, and warns of each tmpfs below the path,
+    """Raises CliError if the path to copy is on a tmpfs of the container, where the engine cannot read it;
+    ``/dev``, ``/proc`` and ``/sys`` count as such. Warns of each tmpfs that the service mounts below the path,
     whose files are not copied.
     """
     mounts = files.tmpfs_mounts(client, task)

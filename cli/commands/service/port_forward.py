@@ -145,8 +145,8 @@ class Forwarder:
                 pass  # the local program has closed its connection
 
     def _connect(self, client: Client, port: int) -> tuple[HttpReply, SocketLike]:
-        """Opens a raw connection to the task's port. If the task is gone, waits for its replacement and connects
-        to that task.
+        """Opens a raw connection to the task's port. If the task is gone, waits up to ``REPLACEMENT_TIMEOUT_S``
+        for another running task of the target, and connects to that task.
         """
         until_s = time.monotonic() + REPLACEMENT_TIMEOUT_S
         while True:

@@ -1,5 +1,5 @@
-"""Formats a service for ``service inspect --pretty``: Docker's lines in Docker's order, followed by the settings
-that only pyswarm has.
+"""Formats a service for ``service inspect --pretty``, in Docker's layout, with further lines for the settings that
+only pyswarm has.
 """
 
 from __future__ import annotations

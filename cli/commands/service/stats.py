@@ -45,9 +45,10 @@ def stats(client: Client, targets: tuple[str, ...], form: str | None, no_stream:
 def follow_stats(
     client: Client, tasks: Callable[[], list[RunningTask]], show: Callable[[list[Row]], None], *, no_stream: bool
 ) -> None:
-    """Samples the resource usage of the tasks that ``tasks()`` returns every second, and calls ``show`` with a row
-    for each. The first sample serves only to compute the CPU usage. With ``no_stream``, returns after the first
-    call of ``show``.
+    """Samples the resource usage of the tasks that ``tasks()`` returns about every second, and calls ``show`` with
+    a row for each task that could be sampled. The first samples are not shown, and serve only to compute the CPU
+    usage. With ``no_stream``, ends after the first call of ``show``, and raises CliError if a task could not be
+    sampled for that call.
 
     A row has the columns of ``service stats`` (``COLUMNS``), such as ``Name`` and ``CPUPerc``, and the container's
     whole id as ``ID``.

@@ -61,7 +61,7 @@ def print_services(services: list[Service], quiet: bool, form: str | None) -> No
 
 def _stopped(spec: ServiceSpec) -> str:
     """Returns the REPLICAS cell of a stopped service, such as ``0/3 (stopped)``, where 3 is the configured number
-    of replicas. It is 0 for global services and jobs.
+    of replicas. For global services and jobs the cell is ``0/0 (stopped)``.
     """
     replicated = spec["Mode"].get("Replicated")
     return f"0/{replicated['Replicas'] if replicated else 0} (stopped)"

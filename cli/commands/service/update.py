@@ -150,7 +150,7 @@ def not_there(spec: Spec, given: dict[str, Any]) -> list[str]:
     token"`` for ``--secret-rm token``. As with Docker, such an item is not an error, so that scripts can remove a
     thing twice.
 
-    Secrets, configs, variables, mounts, groups, labels, domains and published ports are checked.
+    Only secrets, configs, variables, mounts, groups, labels, domains and published ports are checked.
     """
     container = spec["TaskTemplate"]["ContainerSpec"]
     present = {

@@ -41,8 +41,9 @@ def remove_stack(client: Client, stack: str, *, wait: bool, keep_used: bool = Fa
     """Removes a stack's services, secrets, configs and networks, but not its volumes, and returns the error
     messages.
 
-    With ``wait``, also waits until the stack's tasks have ended. With ``keep_used``, a network, secret or config
-    that others still use stays without an error.
+    With ``wait``, a removal without errors is followed by a wait until the stack's tasks on ready nodes have
+    ended. With ``keep_used``, a network, secret or config that others still use stays, with a warning instead of
+    an error.
     """
     found = {kind: listed(client, kind, stack) for kind in ("services", "secrets", "configs", "networks")}
     if not any(found.values()):

@@ -1,5 +1,5 @@
-"""Builds the archive for a bug report that ``pyswarm support`` writes. Credentials and other private values are
-removed from everything that enters it.
+"""Builds the archive for a bug report that ``pyswarm support`` writes. The content of each file first passes
+through a ``Redactor``, which removes the credentials and other private values that it recognizes.
 """
 
 import io

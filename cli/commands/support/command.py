@@ -89,7 +89,7 @@ def _state(client: Client, *, has_other_sources: bool) -> SwarmAnswers:
 
 def _by_cause(errors: Mapping[str, str]) -> Iterator[str]:
     """Yields one warning for each distinct error, which names the items that this error has kept out of the
-    archive. ``errors`` maps each item to its error.
+    archive, up to ``_MAX_NAMED`` of them. ``errors`` maps each item to its error.
     """
     missing = defaultdict(list)
     for name, error in sorted(errors.items()):

@@ -56,8 +56,9 @@ def through_swarm(
     host: DaemonHost, state: SwarmAnswers, refs: Sequence[str], known: set[str]
 ) -> Iterator[HostReport]:
     """Yields the logs and check results of the daemon's own host and of the nodes that ``refs`` name, or of all
-    nodes if ``refs`` is empty. They are fetched through the swarm's API. Hosts whose names are in ``known`` are
-    skipped, as they were collected already.
+    nodes if ``refs`` is empty. They are fetched through the swarm's API; those of a daemon on this host are
+    collected directly if that fails. Hosts whose names are in ``known`` are skipped, as they were collected
+    already.
     """
     info = state.answers.get("info", {})
     own_id = info.get("Swarm", {}).get("NodeID", "")

@@ -1,9 +1,13 @@
 """Redacts credentials and other private values from the swarm's state and from logs. Pure.
 
-- Fields in which users may keep credentials, such as variables, commands and labels, lose their values.
-- An error may quote such a value, so each value is also removed from all other text.
-- Anything that looks like a token, a private key or a password in a URL is removed.
-- The output of applications and of their health checks is removed.
+- Fields in which users may keep credentials, such as variables, commands and labels, lose their values. Nodes'
+  labels are kept, and so are the labels and options whose keys begin with ``com.docker.`` or ``pyswarm.``.
+- An error may quote such a value, so the value is also removed from other text, except from fields that hold a
+  name or an id. A value that is very short, or equals such a name, is removed only from its own field.
+- The swarm's join tokens, unlock keys and recovery keys, private keys in PEM format, and the user and password in
+  a URL are recognized by their form, and removed.
+- The output of applications and of their health checks is removed from the status's fields ``Detail`` and ``Log``,
+  and from messages that say "the health check printed".
 """
 
 import json
@@ -13,20 +17,21 @@ from typing import Any
 
 REDACTED = "<redacted>"
 #: The least length of a private value that is removed from other text. Shorter values, such as ``1`` or ``true``,
-#: occur in every text, and are removed only from their own fields.
+#: occur in many texts by chance, and are removed only from their own fields.
 MIN_VALUE_CHARS = 6
 
 #: Fields whose every text is private.
 _PRIVATE_FIELDS = frozenset(
     {"Command", "Args", "Test", "Data", "JoinTokens", "SigningCAKey", "HttpProxy", "HttpsProxy", "Profile"}
 )
-#: Fields with a map whose values are private, except under the keys that Docker and pyswarm define.
+#: Fields with a map whose values are private, except in nodes and under keys that begin with one of
+#: ``_PUBLIC_KEYS``.
 _MAP_FIELDS = frozenset({"Labels", "Options", "DriverOpts"})
 _PUBLIC_KEYS = ("com.docker.", "pyswarm.")
 #: Fields of the status that may quote a part of an application's output or of its health check.
 _OUTPUT_FIELDS = frozenset({"Detail", "Log"})
-#: Fields that never quote a private value. A private value that equals the text of such a field reveals nothing
-#: new, so it is not removed from other text.
+#: Fields that hold names, ids and the like, and are not searched for private values. A private value that equals
+#: the text of such a field reveals nothing new, so it is not removed from other text.
 _NAME_FIELDS = frozenset(
     {"ID", "Name", "Hostname", "Image", "Addr", "State", "DesiredState", "Role", "Aliases", "Target", "Source"}
     | {"event", "level", "component", "source", "timestamp"}
@@ -64,13 +69,15 @@ class Redactor:
         self._values = sorted((form for form in forms if len(form) >= MIN_VALUE_CHARS), key=len, reverse=True)
 
     def answer(self, name: str, answer: Any) -> Any:
-        """Returns a copy of an API answer without credentials and other private values. ``name`` says which answer
-        it is, such as ``services``.
+        """Returns a copy of an API answer in which the recognized credentials and other private values are
+        replaced by ``<redacted>``. ``name`` says which answer it is, such as ``services``.
         """
         return self._redacted({name: answer})[name]
 
     def text(self, text: str) -> str:
-        """Returns a log or a program's output, redacted. Lines of JSON stay valid."""
+        """Returns a log or a program's output, redacted. A line that is a JSON object is redacted field by field,
+        and written as JSON again.
+        """
         lines = self._redacted([_parsed(line) for line in _PRIVATE_KEY.sub(REDACTED, text).split("\n")])
         return "\n".join(line if isinstance(line, str) else json.dumps(line) for line in lines)
 
@@ -94,8 +101,9 @@ class Redactor:
 
 
 def _private_part(path: _Path, text: str) -> str:
-    """Returns the part of a string in a JSON document that must be redacted, judging by ``path``, the keys that
-    lead to it: the whole string, the value of an environment variable, or an empty string if nothing is private.
+    """Returns the part of a string in a JSON document that is private because of ``path``, the keys that lead to
+    it: the whole string, the value of an environment variable, or an empty string if the path does not mark the
+    string as private.
     """
     if path[:1] == ("nodes",):  # Node labels are kept, as constraints cannot be understood without them.
         return ""

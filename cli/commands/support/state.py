@@ -12,7 +12,8 @@ from pyswarm.cli.shared.errors import DaemonError, NoDaemon
 T = TypeVar("T")
 R = TypeVar("R")
 
-#: The timeout of a request. It exceeds the daemon's own timeouts, whose errors say more.
+#: The timeout of a request. It is long so that the daemon's own timeouts, whose errors say more, usually come
+#: first.
 _TIMEOUT_S = 70.0
 #: The name of each file, and its endpoint.
 _LISTS = {
@@ -38,7 +39,8 @@ _OTHERS = {
 
 class SwarmAnswers(NamedTuple):
     """The swarm's state as collected for the archive: the API's answers by name, and the error of each request
-    that has failed. ``stale`` names the answers that come from one manager's own state, as no leader answered.
+    that has failed. ``stale`` names the answers that come from one manager's own state, because the ordinary
+    request has failed, usually for lack of a leader.
     """
 
     answers: dict[str, Any]
@@ -63,9 +65,9 @@ def swarm_state(host: DaemonHost) -> SwarmAnswers:
 
 
 def _answer(client: Client, name: str, stale: list[str]) -> Any:
-    """Fetches the API answer that the support archive stores under ``name``, such as ``nodes``. If a request for a
-    list of objects fails, for example for lack of a leader, fetches the manager's own, possibly outdated list
-    instead, and appends the name to ``stale``.
+    """Fetches the API answer that the support archive stores under ``name``, such as ``nodes``. If the daemon
+    answers a request for one of ``_LISTS`` with an error, for example for lack of a leader, fetches the manager's
+    own, possibly outdated list instead, and appends the name to ``stale``.
     """
     if name in _OTHERS:
         return client.get(_OTHERS[name])

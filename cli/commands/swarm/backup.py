@@ -112,7 +112,8 @@ def _encrypted(client: Client, content: bytes, passphrase_file: str | None) -> b
 
 def _decrypted(content: bytes, name: str, passphrase_file: str | None) -> bytes:
     """Returns the backup decrypted, or unchanged if it is not encrypted. Prompts for the passphrase if no file was
-    given. Raises CliError if the passphrase is missing or wrong.
+    given and standard input is a terminal. Raises CliError if the passphrase is missing or wrong, or if the
+    encrypted backup is damaged.
     """
     if not content.startswith(ENCRYPTED_MAGIC):
         return content

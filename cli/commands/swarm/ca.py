@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 _POLL_S = 0.2
 _UNAVAILABLE = 503
-#: How long the wait for a rotation goes on while no manager answers.
+#: How long the wait for a rotation goes on while the daemon answers with status 503, as when managers restart.
 _UNAVAILABLE_TIMEOUT_S = 60.0
 
 

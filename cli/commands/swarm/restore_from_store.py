@@ -23,8 +23,8 @@ _DOWNLOAD_TIMEOUT_S = 24 * 3600.0
 def restore_from_store(
     client: Client, url: str, s3_key_file: str | None, recovery_key_file: str | None, query: dict[str, str]
 ) -> str:
-    """Has the daemon start the swarm again from its newest backup in the S3 bucket ``url``, and returns the node's
-    ID. First reads the S3 credentials, and the recovery key, which decrypts the backup.
+    """Has the daemon start the swarm again from its newest undamaged backup in the S3 bucket ``url``, and returns
+    the node's ID. First reads the S3 credentials, and the recovery key, which decrypts the backup.
     """
     if s3_key_file is None:
         raise UsageError("a store needs --s3-key-file")

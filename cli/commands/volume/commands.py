@@ -76,8 +76,9 @@ def _size(volume: Volume) -> str:
 
 
 def _last_backup(volume: Volume) -> str:
-    """Returns the LAST BACKUP cell of a volume: the age of its latest backup, marked as overdue after twice the
-    schedule's interval.
+    """Returns the LAST BACKUP cell of a volume: how long ago its data was last known to equal a backup, marked as
+    overdue after twice the interval of its scheduled backups. Without a backup, the cell is "none yet" if backups
+    are scheduled, and otherwise empty.
     """
     made_at, now = volume["Pyswarm"].get("LastBackupAt"), datetime.now(UTC)
     # Managers of release 0.3 report only the settings.
@@ -91,7 +92,7 @@ def _last_backup(volume: Volume) -> str:
 def _standby(volume: Volume) -> str:
     """Returns the STANDBY cell of a volume, which describes its standby: a copy on another node that is ready to
     take over. The cell has the copy's host and age, or its host and replication state if it gets every write
-    synchronously. It is "pending" for a standby that is not there yet, and empty if none is wanted.
+    synchronously. Without an age or a state, the cell is "pending" if a standby is wanted, and otherwise empty.
     """
     standby = volume["Pyswarm"].get("Standby", {})
     if state := standby.get("State"):
@@ -113,10 +114,12 @@ def _copies_elsewhere(volume: Volume) -> str:
 
 
 def _note_host_paths(client: Client) -> None:
-    """Prints a notice for each host path that a service mounts writable, unless the service's label lists it among
-    the paths that the swarm manages like volumes. No other host has a copy of such a path.
+    """Prints a notice for each host path that a service mounts writable and that may hold data, which sockets and
+    system paths such as ``/proc`` do not. Paths that the service's label lists among those that the swarm manages
+    like volumes get no notice.
 
-    ``volume ls`` does not list such paths, but users look there for data without a copy.
+    The swarm does not copy the other paths to another host, and ``volume ls`` does not list them, but users look
+    there for data without a copy.
     """
     with suppress(DaemonError):
         for service in client.listed("services", {}):

@@ -76,8 +76,8 @@ def pull(
 
 
 def _skip_reason(image: str, rule: str, *, is_built: bool, is_deployed: bool) -> str:
-    """Returns why an image is not pulled, in Docker Compose's words; empty if it is pulled. ``rule`` is the pull
-    policy.
+    """Returns why an image is not pulled, as the words that follow "Skipped" in the output; empty if the image is
+    pulled. ``rule`` is the pull policy.
     """
     if is_built or rule == "build":
         return "Image can be built"

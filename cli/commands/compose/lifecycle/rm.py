@@ -65,8 +65,8 @@ def rm(client: Client, services: tuple[str, ...], force: bool, stop: bool, volum
 
 
 def _is_over(snapshot: ProjectSnapshot, name: str) -> bool:
-    """Returns whether ``compose rm`` may remove the service ``name``: it was stopped, or all its tasks have exited
-    and are not restarted. A job that runs on a cron schedule counts only if it was stopped.
+    """Returns whether ``compose rm`` may remove the service ``name``: it was stopped, or it has tasks that have
+    all exited and are not restarted. A job that runs on a cron schedule counts only if it was stopped.
     """
     service = snapshot.services[name]
     if is_scheduled(service):

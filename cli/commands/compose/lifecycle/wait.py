@@ -47,8 +47,8 @@ def wait(client: Client, services: tuple[str, ...], down_project: bool) -> None:
 class _Exits:
     """Collects and prints the first exit code of each replica of the services that ``compose wait`` waits for.
 
-    ``before`` is the project's state when the wait begins. A task that had exited by then counts if no task has
-    replaced it, as ``up -d`` may have returned long ago.
+    ``before`` is the project's state when the wait begins. A task that had exited by then counts if it has the
+    service's present spec and no task has replaced it, as ``up -d`` may have returned long ago.
     """
 
     def __init__(self, before: ProjectSnapshot) -> None:
@@ -61,9 +61,9 @@ class _Exits:
         """Records and prints the new exit codes of the service's tasks, and returns whether the wait for the
         service is over.
 
-        It is over when each replica has exited once, or when a task of a job (a service whose tasks run to
-        completion) has failed. For a stopped service, it is over when all its tasks have ended or are on nodes
-        that are down or removed.
+        It is over when each replica has exited once, or when a replica of a job (a service whose tasks run to
+        completion) has first exited with a code other than 0. For a stopped service, it is over when all its tasks
+        have ended or are on nodes that are down or removed.
         """
         current = {task["ID"] for task in snapshot.current_tasks(service)}
         self._seen_running |= {task["ID"] for task in snapshot.current_tasks(service) if has_process(task)}
