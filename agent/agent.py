@@ -76,7 +76,8 @@ DATABASE = "tasks.db"
 #: The directory for image layers on their way to other hosts, and for the lists of images that pyswarm has added
 #: here.
 IMAGES = "images"
-#: The directory with a file for each pause of a backup that has not ended.
+#: The directory with a file for each pause of containers that has not ended. Containers are paused while their
+#: volumes are copied, as for a backup.
 PAUSES = "pauses"
 WITHDRAWN_TIMEOUT_S = 2.0
 LINGER_S = 0.2
@@ -88,11 +89,12 @@ _CLEANUP_HINT = "joining or initialising a swarm on this host removes them"
 class Agent:
     """Runs this node's share of the cluster's tasks. Stopping the agent leaves the containers running.
 
-    When the leader says that this node was removed from the cluster, the agent awaits ``on_removed`` with the
-    leader's reason, stops its tasks, and contacts no manager any more. ``on_conflict`` is called when the leader
-    refuses the session because another host has this node's identity. ``etcd_version`` returns the version of this
-    node's etcd, if the node is a manager that runs etcd. ``proofs`` are signed statements by which the host can
-    prove under which node IDs it was in this swarm before it left and joined again.
+    When the agent learns that this node was removed from the cluster, it awaits ``on_removed`` with the reason,
+    stops its tasks, and opens no further session with the leader. ``on_conflict`` is called when the leader
+    refuses the session because another host has this node's identity. ``etcd_version`` is given on a manager, and
+    returns the version of the etcd that is installed on this host, or an empty string. ``proofs`` are signed
+    statements by which the host can prove under which node IDs it was in this swarm before it left and joined
+    again.
     """
 
     def __init__(
@@ -257,8 +259,8 @@ class Agent:
         return handlers
 
     async def start(self) -> None:
-        """Loads the tasks that an earlier agent stored, and starts the background loops, which watch the engine
-        and the host and connect to the leader.
+        """Loads the tasks that an earlier agent stored, and starts the background loops, such as those that watch
+        the engine and the host, and the loop that connects to the leader.
         """
         self._worker.load(await self._journal.open())
         self._started = True
@@ -318,10 +320,11 @@ class Agent:
             self._metrics.close()
 
     async def leave(self, managers: Sequence[str]) -> str:
-        """Takes this node out of the swarm: stops the agent for good, removes the node's containers and networks,
-        and notifies ``managers``.
+        """Takes this node out of the swarm: stops the agent for good, removes the containers of the node's tasks
+        and the cluster's networks, and tries to notify ``managers``.
 
-        Returns a warning for the user that says what could not be removed and why, or an empty string.
+        Returns a warning for the user that says what could not be removed, or an empty string. Some failures, such
+        as a failed notification, are only logged.
         """
         await self.stop()
         is_notified = await self._withdraw(managers)
@@ -369,8 +372,8 @@ class Agent:
         """Reserves an address on an overlay network for a standalone container, and returns the container's
         network settings once the network is set up on this host.
 
-        Raises the error with which the leader refuses the address or the setup of the network fails, and
-        Unavailable if there is no session with the leader or the setup takes too long.
+        Raises the error with which the leader refuses the address or the setup of the network fails. Unavailable
+        is raised, for example, if there is no session with the leader or the setup takes too long.
         """
         task_id = await self._session.attach(options)
         try:
@@ -456,8 +459,9 @@ class Agent:
         self._applied.put(fence, asked=asked)
 
     def set_draining(self, task_ids: frozenset[str]) -> None:
-        """Tells the leader which tasks are out of load balancing but still have open requests from this host's
-        proxy.
+        """Tells the leader which tasks are out of load balancing while requests at this host's proxy depend on
+        when they stop. A plain ID in ``task_ids`` means that the task still has open requests. An ID followed by
+        ``!`` or ``!!`` means that delayed requests wait for the task's replacement.
         """
         self._applied.set_draining(task_ids)
 

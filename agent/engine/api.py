@@ -67,18 +67,20 @@ class MountUser(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of a container at the moment when the engine was asked.
+    """The state of a container at the moment when the engine was asked. Only an inspection fills all fields: the
+    entries of a container list and the result of ``Engine.create`` may have default values instead.
 
     ``started`` means that the engine has started the container, or tried to, at least once. ``egress_addr`` is the
     container's address on ``docker_gwbridge``, the bridge through which it reaches the outside and sends DNS
     queries, and ``bridge_addr`` is its address on the engine's default bridge; either may be empty. ``ports`` are
-    the ports that it publishes on its host, and ``macs`` are its MAC addresses by network name; both are set only
-    while it runs.
+    the ports that it publishes on its host, and ``macs`` are its MAC addresses by network name; both may be empty
+    while it does not run.
     """
 
     id: str
     name: str
-    #: The ID of the task for which pyswarm created the container; empty for any other container.
+    #: The ID of the task for which pyswarm created the container; empty for any other container, and for a task's
+    #: container that was renamed.
     task_id: str
     #: A paused container counts as running.
     running: bool = False
@@ -87,7 +89,7 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     pid: int = 0
     egress_addr: str = ""
     bridge_addr: str = ""
-    #: Whether the container has the capability NET_ADMIN; None if it was not inspected.
+    #: Whether the container has the capability NET_ADMIN; None if that is not known, as in a container list.
     net_admin: bool | None = None
     ports: tuple[PortConfig, ...] = ()
     macs: Mapping[str, str] = {}
@@ -96,8 +98,9 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     exit_code: int = 0
     oom_killed: bool = False
     error: str = ""
-    #: ``starting``, ``healthy``, ``unhealthy``, or empty without a health check. It is also ``starting`` from a
-    #: pause until the next check has passed.
+    #: After an inspection: ``starting``, ``healthy``, ``unhealthy``, or empty without a health check. A healthy
+    #: container is ``starting`` again from a pause until the next check has passed. In a container list:
+    #: ``unhealthy`` or empty.
     health: str = ""
     #: The last line that the last health check printed, if that check failed.
     complaint: str = ""
@@ -105,7 +108,7 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     exposes_port: bool = False
     has_health_check: bool = False
     mounts: tuple[ContainerMount, ...] = ()
-    #: The ``VOLUME`` lines of its image.
+    #: The paths that the container's configuration declares as volumes, such as its image's ``VOLUME`` lines.
     declared_paths: tuple[str, ...] = ()
     created_s: float = 0.0
     started_s: float = 0.0
@@ -162,10 +165,11 @@ class Engine(Protocol):
     async def ensure_image(
         self, image: str, auth: RegistryAuth = NO_AUTH, otherwise: Otherwise | None = None
     ) -> None:
-        """Makes sure that the image is on this host, and pulls it with the credentials ``auth`` if it is not.
+        """Pulls the image with the credentials ``auth``, unless it is on this host or was when last checked.
 
-        If the pull fails, the fallback ``otherwise`` is called to get the image, and its errors are passed on.
-        Without a fallback, a failed pull raises NoSuchImage.
+        If the registry does not deliver the image, the fallback ``otherwise`` is called to get the image, and its
+        errors are passed on; without a fallback, NoSuchImage is raised. Other errors, such as an unavailable
+        engine, are raised without trying the fallback.
         """
         ...
 
@@ -213,8 +217,9 @@ class Engine(Protocol):
         earlier attempt for the same task is reused.
 
         With ``egress``, a container that has overlay networks is also connected to ``docker_gwbridge``, through
-        which it reaches the outside. With ``image``, the container is created from exactly that image, even if the
-        task's image name refers to another image by now. Raises NameConflict when another container has the name.
+        which it reaches the outside. With ``image``, a new container gets exactly that image; the retryable
+        ImageGone is raised if the image was removed, or has lost the task's image name, since it was found. Raises
+        NameConflict when another container has the name.
         """
         ...
 
@@ -228,8 +233,8 @@ class Engine(Protocol):
 
     async def interruption(self, name: str) -> str:
         """Returns a message that says what stopped an exited container, such as a user's signal or the engine's
-        shutdown. The message is empty if the container ended by itself. Raises NoSuchContainer if the container
-        does not exist.
+        shutdown. The message is empty if the engine shows no sign of such a cause, as when the container ended by
+        itself. Raises NoSuchContainer if the container does not exist.
         """
         ...
 
@@ -263,12 +268,14 @@ class Engine(Protocol):
         ...
 
     async def containers(self, node_id: str) -> Sequence[ContainerInfo]:
-        """Returns all containers that were created for tasks of this node. Their exit codes are not filled in."""
+        """Returns the containers that were created for tasks of this node, running or not, except those that were
+        renamed. Details that need an inspection, such as exit codes, are not filled in.
+        """
         ...
 
     async def attached(self, network: str, addr: str) -> ContainerInfo | None:
-        """Returns the container, running or not, that has the address ``addr`` on the named network; None if there
-        is no such container.
+        """Returns the container, running or not, that was given the fixed address ``addr`` on the named network;
+        None if there is no such container.
         """
         ...
 
@@ -283,8 +290,8 @@ class Engine(Protocol):
         ...
 
     def events(self, since_s: float) -> AsyncIterator[EngineEvent]:
-        """Yields the engine's events from ``since_s`` (seconds since 1970) on. Raises EngineUnavailable when the
-        stream of events ends.
+        """Yields those of the engine's events that the agent needs, such as a container's start and end, from
+        ``since_s`` (seconds since 1970) on. Raises EngineUnavailable when the stream of events ends.
         """
         ...
 
@@ -293,7 +300,7 @@ class Engine(Protocol):
         come in Docker's log frames, each with a header that gives its stream and length.
 
         Raises NoSuchContainer if the container does not exist, LogsUnreadable if its log driver cannot be read
-        back, and EngineUnavailable when the connection breaks.
+        back, EngineUnavailable when the connection breaks, and EngineError for other failures.
         """
         ...
 
@@ -322,8 +329,8 @@ class Engine(Protocol):
         ...
 
     async def remove_volume(self, name: str, *, force: bool) -> None:
-        """Removes a volume with its data. Raises VolumeInUse if a container uses the volume, and NotFound if it
-        does not exist, unless ``force`` is set.
+        """Removes a volume with its data. Raises VolumeInUse if a container uses the volume, even with ``force``.
+        Without ``force``, it raises NotFound if the volume does not exist.
         """
         ...
 
@@ -332,7 +339,9 @@ class Engine(Protocol):
         ...
 
     async def volume_sizes(self) -> Mapping[str, int]:
-        """Returns the size in bytes of each volume whose size the engine knows, by name."""
+        """Returns the size in bytes of each volume, by name. Volumes that are empty or whose size the engine does
+        not know are left out.
+        """
         ...
 
     async def close(self) -> None:

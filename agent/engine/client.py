@@ -29,7 +29,7 @@ Observe = Callable[[str, float], None]
 
 class EngineClient:
     """A client for the API of the engine at a ``unix://`` or ``tcp://`` URL. ``observe`` is called with the name
-    and the duration in seconds of each call.
+    and the duration in seconds of each block that the method ``call`` wraps.
     """
 
     def __init__(self, url: str, *, call_timeout_s: float = CALL_TIMEOUT_S) -> None:
@@ -111,7 +111,8 @@ class EngineClient:
     @asynccontextmanager
     async def call(self, name: str, *, timeout_s: float | None = None) -> AsyncIterator[None]:
         """Wraps a block of calls to the engine: measures its duration, cancels it after ``timeout_s`` or the
-        default timeout, and translates its errors into EngineError.
+        default timeout, and translates timeouts and the errors of aiodocker and of the connection into
+        EngineError.
         """
         limit_s = self._call_timeout_s if timeout_s is None else timeout_s
         loop = asyncio.get_running_loop()

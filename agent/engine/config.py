@@ -97,8 +97,9 @@ def container_config(
 
 
 def _ports_for_traefik(task: Task) -> list[str]:
-    """Returns the ports, such as ``80/tcp``, that the container of a Compose service must expose if it has labels
-    for Traefik: the container ports under ``ports:`` and ``expose:``. The list is empty for other tasks.
+    """Returns the ports, such as ``80/tcp``, that the container of a Compose service must expose if its labels
+    make Traefik route to it: the container ports under ``ports:``, and those under ``expose:`` that the service's
+    label ``EXPOSE_LABEL`` records (of a range, only the first port). The list is empty for other tasks.
 
     Unless a label names the port, Traefik uses the lowest port that the container exposes.
     """

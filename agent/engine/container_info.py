@@ -74,7 +74,8 @@ def info_of_listed(container: DockerContainer) -> ContainerInfo:
 
 
 def without_pause(info: ContainerInfo, paused_for_backup: Set[str]) -> ContainerInfo:
-    """Returns ``info`` with ``paused`` cleared if it is a backup that has paused the container.
+    """Returns ``info`` with ``paused`` cleared if the container's ID is in ``paused_for_backup``, the containers
+    that pyswarm has paused while it copies their volumes for a backup or for replication.
 
     The task then stays in its service's load balancing, so new connections wait for the end of the pause instead
     of being refused.

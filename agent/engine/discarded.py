@@ -34,7 +34,8 @@ def can_be_discarded(wanted: Mapping[str, Any]) -> bool:
 def discarded(wanted: Mapping[str, Any], shown: Mapping[str, Any]) -> list[str]:
     """Returns the names of the resource options that the engine has dropped, such as ``limit-memory``: those of
     the requested ``HostConfig`` (``wanted``) that the container's actual ``HostConfig`` (``shown``) lacks or has
-    with another value. Only the options in ``_OPTIONS`` are compared.
+    with another value. A list counts as dropped only if it is missing or empty. Only the options in ``_OPTIONS``
+    are compared.
     """
     return [option for key, option in _OPTIONS.items() if key in wanted and _differs(wanted[key], shown.get(key))]
 

@@ -10,7 +10,8 @@ from pyswarm.common.text import is_number
 
 async def upper_dir_bytes(shown: Mapping[str, Any]) -> int | None:
     """Measures the writable layer (overlayfs upper directory) of an inspected container with ``du``, and returns
-    the allocated bytes. Returns None if there is no such directory on this host, or ``du`` cannot run.
+    the allocated bytes. Returns None if the inspection names no such directory, or ``du`` cannot run or prints no
+    total.
 
     The engine's own ``SizeRw`` takes twice the processor time, and counts the holes of sparse files.
     """

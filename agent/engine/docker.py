@@ -123,8 +123,8 @@ class DockerEngine:
         return with_lacking(described, lacking_options(info))
 
     async def check_usable(self) -> None:
-        """Raises an error with a message for the user if this engine cannot serve a pyswarm node: it does not
-        answer, or it is part of Docker's own swarm.
+        """Raises an error with a message for the user if this engine does not answer, or is part of Docker's own
+        swarm. In both cases the engine cannot serve a pyswarm node.
         """
         await self._client.negotiate(timeout_s=PING_TIMEOUT_S)
         info = await self.info()
@@ -146,8 +146,8 @@ class DockerEngine:
     async def ensure_image(
         self, image: str, auth: RegistryAuth = NO_AUTH, otherwise: Otherwise | None = None
     ) -> None:
-        """Pulls the image, unless it is on this host. If the pull fails, the fallback ``otherwise``, if given, is
-        called to get the image from elsewhere.
+        """Pulls the image, unless it is on this host or was when last checked. If the registry does not deliver
+        the image, the fallback ``otherwise``, if given, is called to get the image from elsewhere.
         """
         await self._images.ensure(image, auth, otherwise)
 
@@ -312,13 +312,15 @@ class DockerEngine:
             raise _container_error(exc, name) from exc
 
     async def inspect(self, name: str) -> ContainerInfo:
-        """Returns the current state of a container. A pause for a backup is not reported as a pause."""
+        """Returns the current state of a container. A pause that pyswarm makes to copy the container's volumes, as
+        for a backup, is not reported as a pause.
+        """
         before = set(self._paused_for_backup)
         return without_pause(info_of(await self._show(name)), before | self._paused_for_backup)
 
     async def interruption(self, name: str) -> str:
-        """Returns a message that says what stopped an exited container, or an empty string if it ended by
-        itself.
+        """Returns a message that says what stopped an exited container: a signal or the engine's shutdown. The
+        message is empty if the engine shows no sign of either, as when the container ended by itself.
         """
         return await self._interruptions.of(await self._show(name))
 
@@ -382,8 +384,8 @@ class DockerEngine:
         return await self._tasks_with_label(f"{NODE_LABEL}={node_id}")
 
     async def all_of_ours(self) -> Sequence[ContainerInfo]:
-        """Returns all containers that pyswarm created for tasks, under any node ID. On a host that is in no swarm,
-        these are leftovers.
+        """Returns the containers that pyswarm created for tasks, under any node ID, except those that were
+        renamed. On a host that is in no swarm, these containers are leftovers.
         """
         return await self._tasks_with_label(OURS_LABEL)
 
@@ -434,9 +436,9 @@ class DockerEngine:
         return EGRESS
 
     async def events(self, since_s: float) -> AsyncIterator[EngineEvent]:
-        """Yields the engine's events from ``since_s`` (epoch) on: those about the life cycle, health and networks
-        of containers, the removal of a volume, and a reload of the engine's configuration. Raises
-        EngineUnavailable when the stream ends.
+        """Yields the engine's events that the agent needs, from ``since_s`` (epoch) on: the main events about the
+        life cycle, health and networks of containers, the removal of a volume, and a reload of the engine's
+        configuration. Raises EngineUnavailable when the stream ends.
         """
         filters = {"type": ["container", "network", "volume", "daemon"], "event": _EVENTS}
         stream = self._client.docker.events
@@ -506,8 +508,8 @@ class DockerEngine:
         await self._volumes.remove(name, force=force)
 
     def pauses(self, records: Path) -> EnginePauses:
-        """Returns an object that pauses this engine's containers for backups. It keeps a file in the directory
-        ``records`` for each pause.
+        """Returns an object that pauses this engine's containers while their volumes are copied, for a backup or
+        for replication. The object keeps a file in the directory ``records`` for each pause.
         """
         return EnginePauses(self._client, records, self._paused_for_backup)
 
@@ -516,7 +518,9 @@ class DockerEngine:
         return await self._volumes.mount_users()
 
     async def volume_sizes(self) -> Mapping[str, int]:
-        """Returns the size in bytes of each volume whose size the engine knows, by name."""
+        """Returns the size in bytes of each volume, by name. Volumes that are empty or whose size the engine does
+        not know are left out.
+        """
         return await self._volumes.sizes()
 
     async def close(self) -> None:

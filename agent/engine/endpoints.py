@@ -9,8 +9,8 @@ from pyswarm.common.types import ENGINE_NETWORKS, PortConfig, Task
 from pyswarm.common.types.container import DNSConfig
 from pyswarm.overlay.api import name_servers
 
-#: The first API version in which one call creates a container on several networks, with a MAC address for each. In
-#: earlier versions, the MAC address always follows from the IP address.
+#: The first API version in which one call creates a container on several networks, with a MAC address for each.
+#: With earlier versions the agent sets no MAC address, and the engine derives one from the IP address.
 MAC_API = (1, 44)
 
 #: The name of the egress network, through which containers with overlay networks reach the outside and are

@@ -1,4 +1,4 @@
-"""Errors of an engine. Their messages appear in the status of tasks."""
+"""Errors of an engine. Their messages can appear in the status of tasks."""
 
 from typing import ClassVar
 
@@ -6,23 +6,25 @@ from pyswarm.common.errors import FailedPrecondition, PyswarmError
 
 
 class EngineError(PyswarmError):
-    """An operation on the engine has failed. Unless a subclass is retryable, a retry would fail in the same
-    way.
+    """An operation on the engine, or the preparation of a container on this host, has failed. The error counts as
+    retryable only if its subclass says so.
     """
 
     code: ClassVar[str] = "engine"
 
 
 class EngineUnavailable(EngineError):
-    """The engine cannot be reached or did not answer in time. It may be back any moment."""
+    """The engine cannot serve a call now, for example because it cannot be reached, did not answer in time, or is
+    shutting down. It may be back any moment.
+    """
 
     http_status: ClassVar[int] = 503
     retryable: ClassVar[bool] = True
 
 
 class NoSuchImage(EngineError):
-    """The image is not on this host, and could not be pulled. The message is Docker's, followed by the reason why
-    the pull failed.
+    """An image could not be pulled, or is missing on this host. The message is Docker's, followed by ``reason``,
+    if given, which says why the image could not be got.
     """
 
     http_status: ClassVar[int] = 404
@@ -33,7 +35,9 @@ class NoSuchImage(EngineError):
 
 
 class ImageGone(EngineError):
-    """The image was removed from this host just before its container was created. It is pulled again."""
+    """The image was removed from this host, or a new build took its name, just before its container was created. A
+    retry gets the image again.
+    """
 
     http_status: ClassVar[int] = 404
     retryable: ClassVar[bool] = True
@@ -43,7 +47,9 @@ class ImageGone(EngineError):
 
 
 class PullQueued(EngineError):
-    """The engine has not pulled an image yet, because it is busy with other pulls. A retry may succeed."""
+    """A pull was given up after a long time without progress, while none of its layers was being downloaded. That
+    is taken to mean that the engine is busy with other pulls, so a retry may succeed.
+    """
 
     http_status: ClassVar[int] = 503
     retryable: ClassVar[bool] = True
@@ -53,7 +59,9 @@ class PullQueued(EngineError):
 
 
 class NoSuchContainer(EngineError):
-    """There is no container of that name."""
+    """There is no container of that name. Some operations also raise this error for a container that is being
+    removed or does not run.
+    """
 
     http_status: ClassVar[int] = 404
 

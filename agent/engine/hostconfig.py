@@ -88,9 +88,9 @@ def _label_options(given: SELinuxContext) -> list[str]:
 
 
 def plain_options(spec: TaskSpec) -> dict[str, Any]:
-    """Returns the ``HostConfig`` fields for those container options in the task's ``spec`` whose values are passed
-    to the engine unchanged. Options that are not set are left out. ``common.values.plain_options`` lists these
-    options.
+    """Returns the ``HostConfig`` fields for the single-valued options of the task's ``spec`` that
+    ``common.values.plain_options`` lists, such as ``--shm-size``. Their values are passed to the engine unchanged.
+    Options that are not set, or that have no field in ``HostConfig``, are left out.
     """
     values = {option.engine_field: option.value_in(spec) for option in PLAIN_OPTIONS if option.engine_field}
     return {field: value for field, value in values.items() if value}

@@ -42,8 +42,8 @@ class EngineImages:
         self._ids: dict[str, str] = {}
 
     async def ensure(self, image: str, auth: RegistryAuth, otherwise: Otherwise | None) -> None:
-        """Pulls the image, unless it is on this host or was when last checked. If the pull fails, the fallback
-        ``otherwise`` is called to get the image. Calls for the same image run one at a time.
+        """Pulls the image, unless it is on this host or was when last checked. If the pull raises NoSuchImage, the
+        fallback ``otherwise``, if given, is called to get the image. Calls for the same image run one at a time.
         """
         async with self._locks.setdefault(image, asyncio.Lock()):
             if image in self._seen or await self._has(image):
@@ -59,8 +59,8 @@ class EngineImages:
                 raise NoSuchImage(image, "the registry gave something else")
 
     def name_here(self, image: str) -> str:
-        """Returns the reference by which this engine knows an image: the name itself, or the image's ID if it was
-        loaded without that name.
+        """Returns the reference by which this engine knows an image: the name itself, or the image's ID if the
+        fallback of ``ensure`` has loaded the image without that name.
         """
         return self._ids.get(image, image)
 
@@ -94,9 +94,9 @@ class EngineImages:
         return True
 
     async def pull(self, image: str, auth: RegistryAuth) -> None:
-        """Pulls the image, even if this host has it. Raises NoSuchImage if the registry does not deliver the image
-        or its rate limit has recently refused it, and PullQueued if the pull has waited too long for the engine's
-        other pulls.
+        """Pulls the image, even if this host has it. Raises NoSuchImage if the registry does not deliver the
+        image, or its rate limit has recently refused a pull from the same repository with the same credentials.
+        Raises PullQueued if the pull seems to have waited too long for the engine's other pulls.
         """
         loop = asyncio.get_running_loop()
         if reason := self._limits.refusal(image, auth, loop.time()):

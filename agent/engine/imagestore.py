@@ -79,8 +79,8 @@ class ImageStore(Protocol):
         ...
 
     async def present(self, layers: Sequence[str]) -> int:
-        """Returns how many of an image's layers, counted from the first, the engine has already, so that an
-        archive can leave them out.
+        """Returns how many of an image's layers, counted from the first, an archive can leave out because the
+        engine has them already. The number is 0 for an engine that needs all layers in the archive.
         """
         ...
 
@@ -94,7 +94,8 @@ class ImageStore(Protocol):
 
     async def prune(self, wanted: ImageFilter, needed: Collection[str] = ()) -> ImagesPruned:
         """Removes the images that match the filters and that no container uses, except those whose IDs are in
-        ``needed``.
+        ``needed`` or that have a name in ``wanted.keep``. Images with a tag match only if the filter ``dangling``
+        is false.
         """
         ...
 
@@ -111,13 +112,13 @@ class ImageStore(Protocol):
         ...
 
     async def prune_build_cache(self, unused_for_h: int) -> int:
-        """Removes BuildKit's cache that has not been used for ``unused_for_h`` hours, and returns the freed
-        bytes.
+        """Has the engine prune BuildKit's cache that has not been used for ``unused_for_h`` hours, and returns the
+        freed bytes.
         """
         ...
 
     async def load(self, archive: AsyncIterator[bytes], name: str) -> LocalImage:
         """Loads an image archive into the engine, and returns the image. ``name`` is the tag in the archive, or
-        empty. A failed load leaves nothing of the image behind.
+        empty. An image that the engine stores but cannot unpack is removed again, and EngineError is raised.
         """
         ...

@@ -4,8 +4,8 @@ The exit code does not tell, because most servers exit with 0 on SIGTERM. There 
 
 - The engine emits a ``kill`` event for each signal that it sends, and keeps its last 256 events in memory.
 - An engine without live-restore stops all containers when it shuts down, and its events are lost with it. So a
-  container that ended before the engine's last start counts as stopped by the engine, unless live-restore is known
-  to have been enabled.
+  container whose events are gone counts as stopped by the engine if it ended before the engine's last start, or if
+  the time of that start is unknown. This does not apply if live-restore is known to have been enabled.
 """
 
 import json
@@ -17,14 +17,18 @@ from typing import Any
 
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
 
-#: Programs reload their configuration or reopen their logs on these signals, and keep running.
+#: Programs usually keep running after these signals, and for example reload their configuration or reopen their
+#: logs.
 _NOT_FOR_STOPPING = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH, signal.SIGCONT)
 ENGINE_STOPPED = "the container ended when the engine or its host stopped"
 
 
 def stop_signal_in(events: Iterable[Mapping[str, Any]], stop_signal: str) -> str:
-    """Returns the number of the first signal in a container's events that asked it to stop, or an empty string if
-    there was none. ``stop_signal`` is the container's configured stop signal, as a name or a number.
+    """Returns the number of the first signal in a container's ``kill`` events that counts as a request to stop, or
+    an empty string if there was none.
+
+    Every signal counts, except those in ``_NOT_FOR_STOPPING``, such as SIGHUP. ``stop_signal``, the container's
+    configured stop signal as a name or a number, always counts.
     """
     own = stop_signal.upper().removeprefix("SIG")
     harmless = {str(s.value) for s in _NOT_FOR_STOPPING if own not in (s.name.removeprefix("SIG"), str(s.value))}
@@ -50,8 +54,9 @@ class Interruptions:
         self._stopped_with_live_restore = self.live_restore
 
     async def of(self, shown: Mapping[str, Any]) -> str:
-        """Returns a message that says what stopped an exited container, given its inspection. The message is empty
-        if the container ended by itself.
+        """Returns a message that says what stopped an exited container, given its inspection: a signal or the
+        engine's shutdown. The message is empty if the engine shows no sign of either, as when the container ended
+        by itself.
         """
         state = shown["State"]
         events = await self._events(shown["Id"], _seconds(state["StartedAt"]))

@@ -173,10 +173,11 @@ class LocalImages:
 
     async def prune(self, wanted: ImageFilter, needed: Collection[str] = ()) -> ImagesPruned:
         """Removes the images that match the filters and that no container uses, except those whose IDs are in
-        ``needed``.
+        ``needed`` or that have a name in ``wanted.keep``. Images with a tag match only if the filter ``dangling``
+        is false.
 
-        The images are removed one by one, because the engine's own prune cannot spare any, and also untags images
-        that are in use.
+        The images are removed one by one, because the engine's own prune cannot spare images by ID, and also
+        untags images that are in use.
         """
         skipped_ids = {*needed, *await self._used_image_ids()}
         all_images = await self.every()
@@ -234,8 +235,8 @@ class LocalImages:
 
     @asynccontextmanager
     async def pulling(self, name: str) -> AsyncIterator[None]:
-        """Wraps a pull of ``name``, and afterwards calls the callback ``on_added`` with the pulled image's ID and
-        name, unless the host already had the image under any name.
+        """Wraps a pull of ``name``. After a successful pull it calls the callback ``on_added`` with the pulled
+        image's ID and name, unless the host already had an image with that ID.
         """
         async with self._client.call("image_list"):
             before = {entry["Id"] for entry in await self._client.docker.images.list(all="1")}
@@ -257,8 +258,8 @@ class LocalImages:
         return DiskSpace(usage.free, usage.total)
 
     async def prune_build_cache(self, unused_for_h: int) -> int:
-        """Removes the build cache that has not been used for ``unused_for_h`` hours, and returns the freed bytes.
-        The engine keeps what a running build uses.
+        """Has the engine prune the build cache that has not been used for ``unused_for_h`` hours, and returns the
+        freed bytes. The engine keeps some cache, such as what a running build uses.
         """
         params = {"filters": json.dumps({"until": {f"{unused_for_h}h": True}})}
         async with self._client.call("build_prune", timeout_s=_SAVE_IDLE_TIMEOUT_S):
@@ -331,8 +332,8 @@ class LocalImages:
         """Loads an image archive into the engine, and returns the image. ``name`` is the tag in the archive, or
         empty.
 
-        If the engine cannot unpack the image, the image is removed, the name returns to the image that had it
-        before, and EngineError is raised.
+        If the engine stores the image but reports that it cannot unpack it, as containerd's image store does, the
+        image is removed, the name returns to the image that had it before, and EngineError is raised.
         """
         before = await self._inspect(name)
         failures: list[PyswarmError] = []
@@ -433,10 +434,11 @@ def prunable(
     images: Sequence[ImageInfo], used: Container[str], wanted: ImageFilter, now_s: float
 ) -> Iterator[ImageInfo]:
     """Yields the images that a prune may remove: they match the filters, their IDs are not in ``used``, and they
-    have no name in ``wanted.keep``.
+    have no name in ``wanted.keep``. The filters that apply are ``dangling`` (true by default), ``until``,
+    ``label`` and ``label!``.
 
     The newest images come first, because they may be built on older images. Raises InvalidArgument for an invalid
-    filter.
+    value of ``dangling`` or ``until``.
     """
     filters = wanted.filters
     dangling = filters.get("dangling", ("true",))[-1].lower()

@@ -16,7 +16,8 @@ class LogRotation:
     limit.
 
     The API does not show an engine's ``log-opts``, and a container's own options would replace them. So they are
-    read from a probe container that is never started, once after each start of the engine.
+    read from a probe container that is never started. That happens when they are first needed, and again after the
+    connection to the engine was lost.
     """
 
     def __init__(self, client: EngineClient) -> None:
@@ -31,8 +32,9 @@ class LogRotation:
         self._is_unlimited = None
 
     async def applied_to(self, config: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Returns a container's configuration with log rotation added, unless the container has its own log
-        settings or the engine's default limits logs already.
+        """Returns a container's configuration with log rotation added if the container has no log settings of its
+        own, and the engine's default is ``json-file`` without ``max-size``. Otherwise the configuration is
+        returned unchanged.
         """
         if any(config["HostConfig"].get("LogConfig", {}).values()):
             return config

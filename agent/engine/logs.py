@@ -2,8 +2,8 @@
 and then a line with its timestamp.
 
 Logs have their own connections, because a followed log holds its connection for as long as it is read, and other
-calls must not wait for that connection. Nothing is read ahead of the caller, so a slow reader slows the engine
-down.
+calls must not wait for that connection. Only a limited buffer is read ahead of the caller, so a slow reader slows
+the engine's sending down.
 """
 
 import re

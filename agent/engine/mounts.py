@@ -42,7 +42,8 @@ def tmpfs_text(given: Mount) -> str:
 
 def user_mount(given: Mount) -> dict[str, Any]:
     """Returns the entry of ``HostConfig.Mounts`` for a bind, volume or tmpfs mount that the service's spec asks
-    for. The engine is not asked to create a bind mount's missing source, because the agent has done that already.
+    for. The engine is never asked to create a bind mount's missing source, because the agent does that beforehand
+    if the mount asks for it.
     """
     found: dict[str, Any] = {"Type": given.type, "Target": given.target, "ReadOnly": given.read_only}
     if given.source:

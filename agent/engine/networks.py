@@ -29,8 +29,8 @@ _BRIDGE_OPTION = "com.docker.network.bridge.name"
 
 class LocalNetworks:
     """Creates and removes the engine's bridge networks that represent the cluster's overlay networks on this host,
-    and the egress network, through which containers reach the outside. It finds them again in the engine by their
-    labels or names, so the agent stores nothing about them.
+    and the egress network, through which containers reach the outside. It finds the networks again in the engine
+    by their labels or names, so the agent need not store the engine's IDs of them.
     """
 
     def __init__(self, client: EngineClient) -> None:
@@ -44,7 +44,7 @@ class LocalNetworks:
 
         It first removes pyswarm's networks that conflict with the new network, and an unused network of the same
         name that Docker Compose created for ``stack``. Raises NameConflict if any other network has the name, and
-        NetworkBusy if a conflicting network is in use.
+        NetworkBusy if a network that has to be removed is still in use.
         """
         async with self._lock:
             wanted = bridge_network_options(network)
@@ -87,8 +87,8 @@ class LocalNetworks:
         return sorted(info.name for info in map(info_of_listed, connected) if not info.task_id)
 
     async def ensure_egress(self, *, recreate: bool = False) -> None:
-        """Makes sure that the egress network exists, through which containers reach the outside but not each
-        other.
+        """Makes sure that the egress network exists, through which containers reach the outside. A missing network
+        is created with traffic between its containers disabled; an existing network of that name is used as it is.
 
         Normally the engine is asked only until the network has been seen. With ``recreate`` it is asked again,
         because somebody may have pruned the network since.

@@ -1,8 +1,9 @@
 """A helper process that pauses containers, and unpauses them even if the daemon dies.
 
 ``python pause_guard.py ENGINE_URL RECORD SECONDS`` pauses the containers whose IDs are in the file RECORD, and
-prints a line. It unpauses them when its standard input ends or SECONDS have passed, and then removes RECORD. With
-0 seconds it only unpauses. It imports only from the standard library, to start quickly.
+prints a line. It unpauses them when its standard input ends, when the pause has lasted SECONDS, after a failure to
+pause, or on SIGTERM, SIGINT or SIGHUP. Once all are unpaused, it removes RECORD. With 0 seconds it only unpauses.
+It imports only from the standard library, to start quickly.
 """
 
 import http.client
@@ -27,7 +28,8 @@ _FREEZE_FAILED = "unable to freeze"
 #: How long a pause may be delayed in all, by waiting for health checks and by retries. The host's other pauses
 #: wait too.
 _MAX_DELAY_S = 10.0
-#: No pause begins this shortly before a health check.
+#: A pause is put off, for up to ``_MAX_DELAY_S``, if a health check is due within this time or within half of the
+#: check's interval, whichever is shorter.
 _CHECK_MARGIN_S = 1.0
 _CHECK_POLL_S = 0.05
 _DEFAULT_CHECK_INTERVAL_NS = 30 * 10**9
@@ -54,9 +56,9 @@ def _call(url: str, method: str, path: str) -> tuple[int, str]:
 
 
 def _is_check_due(url: str, container: str, unpaused_s: float) -> bool:
-    """Returns whether a container's health check is running or about to start.
+    """Returns whether a container's health check is probably running or about to start.
 
-    A check starts one interval after the end of the previous check or of the last pause, which ended at
+    A check is expected one interval after the end of the previous check or of the last pause, which ended at
     ``unpaused_s``.
     """
     # After an error, either the container has no health check, or the pause will report the error.
@@ -133,7 +135,9 @@ def main(url: str, record: str, max_s: float) -> int | str:
     """Pauses the containers listed in the file ``record`` until standard input ends, but for at most ``max_s``,
     and then unpauses them and removes the file. With a ``max_s`` of 0 it only unpauses.
 
-    Returns the argument for ``sys.exit``: 0, ``EXIT_TIMEOUT`` if the time ran out, or an error message.
+    Returns the argument for ``sys.exit``: 0, ``EXIT_TIMEOUT`` if the time ran out, or an error message. It raises
+    SystemExit itself if a signal ends the pause, or if a container cannot be unpaused; in the latter case the file
+    stays.
     """
     with open(record) as file:
         containers = file.read().split()

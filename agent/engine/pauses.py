@@ -49,8 +49,9 @@ class EnginePauses:
         self._one_at_a_time = asyncio.Lock()
 
     async def writers(self, volumes: Set[str]) -> dict[str, bool]:
-        """Returns the running containers that can write to these volumes or host paths, as a mapping from the
-        container's ID to whether it is paused.
+        """Returns the running containers that mount these volumes or host paths writably, as a mapping from the
+        container's ID to whether it is paused. For a host path, a mount of a directory below or above it counts
+        too, except for directories above it such as the host's root (``_reaches``).
         """
         async with self._client.call("container_list"):
             containers = await self._client.docker.containers.list()
@@ -71,8 +72,9 @@ class EnginePauses:
         """Keeps the containers that write to the volumes paused during the ``async with`` block. If it had to
         pause any container, the block is cancelled after ``max_s``.
 
-        Raises PauseTooShort if the time does not suffice, and FailedPrecondition if a container cannot be paused
-        or a volume may have been written to during the block.
+        Raises PauseTooShort if the time does not suffice. Raises FailedPrecondition if pausing or unpausing fails,
+        or if the writing containers at the end of the block are not the same as before, or not all paused. Writes
+        by the host's own processes are not noticed.
         """
         size_hint = (
             "" if any(map(is_path, volumes)) else ", or give the volume a size, which makes pauses unnecessary"
@@ -129,8 +131,9 @@ class EnginePauses:
             raise FailedPrecondition(one_line(error.decode(), _MAX_ERROR_CHARS) or "the pause was interrupted")
 
     async def end_abandoned(self) -> None:
-        """Unpauses the containers that are still paused for a volume's backup because the helper process that had
-        to unpause them (``pause_guard.py``) was killed.
+        """Unpauses the containers of each pause whose file is still in ``records`` although this object no longer
+        runs the pause. That happens if the helper process that had to unpause them (``pause_guard.py``) was killed
+        or gave up.
         """
         for record in set(self._records.glob("*")) - self._active:
             await (await self._start_guard(record, 0)).communicate()

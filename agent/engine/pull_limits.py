@@ -1,7 +1,7 @@
 """Backs off from pulls that a registry has refused because of its rate limit. The caller passes in the time.
 
-Rejected tasks are replaced every few seconds, and each new task would pull again. Other refusals are not
-remembered, because users correct their cause and expect the next task to run.
+By default, rejected tasks are replaced every few seconds, and each new task would pull again. Other refusals are
+not remembered here, because users correct their cause and expect the next task to run.
 """
 
 import re

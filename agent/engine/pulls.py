@@ -21,8 +21,9 @@ class PullTimeouts(msgspec.Struct, frozen=True):
     #: The timeout during the download of a layer. Engines report each half megabyte, and several downloads may
     #: share a slow line.
     download_s: float = 120.0
-    #: The timeout while the pull waits for other pulls, counted from the last progress of any pull. The agent does
-    #: not see the pulls that users start by hand.
+    #: The timeout while the pull seems to wait for other pulls, as when the registry has answered but none of its
+    #: layers is being downloaded. It counts from the last progress of any pull. The agent does not see the pulls
+    #: that users start by hand.
     turn_s: float = 600.0
 
 
@@ -54,7 +55,8 @@ class Pull:
 
 class PullDeadline(msgspec.Struct, frozen=True):
     """The time ``end_s`` at which an image pull is given up if it makes no further progress, and the ``reason`` to
-    report then. ``is_queued`` means that the pull is only queued in the engine, so the registry is not at fault.
+    report then. ``is_queued`` means that the pull seems only to be queued in the engine, so the registry is not
+    blamed.
     """
 
     end_s: float

@@ -30,8 +30,10 @@ _BY_WARNING = {
 
 
 def lacking_options(info: Mapping[str, Any], cgroups: Path = CGROUPS) -> list[str]:
-    """Returns the names of the service options that this host's engine or kernel does not support, sorted.
-    ``info`` is the engine's ``GET /info``; a feature that it does not mention counts as supported.
+    """Returns the names of the service options that this host's engine or kernel is known not to support, sorted.
+    ``info`` is the engine's ``GET /info``; a field that is missing from it rules out no option. On cgroup v1, the
+    directory ``cgroups`` is also checked for ``blkio-weight``. Options that need a newer version of the engine's
+    API are not covered.
     """
     return sorted(set(_lacking(info, cgroups)))
 

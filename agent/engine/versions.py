@@ -5,8 +5,7 @@ from pyswarm.agent.engine.errors import EngineError
 from pyswarm.common.nodes.engine_support import Api, needs_of, too_old
 from pyswarm.common.types import Task
 
-#: The default API version, which every engine in use supports. A newer version is used only for something that
-#: needs it.
+#: The API version that is used until the engine was asked for its versions, and with engines older than API 1.44.
 API: Api = (1, 41)
 #: The newest version with something that services can ask for.
 NEWEST_API: Api = (1, 46)

@@ -73,8 +73,8 @@ class EngineVolumes:
         return _info(shown, {})
 
     async def remove(self, name: str, *, force: bool) -> None:
-        """Removes a volume with its data. Raises VolumeInUse if a container uses the volume, and NotFound if it
-        does not exist, unless ``force`` is set. Both errors have the engine's message.
+        """Removes a volume with its data. Raises VolumeInUse if a container uses the volume, even with ``force``.
+        Without ``force``, it raises NotFound if the volume does not exist. Both errors have the engine's message.
         """
         try:
             async with self._client.call("volume_remove"):

@@ -25,11 +25,11 @@ AUDIT_S = 15.0
 #: The interval at which the node's description is refreshed. A host can be renamed, and an engine's labels
 #: changed, while both run, and users expect to see that within a minute.
 DESCRIBE_S = 30.0
-#: How long the engine may be unavailable before the host's tasks are rescheduled elsewhere. Restarting an engine
-#: with all its containers takes less.
+#: How long the engine may be unavailable before the node reports it as lost, so that the host's tasks are
+#: rescheduled elsewhere. Restarting an engine with all its containers usually takes less.
 ENGINE_TIMEOUT_S = 60.0
 #: How long the first session waits for the engine's first answer. The leader waits only 15 s for a daemon that
-#: restarts, and a call to the engine may take twice as long.
+#: restarts, and an engine that hangs must not use up much of that time.
 FIRST_ANSWER_S = 3.0
 #: How long before the inspection of all containers the event stream begins, so that no event is missed in between.
 _OVERLAP_S = 1.0
@@ -77,7 +77,9 @@ class EngineMonitor:
 
     @property
     def up(self) -> bool:
-        """Whether the engine answered when last asked."""
+        """Whether the engine counts as available: it has described itself, and neither its stream of events nor a
+        check of the containers has failed since.
+        """
         return self._up
 
     async def asked(self) -> None:
@@ -117,9 +119,9 @@ class EngineMonitor:
             await self._clock.sleep(retry.next_s())
 
     async def _follow(self, since_s: float) -> None:
-        """Passes on the engine's events from the time ``since_s`` on. Meanwhile it periodically has the containers
-        checked against the tasks, and refreshes the description of host and engine. Raises when the engine stops
-        answering.
+        """Passes on the engine's events from the time ``since_s`` on, except a reload of its configuration, which
+        has the description of host and engine refreshed. Meanwhile it periodically has the containers checked
+        against the tasks, and refreshes that description. Raises when the events break off or a check fails.
         """
         await until_first_ends(
             self._forward_events(since_s), self._audit_periodically(), self._describe_periodically()

@@ -90,8 +90,8 @@ class HostFacts:
     addresses, CPUs, network file systems, support for DRBD, and whether a reboot is needed.
 
     ``mtu`` is an upper bound for the MTU, unless it is 0. ``public_addrs``, if given, replace the detected
-    addresses. ``host_ports`` returns the ports, as (protocol, number), that this node's tasks publish, which do
-    not count as the host's own. ``on_change`` is called when a fact has changed.
+    addresses. ``host_ports`` returns the ports, as (protocol, number), that this node's tasks publish in mode
+    ``host``, which do not count as the host's own. ``on_change`` is called when a fact has changed.
     """
 
     def __init__(
@@ -137,8 +137,8 @@ class HostFacts:
         return self._configured_addrs or self._public_addrs.seen
 
     def move(self, underlay_addr: str) -> None:
-        """Sets the address at which other nodes reach this host from now on. The MTU is determined for that
-        address.
+        """Sets this host's address for containers' traffic with other nodes, which is its data-path address if it
+        has a separate one. From the next poll on, the MTU is determined for that address.
         """
         self._underlay_addr = underlay_addr
 
@@ -207,8 +207,9 @@ def first_description() -> NodeDescription:
 
 
 async def routes_now() -> tuple[HostRoute, ...]:
-    """Returns at most ``MAX_ROUTES`` of the host's current routes, without default routes and the cluster's own,
-    for the description that the node reports to the leader. Raises OverlayError if they cannot be read.
+    """Returns at most ``MAX_ROUTES`` of the host's current routes, for the description that the node reports to
+    the leader. The cluster's own routes and catch-all routes, such as default routes, are left out. Raises
+    OverlayError if the routes cannot be read.
     """
     return (await asyncio.to_thread(host_routes))[:MAX_ROUTES]
 
@@ -223,7 +224,8 @@ async def _needs_reboot_now() -> bool:
 
 def _shares_now() -> dict[str, str]:
     """Returns at most ``_MAX_SHARES`` of the host's mounted network file systems, as a mapping from mount point to
-    source. Those that the engine mounts for its volumes are left out, because they come and go with tasks.
+    source. Mount points that end in ``/_data`` are left out, because the engine mounts its volumes there, and
+    these mounts come and go with tasks.
     """
     shares = [mount for mount in read_mounts() if mount.is_network and not mount.point.endswith("/_data")]
     return {escaped(mount.point): escaped(mount.source) for mount in shares[:_MAX_SHARES]}

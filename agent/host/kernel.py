@@ -17,7 +17,9 @@ _FLAVOUR_START = re.compile(r"-(?=[a-z])")
 
 
 def needs_reboot() -> bool:
-    """Returns whether a package has asked for a reboot, or a reboot would start a new kernel."""
+    """Returns whether a package has asked for a reboot, or a new kernel of the running flavour was installed in
+    ``/boot`` since the boot.
+    """
     booted_at_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
     return _REBOOT_REQUIRED_FILE.exists() or has_new_kernel(_BOOT_DIRECTORY, os.uname().release, booted_at_s)
 

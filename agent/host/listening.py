@@ -1,9 +1,9 @@
-"""Finds the ports on which the host's own programs listen, which therefore cannot be published, and the ports on
-which a container listens.
+"""Finds the ports on which the host's own programs listen, which would collide with published ports, and the ports
+on which a container listens.
 
 For the host, the kernel is asked in the network namespace of this process. A process of the engine holds the ports
-that this node's tasks publish in mode ``host``, so these ports do not count as the host's own. The ports of the
-HTTPS proxy are left out too.
+that this node's tasks publish in mode ``host``, so these ports do not count as the host's own. The ports of
+pyswarm's DNS resolver, HTTPS proxy and IPv6 relays, and of DRBD, are left out too.
 """
 
 import asyncio
@@ -106,7 +106,7 @@ class SocketAges:
 def format_ports(sockets: Iterable[BoundSocket], ours: Iterable[tuple[str, int]]) -> tuple[str, ...]:
     """Returns the sockets' ports as the node reports them to the leader, such as ``tcp/22``: in numerical order,
     at most ``MAX_LISTENING``, and without the (protocol, number) pairs in ``ours``, which this node's tasks
-    publish. Pure.
+    publish in mode ``host``. Pure.
     """
     ports = {(found.port, found.protocol) for found in sockets} - {(port, protocol) for protocol, port in ours}
     return tuple(f"{protocol}/{port}" for port, protocol in sorted(ports)[:MAX_LISTENING] if port)
@@ -169,7 +169,7 @@ def _lines(path: Path) -> Iterator[str]:
 
 class ListeningPorts:
     """Finds the ports on which the host's own programs listen. ``ours`` returns the ports, as (protocol, number),
-    that this node's tasks publish, which are left out.
+    that this node's tasks publish in mode ``host``, which are left out.
     """
 
     def __init__(
@@ -184,8 +184,9 @@ class ListeningPorts:
         self._lasting = SocketAges()
 
     async def now(self) -> tuple[str, ...]:
-        """Returns the ports on which the host's own programs listen now, such as ``tcp/22``. Raises OSError or
-        ValueError when they cannot be read.
+        """Returns at most ``MAX_LISTENING`` of the ports on which the host's own programs listen now, such as
+        ``tcp/22``. A UDP socket on an ephemeral port counts only once it has been seen for ``LASTING_S``. Raises
+        OSError or ValueError when the ports cannot be read.
         """
         sockets, client_ports = await asyncio.to_thread(self._read)
         return format_ports(self._lasting.servers(sockets, client_ports, self._clock.monotonic()), self._ours())

@@ -3,13 +3,13 @@
 The rules:
 
 - An image is removed only if pyswarm added it to this host, a newer image has its name, and it has no tag that a
-  user chose (``owned.py``).
+  user chose (``owned.py``). The unused intermediate images of its build are removed with it.
 - The leader must also name the image, because only the leader knows that no service needs it. A host that cannot
-  reach the leader removes no images.
+  reach the leader removes no images automatically.
 - An image stays while a container uses it or another image is built on it. No image is removed while an image is
   being downloaded from the managers.
-- Build cache is removed only when the disk is nearly full, the oldest first, and only on a host where ``compose``
-  builds images.
+- Build cache is removed only when the disk is nearly full, the oldest first, and only on a host that has an image
+  with the tag that ``pyswarm compose`` gives its builds.
 
 ``removal.py`` has the rules for the removals that users ask for.
 """
@@ -56,8 +56,9 @@ class ImageCleanup:
 
     async def remove(self, image_ids: Collection[str]) -> None:
         """Removes each of the given images that pyswarm added to this host and that a newer image of the same name
-        has replaced. An image stays if it has a tag that a user chose, a container uses it, or another image is
-        built on it. Does nothing while an image is being downloaded from the managers.
+        has replaced, together with the unused intermediate images of its build. An image stays if it has a tag
+        that a user chose, a container uses it, or another image is built on it. Does nothing while an image is
+        being downloaded from the managers, or another call of this method runs.
         """
         if self._download_lock.locked():
             return
@@ -81,8 +82,8 @@ class ImageCleanup:
 
     async def trim_build_cache(self) -> None:
         """Removes build cache while the disk is nearly full: first what was unused for a week, then for a day, and
-        then for an hour. It does so only on a host that has images built by ``pyswarm compose``; on any other
-        host, all of the cache is the user's.
+        then for an hour. It does so only on a host that has an image with the tag that ``pyswarm compose`` gives
+        its builds; on any other host, all of the cache counts as the user's.
         """
         for age_h in CACHE_AGES_H:
             if not await is_low_on_space(self._store) or not await self._has_compose_builds():

@@ -1,5 +1,5 @@
 """Remembers which images pyswarm has built, pulled or copied on this host. Automatic cleanup removes only these
-images.
+images, and the intermediate images of their builds.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -13,8 +13,9 @@ from pyswarm.common.types import ImageInfo
 class OwnedImages:
     """The persistent record of the images that pyswarm has added to this host.
 
-    ``names`` maps each image's ID to the name under which the image came, the oldest image first. An image that
-    was named by a registry's digest is recorded under its repository, because the engine gives it no tag.
+    ``names`` maps each image's ID to the name under which the image came, in the order in which the images were
+    recorded. An image that was named by a registry's digest is recorded under its repository, because the engine
+    gives it no tag.
     """
 
     def __init__(self, path: Path) -> None:
@@ -53,8 +54,11 @@ class OwnedImages:
 
 
 def superseded(images: Sequence[ImageInfo], owned: Mapping[str, str]) -> list[ImageInfo]:
-    """Returns the images that pyswarm added (``owned``, names by ID) and that another image has since replaced
-    under the same name, the oldest first. An image with a tag that a user chose is never superseded.
+    """Returns the images that pyswarm added (``owned``, names by ID) and that another image has replaced, in the
+    order of ``owned``.
+
+    An image is replaced if another image has its name as a tag or, when no image has that tag, if a later entry of
+    ``owned`` with the same name is among ``images``. An image with a tag that a user chose is never superseded.
     """
     present = {image.id: image for image in images}
     newest = {name: image_id for image_id, name in owned.items() if image_id in present}

@@ -1,7 +1,7 @@
 """Remembers which images of this host came from the swarm, that is, from another host by way of the managers.
 
-When a task needs another build of such an image, that build takes over the name. An image that somebody built or
-loaded here keeps its name.
+When a task needs another build of such an image from the managers, that build takes over the name. An image that
+somebody built or loaded here keeps its name in that case, and the other build is loaded without a tag.
 """
 
 from contextlib import suppress
@@ -27,8 +27,9 @@ MAX_CONTENTS = 1000
 
 
 class ReceivedImages:
-    """The persistent list of the images that this host has downloaded from the managers: each name, with the
-    digest of the image's content (platform, configuration and layers).
+    """The persistent list of the images that this host has downloaded from the managers under a name: each name,
+    with the digest of the image's content (platform, configuration and layers). Images that were loaded without a
+    tag are not in this list.
 
     A second file has that content itself for the images that this host's engine shows differently from the
     sender's engine. Engines drop settings that they do not know, so the digest of such an image cannot be computed

@@ -1,16 +1,18 @@
 """Decides which images of this host a user may remove or prune, so that no service loses an image that no registry
-is known to have.
+is known to have. A forced removal (``docker rmi --force``) is not checked.
 
 The rules:
 
 - A manager says which images services need. The leader is asked first.
 - A prune spares every needed image.
-- A user may remove a single needed image if the manager finds that another node has a copy. Removing one of an
-  image's several names is judged by that name alone.
+- A user may remove a single needed image unless the manager finds that it is the last copy that the swarm could
+  pass on to other nodes. A service that names its image by a registry's digest does not prevent such a removal.
+  Removing one of an image's several names is judged by that name alone.
 - If a service needs an untagged parent of the removed image, the parents are kept.
-- While no manager answers, the images of this node's tasks are protected, and a user's prune on this host also
-  spares the newest images that pyswarm added. Everything else may go, so that an isolated host can free its disk.
-  A prune that the leader asks for fails instead.
+- While no manager answers, the images of the tasks that are to run on this node are protected, unless they are
+  named by a registry's digest. A user's prune on this host then also spares the images that pyswarm added and that
+  no newer image has replaced. Everything else may go, so that an isolated host can free its disk. A prune that the
+  leader asks for fails instead.
 - No image counts as needed if the managers run pyswarm 0.2, which cannot be asked, or this node was removed from
   the swarm.
 
@@ -65,11 +67,11 @@ class ImageRemoval:
         self._tasks: Callable[[], Iterable[Task]] = tuple
 
     def protect_tasks(self, tasks: Callable[[], Iterable[Task]]) -> None:
-        """Sets the function that returns this node's tasks, whose images users cannot remove while no manager
-        answers.
+        """Sets the function that returns this node's tasks. While no manager answers, the images of those tasks
+        that are to run count as needed, unless the images are named by a registry's digest.
 
-        Without a manager, other services' images are not protected, so that an isolated host can still free its
-        disk.
+        Without a manager, users may remove the images of other services, so that an isolated host can still free
+        its disk.
         """
         self._tasks = tasks
 
@@ -83,8 +85,9 @@ class ImageRemoval:
         """Prunes the images that match the filters, sparing those that services need. If no image of this host is
         needed, it removes nothing and returns None, so that the caller can use the engine's own prune.
 
-        While no manager answers, the images of this node's tasks and the newest images that pyswarm added count as
-        needed.
+        While no manager answers, two kinds of images count as needed: the images of the tasks that are to run on
+        this node, unless they are named by a registry's digest, and the images that pyswarm added and that no
+        newer image has replaced.
         """
         images = await self._store.every()
         try:
@@ -131,8 +134,9 @@ class ImageRemoval:
         """Asks the managers which of the images have to stay, and returns the name of a service that needs each,
         by image ID.
 
-        With ``last_copy``, an image has to stay only if no other node has a copy. Raises Unavailable if no manager
-        answers.
+        With ``last_copy``, ``images`` must be a single image, which has to stay only if it is the last known copy
+        that the swarm could pass on to other nodes. Raises Unavailable if no manager gives an answer. The result
+        is empty instead if a manager is too old for the question, or says that this node was removed.
         """
         held = [pb.HeldImage(id=image.id, key=image.key, names=(*image.names, *image.digests)) for image in images]
         request = pb.NeededImagesRequest(images=held, last_copy=last_copy)

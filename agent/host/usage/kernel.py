@@ -57,7 +57,8 @@ class KernelCounters:
 
     def of_cgroup(self, cgroup: Cgroup) -> Counters:
         """Returns the CPU time and the memory usage of a cgroup. As in ``docker stats``, the memory excludes the
-        inactive file cache, which the kernel would drop first.
+        inactive file cache, which the kernel would drop first. The memory is 0 on a kernel without the memory
+        controller.
         """
         if cgroup.is_v2:
             cpu_s = _field(_read(f"{cgroup.cpu_dir}/cpu.stat"), b"usage_usec") / 1e6

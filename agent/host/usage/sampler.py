@@ -35,7 +35,8 @@ class SampledContainer(NamedTuple):
 
 
 class _Reading(NamedTuple):
-    """The CPU, memory and disk counters of the host and its containers at one moment.
+    """The CPU and memory counters of the host and its containers, and the host's disk space and inodes, at one
+    moment.
 
     ``requests`` has the HTTPS proxy's cumulative request counts, by service name. ``unreadable`` has the error for
     each container whose counters could not be read.
