@@ -3,12 +3,13 @@
 1. No running container may use the volume or the new data during the swap. It would continue with the old data.
 2. The new data is first renamed to the name under which the old data will be kept. Then the two directories are
    exchanged atomically. So whenever a daemon is killed, the volume has all of the old data or all of the new, and
-   the old data is never under a name that cleaning up removes.
+   the old data is never under a name that cleaning up removes. If this host lacks the volume, the new data is just
+   renamed to the volume's name.
 3. The new data is recognized by the inode of its directory, so that a repeated job continues where an interrupted
    job has stopped.
-4. Once the volume has the new data, the job does not fail any more. It only reports whether the old data is
-   intact.
-5. Cleaning up deletes only data that was restored for this swap, and empty volumes that the swap has created.
+4. After the swap, the job checks the old data. An error in that check does not fail the job, which only reports
+   the old data as damaged.
+5. Cleaning up deletes only data that was restored for a swap, and empty volumes that the swap has created.
 
 Paths have steps of their own (``paths/swaps.py``).
 """
@@ -65,8 +66,8 @@ class Replacements:
 
     async def _check(self, job: Job[Swap]) -> int:
         """Checks that the data of a volume or a host path can be replaced with the new data, now that the tasks
-        have stopped. Returns the inode number of the new data's directory or file, by which later steps recognize
-        that data.
+        have stopped. Returns the inode number of the new data's directory or file. For a volume, and for a path
+        that gets back data which was replaced earlier, later steps recognize the new data by that number.
         """
         swap = job.request
         if is_path(swap.name):

@@ -3,10 +3,11 @@
 1. The flag ``--context`` or ``--host``.
 2. The variable ``PYSWARM_HOST``, ``DOCKER_HOST`` or ``DOCKER_CONTEXT``, in this order.
 3. The context that ``pyswarm context use`` has selected.
-4. This host's socket, if pyswarmd has a directory on this host.
+4. This host's socket, if ``/run/pyswarm`` or ``/var/lib/pyswarm`` exists on this host.
 5. Docker's current context.
 
-If none is set, this host's socket is used.
+If none is set, this host's socket is used. The context ``default`` stands for the host that ``PYSWARM_HOST`` or
+``DOCKER_HOST`` names, or else for this host's socket.
 """
 
 import os
@@ -83,7 +84,8 @@ def _named_host(flags: Mapping[str, Any]) -> str:
 
 def _tls_files(flags: Mapping[str, Any]) -> TlsFiles | None:
     """Returns the TLS files that the flags and Docker's variables select, or None if TLS is not to be used. Any
-    TLS flag or variable turns TLS on, and only ``--tlsverify=false`` turns verification off.
+    non-empty TLS variable and any TLS flag but ``--tls=false`` turns TLS on, and only ``--tlsverify=false`` turns
+    verification off.
     """
     given = [flags.get(name) for name in _TLS_FILE_FLAGS]
     variables = map(os.environ.get, ("DOCKER_TLS_VERIFY", "DOCKER_TLS", "DOCKER_CERT_PATH"))

@@ -65,9 +65,9 @@ class Client:
     because a plain Docker Engine would make the change in its own swarm. Most commands have read something by
     then; otherwise the client sends a ping first.
 
-    If the daemon was chosen through a Docker context that knows several managers, a read is sent to another
-    manager when the current one is unreachable or cannot serve. A change is sent once, unless the command has
-    turned on retries with ``resend_with``.
+    If ``host`` stands for all managers of a Docker context (``DaemonHost`` with ``any_manager``), a read is sent
+    to another known manager when the current one is unreachable or cannot serve. A change is sent once, unless the
+    command has turned on retries with ``resend_with``.
     """
 
     def __init__(self, host: DaemonHost | str, timeout_s: float = _TIMEOUT_S) -> None:
@@ -85,9 +85,11 @@ class Client:
         self._resender: Resender | None = None
 
     def resend_with(self, check_of: CheckOf) -> None:
-        """Makes this client retry the requests that get no answer while the managers elect a leader or the daemon
-        restarts. For each request that changes something, ``check_of`` supplies the object that finds out whether
-        a previous attempt has already taken effect, or None if there is no way to tell.
+        """Makes this client retry reads, and the changes that are sent with ``request``, if they fail while the
+        managers elect a leader or the daemon restarts. Uploads and ``hijack`` are not retried. For each change,
+        ``check_of`` supplies the object that finds out whether a previous attempt has already taken effect, or
+        None if there is no way to tell. A change without such an object is not sent again after its answer was
+        lost.
         """
         if self._resender is None:
             self._resender = Resender(check_of, has_answered=self._verified_socket is not None)
@@ -108,8 +110,8 @@ class Client:
 
     @property
     def server_pid(self) -> int:
-        """The pid of the daemon that served the last request, which changes when the daemon restarts. It is 0 for
-        a remote daemon.
+        """The pid of the daemon that served the last request, which changes when the daemon restarts. It is 0
+        before the first request, for a remote daemon, and on other systems than Linux.
         """
         return self._connection.server_pid
 
@@ -118,7 +120,10 @@ class Client:
         self._connection.close()
 
     def interrupt(self) -> None:
-        """Shuts the connection down, which wakes another thread that is reading a stream from it."""
+        """Shuts the connection down, to wake another thread that is reading a stream from it. Over TLS or SSH,
+        only the sending direction is shut down, and the thread wakes when the other side closes the connection in
+        turn.
+        """
         if (sock := self._connection.sock) is not None:
             with suppress(OSError):
                 sock.shutdown(socket.SHUT_RDWR)
@@ -460,8 +465,8 @@ class Client:
     @overload
     def one(self, kind: str, ref: str, **query: str) -> Any: ...
     def one(self, kind: str, ref: str, **query: str) -> Any:
-        """Fetches one object of ``kind``, such as ``services``. ``ref`` is its id, its name or a unique prefix of
-        its id.
+        """Fetches one object of ``kind``, such as ``services``. ``ref`` identifies the object, for example by its
+        id or its name.
         """
         if not ref:
             raise CliError(f"invalid empty name of a {kind.removesuffix('s')}")

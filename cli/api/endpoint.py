@@ -49,7 +49,7 @@ class KnownManager(NamedTuple):
 
 class KnownSwarm(NamedTuple):
     """What commands have learned about the swarm of a Docker context: the swarm's id, its managers, and the
-    manager that was last used. All fields are empty until the context is first used.
+    manager that was last used. All fields are empty until a command has learned them from a manager.
     """
 
     id: str = ""

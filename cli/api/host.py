@@ -15,8 +15,8 @@ from pyswarm.common.text import escaped
 if TYPE_CHECKING:
     from pyswarm.cli.api.remote.failover import Failover
 
-#: How long after its start a daemon counts as starting. If an older process does not listen on the socket, it uses
-#: another socket.
+#: How long after its start a daemon counts as starting. If an older process does not listen on the socket, it is
+#: assumed to use another socket.
 STARTING_S = 10.0
 _POLL_S = 0.05
 #: The daemon's process name in ``/proc``. The kernel names the process of a script after the script.
@@ -88,8 +88,8 @@ class DaemonHost:
 
     @property
     def own_node_id(self) -> str:
-        """The node id of the host with which the Docker context was created, if the command has switched to
-        another manager; otherwise empty.
+        """The node id of the host with which the Docker context was created, if that id is known and this or an
+        earlier command has switched to another manager; otherwise empty.
         """
         return self.failover.own_node_id if self.failover else ""
 
@@ -163,8 +163,9 @@ def connect_when_started(sock: socket.socket, path: str) -> None:
 
 
 def is_daemon_starting() -> bool:
-    """Returns whether a ``pyswarmd`` process has started on this host within the last ``STARTING_S``. A process in
-    another network namespace counts as belonging to another host.
+    """Returns whether a ``pyswarmd`` process has started on this host within the last ``STARTING_S``; always False
+    on other systems than Linux. A process in another network namespace counts as belonging to another host, if the
+    user is allowed to see its namespace.
     """
     return sys.platform == "linux" and any(
         _is_starting_daemon(name) for name in os.listdir("/proc") if name.isdecimal()

@@ -31,7 +31,9 @@ class ConnectionClosed(ConnectionResetError):
 
 
 class NotHTTP(OSError):
-    """The other side does not speak HTTP. ``first_line`` is what it sent in place of a status line."""
+    """The other side does not speak HTTP. ``first_line`` is what it sent in place of a status line. It is empty
+    for other faults, such as an overlong line or an invalid chunk.
+    """
 
     def __init__(self, first_line: str = "") -> None:
         super().__init__("the response is not HTTP")

@@ -13,15 +13,15 @@ T = TypeVar("T")
 RETRY_TIMEOUT_S = 30.0
 POLL_S = 0.5
 NO_ANSWER, ANSWERS_AGAIN = "no answer, trying again", "answers again"
-#: Whether ``read_with_retries`` is running. The client then does not retry reads itself, because the caller of
-#: that function shows the outage in its own way.
+#: Whether ``read_with_retries`` is running. The client's ``Resender`` then does not retry reads, because the
+#: caller of that function shows the outage in its own way.
 IS_ASKING_AGAIN: ContextVar[bool] = ContextVar("is_asking_again", default=False)
 
 
 def read_with_retries(ask: Callable[[], T], tell: Callable[[str], None]) -> T:
-    """Calls ``ask``, which must only read, and returns its result. While the daemon or the leader does not answer,
-    retries the call for up to ``RETRY_TIMEOUT_S``. ``tell`` receives a message when the outage begins and when it
-    ends.
+    """Calls ``ask``, which must only read, and returns its result. While the daemon cannot be reached or answers
+    with the status 503, as during a leader election, retries the call for up to ``RETRY_TIMEOUT_S``. ``tell``
+    receives a message when the outage begins, and another when the call then succeeds.
     """
     token = IS_ASKING_AGAIN.set(True)
     try:
@@ -51,8 +51,9 @@ def _ask_until_answered(ask: Callable[[], T], tell: Callable[[str], None]) -> T:
 
 
 def is_unanswered(error: CliError) -> bool:
-    """Returns whether the error says that the daemon could not be reached, or that the daemon could not reach the
-    leader or node that has to answer.
+    """Returns whether the error says that the daemon could not be reached or did not answer, or has the status
+    503. The daemon answers with that status if, for example, it cannot reach the leader or a node, is locked, or
+    is not a manager.
     """
     if isinstance(error, DaemonError):
         return error.status == HTTPStatus.SERVICE_UNAVAILABLE

@@ -1,12 +1,13 @@
 """Sends the API requests of a deployment again when a leader election or a restart of the daemon has left them
 without an answer.
 
-- A read is sent again until it is answered, for up to ``RETRY_TIMEOUT_S``.
-- A change whose outcome is unknown is sent again only if its kind has a ``ResendCheck``, which finds out whether
-  the change was stored. The check reads the state before each further attempt, and again if that attempt is
-  refused, because the first attempt may have been stored in between.
-- A change without a check is sent again only after an error which says that nothing was changed.
-- Once ``RETRY_TIMEOUT_S`` is up, further requests are not retried until one is answered, so that cleaning up is
+- A read is sent again until it is answered, for up to ``RETRY_TIMEOUT_S``. After the error ``Unavailable`` alone,
+  requests are retried for a shorter time.
+- After a failed connection or the error ``OutcomeUnknown``, a change is sent again only if its kind has a
+  ``ResendCheck``, which may find that the change was stored. The check is asked before each further attempt, and
+  again if that attempt is refused, because the first attempt may have been stored in between.
+- A change without a check is sent again only after the errors ``Leaderless``, ``NotLeader`` and ``Unavailable``.
+- Once ``RETRY_TIMEOUT_S`` is up, further requests are not retried until one succeeds, so that cleaning up is
   quick.
 """
 
@@ -64,7 +65,7 @@ class ResendCheck:
 
     def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> AlreadyStored | ChangeRequest | None:
         """Decides what to do after the daemon has refused the request. ``was_resent`` says whether a previous
-        attempt was left without an answer.
+        attempt has failed for a temporary reason, such as a leader election, and so may have taken effect.
 
         Returns AlreadyStored if a previous attempt has taken effect and so caused the refusal, a request to send
         instead, or None if the refusal stands.
@@ -129,7 +130,8 @@ class Resender:
         leader election or a restart of the daemon.
 
         ``check`` finds out whether an attempt without an answer has taken effect, so that the change is not made
-        twice. Without ``check``, the request is retried only after errors which say that nothing was changed.
+        twice. Without ``check``, the request is retried only after the errors ``Leaderless``, ``NotLeader`` and
+        ``Unavailable``, and so not after a failed connection.
         """
         outage = _Outage()
         try:

@@ -45,7 +45,7 @@ _OTHER_USER = re.compile(r'Please login as the user "(?!NONE")(\w[\w.-]*)" rathe
 
 
 class Output(NamedTuple):
-    """A script's exit code, and the lines of its standard output and error."""
+    """A script's exit code, and the non-empty lines of its standard output and error."""
 
     code: int
     lines: list[str]
@@ -62,8 +62,9 @@ def destination_of(text: str) -> str:
 
 
 class SshHost:
-    """A remote host on which scripts are run as root over SSH. It also opens the connections of its attribute
-    ``client``, the API client of the host's daemon. Failures to log in or to run a script raise CliError.
+    """A remote host on which scripts are run over SSH, as root once ``log_in`` has been called. It also opens the
+    connections of its attribute ``client``, the API client of the host's daemon. Failures to log in or to run a
+    script raise CliError.
     """
 
     max_parallel = SshTransport.max_parallel
@@ -111,7 +112,7 @@ class SshHost:
         return self._start(dial_command(), timeout_s)
 
     def close(self) -> None:
-        """Logs out. Scripts that still run on the host continue."""
+        """Logs out, without waiting for the scripts that still run on the host, and without killing them."""
         self.is_closed = True
         self._transport.close()
 
@@ -124,9 +125,10 @@ class SshHost:
     def run(
         self, script: str, files: Mapping[str, bytes] | None = None, on_line: Callable[[str], None] | None = None
     ) -> Output:
-        """Runs a shell script as root with ``set -e``, and returns its exit code and output. With ``files``, the
-        script runs in a private temporary directory that has these files. ``on_line`` gets each line of output as
-        it arrives.
+        """Runs a shell script with ``set -e``, as root once ``log_in`` has been called, and returns its exit code
+        and output. With ``files``, the script runs in a private temporary directory that has these files.
+        ``on_line`` gets each non-empty line as it arrives, including the two lines that mark the script's
+        beginning and end.
         """
         lines: list[str] = []
 
@@ -153,8 +155,8 @@ class SshHost:
         return Output(int(lines[-1].removeprefix(_END)), lines[1:-1])
 
     def check(self, script: str, files: Mapping[str, bytes] | None = None) -> list[str]:
-        """Runs a script as root, and returns its lines of output. Raises CliError with the last lines if the
-        script fails.
+        """Runs a script, as root once ``log_in`` has been called, and returns its non-empty lines of output.
+        Raises CliError with the last lines if the script fails.
         """
         code, lines = self.run(script, files)
         if code:

@@ -29,5 +29,7 @@ def is_unknown_route(status: int, message: str, code: str) -> bool:
 
 
 def is_swarm_too_old(message: str, code: str) -> bool:
-    """Returns whether this error says that the leader, another manager or a node needs an upgrade."""
+    """Returns whether this error is a failed precondition with one of the known phrases which say that the leader,
+    another manager or a node needs an upgrade.
+    """
     return code == FailedPrecondition.code and any(phrase in message for phrase in _PHRASES_OF_OLDER_RELEASES)

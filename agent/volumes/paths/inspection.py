@@ -65,7 +65,7 @@ class HostTables(NamedTuple):
 
 class Seen(NamedTuple):
     """The result of inspecting a host path. ``info`` is what the leader is told, and ``files`` has the path with
-    its symbolic links resolved.
+    its symbolic links resolved, unless the file system did not answer.
     """
 
     info: PathInfo
@@ -81,9 +81,10 @@ class Seen(NamedTuple):
         return self.info.mount_point == str(self.files.path)
 
     def why_missing(self, mount_point: str) -> str:
-        """Returns why the host path lacks the data that the swarm expects there, as a phrase that follows "it",
-        such as "is missing". Returns an empty string if nothing is wrong. ``mount_point`` is where the path's file
-        system was mounted when the swarm began to track the path, or empty if that is unknown.
+        """Returns why the host path seems to lack the data that the swarm expects there, as a phrase that follows
+        "it", such as "is missing". Returns an empty string if there is no sign of that; an empty directory alone
+        is no such sign. ``mount_point`` is the mount point that the swarm has recorded for the path's file system,
+        or empty if there is none.
         """
         if mount_point not in ("", self.info.mount_point):
             return f"is no longer on the file system at {mount_point}"
@@ -290,8 +291,9 @@ def _hides_data(entry: MountEntry, path: str, state: PathState) -> bool:
 
 
 def _why_irreplaceable(found: PathProbe, holder: MountEntry, inside: Sequence[MountEntry]) -> str:
-    """Returns why the path's data cannot be replaced, such as a mount inside it or a read-only file system. The
-    result is a phrase that follows "it", or empty if the data can be replaced.
+    """Returns why the mounts at, above or inside the path keep its data from being replaced, such as a mount
+    inside the path or a read-only file system. The result is a phrase that follows "it", or empty if the mounts
+    are no obstacle. ``holder`` is the mount that has the path, and ``inside`` are the mounts below the path.
     """
     if inside:
         return f"contains the mount point {inside[0].point}"

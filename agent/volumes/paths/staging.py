@@ -127,8 +127,9 @@ class Staging:
                             _drop_privileges(entry)
 
     def install(self, *, is_file: bool) -> None:
-        """Moves the staged data to the path, or the rest of it after an interrupted call. Raises
-        FailedPrecondition instead of overwriting any data.
+        """Moves the staged data to the path, or the rest of that data after an interrupted call. Does nothing
+        without staged data. Instead of overwriting any data, it raises FailedPrecondition, or OSError if a
+        directory with entries is in the way of a single file or of ``lost+found``.
         """
         with suppress(NotFound), self.data() as data, entry_of(self._path) as target:
             if not data.exists():

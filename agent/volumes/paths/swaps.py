@@ -1,9 +1,9 @@
 """Replaces the data of a host path with restored data, or with data that an earlier restore has replaced.
 
 - A path is replaced where its symbolic links lead, if they still lead where the swarm has recorded.
-- For restored data, a directory or file is first renamed away, and the new data is then moved to its place, as not
-  every file system of a user can exchange two directories. Between the two steps the path is missing, so no task
-  starts.
+- For restored data, a directory or file that has data is first renamed away, and the new data is then moved to its
+  place, as not every file system of a user can exchange two directories. Between the two steps the path is
+  missing, so no task that expects the data starts.
 - A mount point cannot be renamed, so its entries are exchanged (``exchange.py``).
 - Each step may be repeated, as after a restart of the daemon.
 """
@@ -55,8 +55,10 @@ class PathSwaps:
         return FormerData.INTACT if await self._paths.exists(swap.kept) else FormerData.MISSING
 
     async def discard(self, swap: Swap) -> None:
-        """Cleans up after the replacement of a host path's data, however far it came: leaves the path with all of
-        its old data or all of the new, and deletes restored data that still waits in the hidden staging directory.
+        """Cleans up after the replacement of a host path's data, however far that came. It completes or undoes an
+        interrupted exchange of a mount point's entries, and deletes restored data that still waits in the hidden
+        staging directory. If the old data was renamed away for restored data and the path is still missing, the
+        old data is put back.
         """
         await self._paths.settle_exchange(swap.location)
         await self._paths.discard(swap.location)
@@ -96,7 +98,7 @@ class PathSwaps:
 
     async def _require_swappable(self, swap: Swap, *, tasks_may_run: bool) -> None:
         """Raises an error if the path's data cannot be replaced now, for example because the path is not writable
-        or a running container uses it.
+        or a running container uses it. ``tasks_may_run`` exempts the containers of tasks.
 
         A running container would continue with the old data. A stopped container is no obstacle, as it gets the
         new data.

@@ -27,7 +27,8 @@ from pyswarm.common.text import excerpt, one_line
 #: The last command of every stream: no payload, type 21, and its checksum.
 END_COMMAND = bytes.fromhex("00000000 1500 506cc99d")
 _SUBVOLUME_INODE = 256
-#: ``BTRFS_IOC_GET_SUBVOL_INFO`` of linux/btrfs.h, and the ``ctransid`` in its result. No command prints that.
+#: ``BTRFS_IOC_GET_SUBVOL_INFO`` of linux/btrfs.h, and the ``ctransid`` in its result, which ``btrfs subvolume
+#: show`` does not print.
 _GET_SUBVOL_INFO, _SUBVOL_INFO = 0x81F8943C, struct.Struct("=344xQ152x")
 #: The receiver's capabilities. It needs them for owners, modes and xattrs, the chroot, and the search for the
 #: parent snapshot.
@@ -40,7 +41,10 @@ class ParentMissing(Unavailable):
 
 
 async def send(snapshot: Path, parent: Path | None, write: Callable[[bytes], Awaitable[None]]) -> None:
-    """Passes the output of ``btrfs send`` to ``write``: the whole snapshot, or its difference from ``parent``."""
+    """Passes the output of ``btrfs send`` to ``write``: the whole snapshot, or its difference from ``parent``. If
+    the top directory of either has a default ACL, the stream is rewritten so that the received files do not
+    inherit that ACL.
+    """
     argv = [require_program("btrfs"), "-q", "send", *(("-p", parent) if parent else ()), snapshot]
     acl = read_xattr(snapshot, DEFAULT_ACL)
     parent_has_acl = parent is not None and read_xattr(parent, DEFAULT_ACL) is not None
@@ -129,7 +133,9 @@ async def delete(path: Path) -> None:
 
 
 async def require_no_subvolumes(live: Path) -> None:
-    """Raises FailedPrecondition if a container has made a subvolume, which snapshots leave empty."""
+    """Raises FailedPrecondition if the subvolume ``live`` contains another subvolume, for example one that a
+    container has made. In a snapshot, that subvolume would be an empty directory.
+    """
     if listed := await run_program("btrfs", "subvolume", "list", "-o", live):
         path = listed.partition("\n")[0].partition(f" path {live.name}/")[2]
         raise FailedPrecondition(

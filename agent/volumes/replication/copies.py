@@ -2,8 +2,8 @@
 the volume that tasks mount.
 
 Whenever a daemon is killed, any snapshot that the copy's record (``replica.json``) names is complete and on the
-disk. A stream without a parent snapshot goes into a new file system, as the volume's size may have no room for two
-copies.
+disk. A stream without a parent snapshot goes into a file system that has no usable snapshot yet, which is created
+if necessary, as the volume's size may have no room for two copies.
 
 A set is the snapshots of several volumes from one moment. They stay pending until all of them have arrived, so
 that a promotion finds copies of one moment wherever the sender has stopped. Whether a set is complete follows from
@@ -161,7 +161,8 @@ class Copies:
     async def promote(self, order: ReplicaOrder) -> int:
         """Makes the newest received copy the volume that tasks mount, and returns the volume's new epoch, which is
         above ``order.epoch``. The epoch is a number that rises with each failover or recovery. If this host's
-        volume has such an epoch already, it keeps its data. Raises NotFound if there is no complete copy.
+        volume has such an epoch already, the volume keeps its data. Otherwise the call fails if, for example,
+        there is no complete copy (NotFound) or the host has a volume of that name.
         """
         live = self._records.live(order.uid, order.name)
         if live is None or live.epoch <= order.epoch:
@@ -191,8 +192,9 @@ class Copies:
                 await self._store.remove(order.name)
 
     async def release(self, uid: str) -> str:
-        """Turns the volume's newest copy into an ordinary volume named ``NAME-standby``, and deletes any other
-        copies. Returns the new volume's name, or an empty string if there is no complete copy.
+        """Turns the volume's newest copy into an ordinary volume named ``NAME-standby``, with a number appended if
+        that name is taken, and deletes any other copies. Returns the new volume's name, or an empty string if
+        there is no complete copy.
         """
         name = ""
         if (copy := await self._copy_to_promote(uid)) is not None:
@@ -230,8 +232,9 @@ class Copies:
         return next(pending, None) or self._newest_accepted(uid)
 
     async def _require_acceptable(self, order: ReplicaOrder) -> None:
-        """Raises an error if this host may not receive a copy of the volume: its own data of the volume is from a
-        later failover or recovery than the sender's, or it has a volume of that name.
+        """Raises an error if this host may not receive a copy of the volume: the host has a volume of that name,
+        or its own data of the volume has a higher epoch than the sender's. The epoch is a number that rises, for
+        example, with each failover or recovery.
         """
         own = (self._records.live(order.uid, order.name), self._newest_accepted(order.uid))
         if any(held is not None and held.epoch > order.epoch for held in own):

@@ -1,5 +1,6 @@
-"""Renames this host's outdated copy of a volume that has failed over to ``NAME-unsent``, so that its data is kept
-but no task mounts it.
+"""Renames this host's outdated copy of a volume that continues on another host, as after a failover, so that the
+copy's data is kept but no task mounts it. The new name is ``NAME-unsent``, with a number appended if that is
+taken.
 """
 
 import os
@@ -25,8 +26,9 @@ _GRACE_S = 10.0
 
 
 class Outdated:
-    """Deals with this host's outdated copies of volumes that have failed over to another host. Setting a volume
-    aside removes the containers of its tasks, and renames it to ``NAME-unsent``.
+    """Deals with this host's outdated copies of volumes that continue on another host, as after a failover.
+    Setting a volume aside removes the containers of its tasks, and renames the volume to ``NAME-unsent``, with a
+    number appended if that name is taken.
     """
 
     def __init__(self, engine: Engine, volumes: HostVolumes, records: Records, source: ReplicationSource) -> None:
@@ -36,17 +38,18 @@ class Outdated:
         self._source = source
 
     async def set_aside(self, order: ReplicaOrder) -> str:
-        """Renames the volume to ``NAME-unsent`` if it is outdated, which means that the epoch in its
-        ``replica.json`` is below ``order.epoch``. The epoch is a number that rises with each failover or recovery.
-        The containers of tasks that mount the volume are removed. Returns the new name, or an empty string if
-        nothing was renamed.
+        """Renames the volume to a free name such as ``NAME-unsent`` if the volume is outdated, which means that
+        the epoch in its ``replica.json`` is below ``order.epoch``. The epoch is a number that rises with each
+        failover or recovery. The containers of tasks that mount the volume are removed, and any other container
+        that mounts it causes VolumeInUse. Returns the new name, or an empty string if nothing was renamed.
         """
         live = self._records.live(order.uid, order.name)
         return await self._rename(order) if live is not None and live.epoch < order.epoch else ""
 
     async def set_aside_by_name(self, order: ReplicaOrder) -> str:
-        """Renames the volume or host path ``order.name`` to ``NAME-unsent``, as the swarm knows that this host's
-        data is outdated. Returns the new name, or an empty string if nothing was renamed.
+        """Renames the volume or host path ``order.name`` to a free name such as ``NAME-unsent``, as the swarm
+        knows that this host's data is outdated. If the path is a mount point, its entries move into a directory
+        below ``.pyswarm-kept`` inside it instead. Returns the new name, or an empty string if nothing was renamed.
 
         If btrfs replication has stored an epoch for the volume (a number that rises with each failover or
         recovery), the volume is renamed only if that epoch is below ``order.epoch``.
@@ -92,9 +95,9 @@ class Outdated:
         return new_name
 
     async def _move(self, volume: VolumeInfo, order: ReplicaOrder) -> str:
-        """Moves an ordinary Docker volume's data into a new volume ``NAME-unsent``, removes the old volume, and
-        returns the new name. Docker Engine cannot rename a volume. A label lets a repeated call find the new
-        volume that an interrupted call has created.
+        """Moves an ordinary Docker volume's data into a new volume with a free name such as ``NAME-unsent``,
+        removes the old volume, and returns the new name. Docker Engine cannot rename a volume. A label lets a
+        repeated call find the new volume that an interrupted call has created.
         """
         mark = f"{order.uid}/{order.epoch}"
         kept = next((v for v in await self._engine.volumes("") if v.labels.get(UNSENT_LABEL) == mark), None)

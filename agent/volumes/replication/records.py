@@ -23,8 +23,8 @@ class Received(msgspec.Struct, frozen=True, kw_only=True):
 
     snapshot: str
     epoch: int
-    #: The number of the round. If a daemon ended before it removed a replaced copy, the higher number marks the
-    #: newer copy.
+    #: One more than the number of the snapshot that was accepted before, or 1. If a daemon ended before it removed
+    #: a replaced copy, the higher number marks the newer copy.
     number: int
     copied_at_s: int = 0
     #: False once btrfs has failed to find it as the parent of a stream.
@@ -80,8 +80,9 @@ class RecordedFileSystem(NamedTuple):
 
 
 class Records:
-    """Reads and writes the file ``replica.json`` of each fixed-size volume on this host. That file says which
-    volume of the swarm the file system holds, and which snapshots it has received from another host.
+    """Reads and writes the file ``replica.json`` of this host's fixed-size volumes that take part in btrfs
+    replication. That file says which volume of the swarm the file system holds, and which snapshots it has
+    received from another host.
     """
 
     def __init__(self, store: VolumeStore) -> None:

@@ -78,7 +78,8 @@ class Repositories:
         self._clock = clock
         # The failure of a request needs no handling here, because the leader gets its error.
         self._tasks = TaskGroupOwner("backup-store", on_failure=lambda _name, _error: None)
-        #: The managers whose last request failed. They are asked after the others.
+        #: The managers at which a request has failed with Unavailable. For an S3 store, they are avoided until a
+        #: request has failed at every manager.
         self._failing: set[str] = set()
 
     def register_queries(self, handlers: QueryHandlers) -> None:
@@ -99,8 +100,8 @@ class Repositories:
         return serve_repository(send, grant.password, self._clock)
 
     async def drop(self, grant: RepositoryGrant, snapshot_ids: Sequence[str]) -> None:
-        """Deletes snapshots without restic, which may be unable to open a damaged repository. Their data stays
-        until the last snapshot is deleted, and then the whole repository is deleted.
+        """Deletes snapshots without restic, which may be unable to open a damaged repository. The snapshots' data
+        is left in the repository, unless no snapshot remains: then the whole repository is deleted.
         """
         send = self._sender(grant)
         for snapshot_id in snapshot_ids:

@@ -178,7 +178,8 @@ def _compare_and_write_file(name: bytes, expected: Expected, received: int | Non
 def main(kind: str, volume: str, received: str = "") -> str | None:
     """Compares the files at the path ``volume`` with the digests that a client expects, and prints the
     differences. If there are none and the directory ``received`` is given, writes the new files from there.
-    ``kind`` is "volume", "directory" or "file". Returns None on success, and otherwise the error message.
+    ``kind`` is "volume", "directory" or "file". Returns None on success, and the error message if comparing or
+    writing fails. Raises OSError if ``received`` cannot be opened or the chroot fails.
     """
     resource.setrlimit(resource.RLIMIT_AS, (_MAX_MEMORY_BYTES, _MAX_MEMORY_BYTES))
     descriptor = os.open(received, os.O_RDONLY | os.O_DIRECTORY) if received else None

@@ -1,11 +1,13 @@
 """Connects to the swarm of a Docker context through whichever of its managers answers.
 
-- A command starts with the manager that the previous command has used.
+- A command starts with the manager that the context has stored as the last one used, or else with the context's
+  own URL.
 - The first request also fetches the swarm's managers, which are stored in the context.
-- If that manager is unreachable, has no leader or is in another swarm, the other known managers are tried.
+- If that manager is slow to answer, is unreachable, has no leader or is not a usable manager of the swarm, the
+  other known managers are tried.
 - A manager with a leader is preferred to a manager without one.
-- When a read gets no data for a while, the manager is probed. If it does not answer or has no leader, the client
-  switches to another manager that answers.
+- When a read gets no data for a while and other managers are known, the manager is probed. If it does not answer
+  or has no leader, the client searches for a better manager.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ if TYPE_CHECKING:
 
 #: The timeout for connecting if other managers could be tried instead.
 _CONNECT_TIMEOUT_S = 5
-#: The timeout for the answer to a probe of a manager that is only an alternative.
+#: The longest timeout for a probe of a manager, unless the probe is one at which ssh would be allowed to prompt.
 _PROBE_TIMEOUT_S = 10.0
 #: After this time without data, a read checks its manager. The manager has the same time again to answer the
 #: check.
@@ -69,8 +71,8 @@ class Failover:
 
     @property
     def own_node_id(self) -> str:
-        """The node id of the host with which the Docker context was created, if the command has switched to
-        another manager; otherwise empty.
+        """The node id of the host with which the Docker context was created, if that id is known and this or an
+        earlier command has switched to another manager; otherwise empty.
         """
         return self._known.own_node_id if self.url != self._endpoint.url else ""
 
@@ -114,7 +116,8 @@ class Failover:
 
     def replace(self, url: str, timeout_s: float) -> bool:
         """Searches for another manager after the manager at ``url`` has failed. Returns whether a different
-        manager is now in use.
+        manager is now in use. There is no search if the manager was replaced already, if no other is known, or if
+        a search has failed within the last ``_SILENCE_S``.
         """
         with self._lock:
             if self.url == url and self.has_alternatives and time.monotonic() - self._failed_at_s > _SILENCE_S:
@@ -125,7 +128,8 @@ class Failover:
 
     def is_replaced(self, url: str) -> bool:
         """Checks the manager at ``url``, on which a read has been silent, and searches for another manager if it
-        does not answer or has no leader. Returns whether a different manager is now in use.
+        does not answer or has no leader. Returns whether a different manager is now in use. The check is skipped
+        if the manager was replaced already, or if a check has ended within the last ``_SILENCE_S``.
         """
         with self._lock:
             if self.url == url and time.monotonic() - self._checked_at_s >= _SILENCE_S:
@@ -247,8 +251,8 @@ class Failover:
         when none of ``attempts`` has found a manager of the swarm. Raises OSError if that host cannot stand in,
         for example because it is unreachable too.
 
-        If that host is now in another swarm and none of the old managers is left, the old swarm's id and managers
-        are erased from the context.
+        If that host is now in another swarm, and every other host has answered that it is in another swarm or is
+        no longer a manager, the old swarm's id and managers are erased from the context.
         """
         latest = {attempt.manager.url: attempt for attempt in attempts}
         own = latest[self._endpoint.url]

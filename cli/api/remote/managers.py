@@ -2,8 +2,8 @@
 
 - The host with which the Docker context was created, and the manager that has answered, keep the URLs that they
   have.
-- Over SSH, another manager is tried at the SSH destination through which it was added to the swarm, which is
-  stored in a node label.
+- Over SSH, another manager is tried at the SSH destination in its node label ``pyswarm.ssh``, which commands such
+  as ``node add`` set.
 - Its other URLs are modelled on the URL that works: by hostname, public address or advertised address.
 """
 
@@ -51,9 +51,10 @@ def managers_of(
 
 
 def _urls(node: Node, model_url: str, resolved: Address, model: Node | None) -> Iterator[str]:
-    """Yields the URLs at which the manager ``node`` may be reachable: the SSH destination through which it was
-    added to the swarm, and URLs of the same kind as ``model_url`` (by hostname, public address or advertised
-    address).
+    """Yields the URLs at which the manager ``node`` may be reachable. Over SSH, the first is the destination in
+    the node's label ``pyswarm.ssh``, if there is one. That is the only URL if the same label of ``model`` has the
+    destination of ``model_url``. Otherwise URLs of the same kind as ``model_url`` follow (by hostname, public
+    address or advertised address).
 
     ``model_url`` is known to work for the manager ``model``, and ``resolved`` is that URL with any ssh alias
     resolved.
@@ -88,8 +89,8 @@ def _hostname(node: Node) -> str:
 
 
 def _ssh_label(node: Node) -> str:
-    """Returns the SSH destination through which the node was added to the swarm, as a node label records it; empty
-    if the node has no such label.
+    """Returns the SSH destination in the node's label ``pyswarm.ssh``, which commands such as ``node add`` and
+    ``swarm upgrade`` set; empty if the node has no such label.
     """
     return str((node["Spec"].get("Labels") or {}).get(SSH_LABEL, ""))
 

@@ -118,9 +118,9 @@ class Prompts(Enum):
     for one manager at a time.
     """
 
-    #: ssh may prompt for the first manager, and for the others if no manager can be used without a prompt.
+    #: ssh may prompt for the first manager, and for the others if no manager with a leader is found otherwise.
     FIRST = auto()
-    #: ssh may prompt only if no manager can be used without a prompt.
+    #: ssh may prompt only if no manager with a leader is found without a prompt.
     LAST = auto()
     NEVER = auto()
 

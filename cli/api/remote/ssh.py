@@ -1,8 +1,8 @@
 """Connections to ``ssh://`` hosts, through the system's ``ssh``.
 
 Each connection is an SSH session that runs ``docker system dial-stdio`` on the host, as with ``docker -H ssh://``,
-so it works on servers that forbid forwarding. All sessions of a command share one SSH connection
-(``ControlMaster``), so the user logs in once.
+so it works on servers that forbid forwarding. All sessions of one ``SshTransport`` share one SSH connection
+(``ControlMaster``), so the user logs in once for all of them.
 """
 
 import os
@@ -54,7 +54,9 @@ _LOGIN_FAILURES = ("Permission denied", "Host key verification failed", "jump ho
 
 
 class LoginFailed(ConnectionFailed):
-    """The SSH server answers, but ssh could not log in."""
+    """ssh has failed in a way that a prompt may overcome: the login was refused, the host key was not verified, or
+    the jump host or ProxyCommand has failed.
+    """
 
 
 def dial_command(path: str = "") -> str:
@@ -65,9 +67,10 @@ def dial_command(path: str = "") -> str:
 class SshTransport:
     """Opens connections to a daemon as SSH sessions that share one login.
 
-    If the host in ``url`` is an IP address, the jump host and the identity file are those that ssh would use for
-    the URL ``like``, because ssh's configuration may have them only for an alias. The constructor raises CliError
-    for an invalid address.
+    If the host in ``url`` is an IP address, the sessions also get the identity file that ssh would use for the URL
+    ``like``, and that URL's jump host unless the address has a proxy of its own. The reason is that ssh's
+    configuration may have these settings only for an alias. The constructor raises CliError for an invalid
+    address.
     """
 
     #: By default, sshd allows ten sessions on a connection.

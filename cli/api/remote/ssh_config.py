@@ -48,9 +48,9 @@ def is_ip_address(host: str) -> bool:
 
 
 def inherited_options(own: dict[str, str], alias: dict[str, str]) -> list[str]:
-    """Returns the ssh options that give a destination the proxy (``ProxyJump`` or ``ProxyCommand``) and the
-    ``IdentityFile`` of a host alias. ``own`` and ``alias`` are the settings of the destination and of the alias,
-    as ``ssh -G`` prints them. A destination that has its own proxy keeps it.
+    """Returns the ssh options that give a destination the proxy (``ProxyJump``, or a ``ProxyCommand`` that
+    contains ``%h``) and the last ``IdentityFile`` of a host alias. ``own`` and ``alias`` are the settings of the
+    destination and of the alias, as ``ssh -G`` prints them. A destination that has its own proxy keeps it.
     """
     options = []
     if not has_proxy(own) and alias.get("proxyjump", "none") != "none":

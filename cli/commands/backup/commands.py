@@ -165,8 +165,8 @@ def _has_terminal() -> bool:
 
 
 def _warn_if_foreign(client: Client, backup_id: str, name: str) -> None:
-    """Warns if the backup was made of another volume than ``name``. That may be intended, as for staging, but the
-    user may also have copied the wrong line of a list.
+    """Warns if the backup was made of a volume with another name than ``name``. That may be intended, as for
+    staging, but the user may also have copied the wrong line of a list.
     """
     found = [backup for backup in client.get("/pyswarm/backups") if backup["ID"].startswith(backup_id)]
     if len(found) == 1 and found[0]["Volume"] != name:

@@ -1,8 +1,8 @@
 """The command ``pyswarm compose config``, which validates a project's Compose files and prints them merged and
 resolved.
 
-It needs no daemon, unless a mounted directory is too large to be copied to the swarm. The daemon is then asked
-whether the project was taken over from Docker Compose and mounts that directory from a host instead.
+It needs no daemon, unless mounted files or directories are too large to be copied to the swarm. The daemon is then
+asked whether the project was taken over from Docker Compose and mounts them from a host instead.
 """
 
 import os
@@ -81,8 +81,8 @@ def _notices(project: Project) -> list[str]:
     """Translates the Compose project to a stack, and returns the notices about where the swarm treats it
     differently from Docker Compose. Raises CliError if the project cannot be translated, as ``up`` would.
 
-    If a mounted directory is too large to be copied to the swarm, the daemon is asked whether the project was
-    taken over from Docker Compose and mounts that directory from a host instead.
+    If mounted files or directories are too large to be copied to the swarm, the daemon is asked whether the
+    project was taken over from Docker Compose and mounts them from a host instead.
     """
     try:
         return translate(project).notices
