@@ -1,10 +1,10 @@
 """Gets the image that a task has to run: from this host, from its registry, or from another host by way of the
-managers, in this order.
+managers, usually in this order.
 
-An image without a registry is identified by the key (digest) of its content, because its name may mean another
-build on this host. A registry that has the name takes precedence over another host, with two exceptions: an image
-that ``pyswarm compose`` has built, of which the registry would have an earlier push, and a new build of an image
-that came from the managers before.
+If a service names its image without a registry's digest and some node has that image, the image is identified by
+the key (digest) of its content, because its name may mean another build on this host. A registry that has the name
+takes precedence over another host, with two exceptions: an image that ``pyswarm compose`` has built, of which the
+registry would have an earlier push, and a new build of an image that came from the managers before.
 """
 
 import asyncio
@@ -68,12 +68,13 @@ class TaskImages:
 
     async def _with_key(self, task: Task, key: str, note: Note) -> LocalImage | None:
         """Returns the image with the content digest ``key`` for a task, and gets it from its registry or from the
-        managers if this host lacks it.
+        managers if this host lacks it. The result is None if a pulled image is not found afterwards.
 
-        Another image of the same name is returned instead, with a remark passed to ``note``, if the registry gives
-        that image, if the wanted image is for another architecture, or if no host has the wanted image and the
-        task is not part of a rolling update. No other image is ever used in place of one that ``pyswarm compose``
-        has built.
+        If the registry gives another image of the same name, that image is returned instead. So is another image
+        of that name which this host already has, if the wanted image is for another architecture, or if no host
+        has the wanted image and the task was not created by a rolling update. ``note`` then gets a remark for the
+        task's status. No other image is used if the task's ``build_architecture`` marks its image as a build of
+        ``pyswarm compose``.
         """
         name, received = task.spec.container_spec.image, self._swarm.received
         async with self._locks.setdefault(name, asyncio.Lock()):
@@ -129,10 +130,11 @@ class TaskImages:
         self, task: Task, named: LocalImage | None, note: Note, *, is_own: bool
     ) -> LocalImage:
         """Returns the task's image, which ``pyswarm compose`` has built, and gets exactly that build from the
-        managers or else from its registry. Raises NoSuchImage if neither has it.
+        managers or else from its registry. Raises NoSuchImage if the build is not obtained.
 
-        ``named`` is the image that has the build's name on this host, if any. With ``is_own``, that image did not
-        come from the managers, and keeps its name when the build is downloaded from them.
+        ``named`` is the image that has the build's name on this host, if any. If ``named`` is itself a build of
+        ``pyswarm compose``, the registry is not asked, because a pull would take its name. With ``is_own``,
+        ``named`` did not come from the managers, and keeps its name when the build is downloaded from them.
         """
         name = task.spec.container_spec.image
         try:
@@ -164,7 +166,8 @@ class TaskImages:
     def _substitute(self, name: str, key: str, image: LocalImage, why: str, note: Note) -> LocalImage:
         """Records that tasks which ask for the image with ``name`` and the content digest ``key`` get ``image`` on
         this host instead, and returns ``image``. The reason ``why`` is passed to ``note``, which adds it to the
-        task's status. Further tasks then get that image without asking the registry and the managers again.
+        task's status. While ``image`` keeps that name, further tasks need not ask the registry and the managers
+        again.
         """
         recent = dict(list(self._substitutes.items())[-MAX_REMEMBERED:])
         self._substitutes = {**recent, (name, key): (image.id, why)}

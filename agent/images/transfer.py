@@ -61,8 +61,8 @@ Managers = Callable[[str], Sequence[str]]
 
 
 class ReceivedImage(NamedTuple):
-    """An image that this host has downloaded from the managers, with the name of the host that provided it
-    (``giver``).
+    """An image that this host has downloaded from the managers. ``giver`` is the name of the host that provided
+    it, or "the swarm" if the image is a copy from an earlier download.
     """
 
     giver: str
@@ -101,7 +101,7 @@ class SwarmImages:
         self.received = ReceivedImages(folder / "brought")
         for image_id, content in self.received.contents().items():
             store.assume(image_id, content)
-        #: The lock that lets one image arrive at a time. Managers let no node read several images at once, and
+        #: The lock that lets one image arrive at a time. A manager lets a node read only two layers at once, and
         #: images often have layers in common.
         self._download_lock = asyncio.Lock()
         self.cleanup = ImageCleanup(store, self.owned, clock, self._download_lock)
@@ -118,12 +118,13 @@ class SwarmImages:
         await self.tasks.stop()
 
     async def bring(self, task: Task, refused: NoSuchImage, *, named: bool = True) -> ReceivedImage:
-        """Downloads the image of a task from the managers, and loads it into the engine. ``refused`` is the error
+        """Downloads the image of a task from the managers, and loads it into the engine. For a name with a
+        registry's digest, a copy from an earlier download is returned if there is one. ``refused`` is the error
         that says why no registry's image is used.
 
         If ``named`` is false, the image is loaded without a tag, so the host's image of that name keeps the name.
-        A failure raises NoSuchImage with the reasons of both the registry and the managers, except that retryable
-        errors are raised unchanged.
+        A PyswarmError that is not retryable is raised as NoSuchImage, with both its own reason and that of
+        ``refused``. Other errors are raised unchanged.
         """
         name = task.spec.container_spec.image
         try:
@@ -137,8 +138,9 @@ class SwarmImages:
             raise NoSuchImage(name, f"{refused.reason}; and not from the swarm: {exc}") from exc
 
     async def key_of(self, task: Task) -> str:
-        """Returns the key (content digest) of the image that a task has to run, and asks the managers if the task
-        has none. The key is empty if any image of that name will do, or if no manager answers.
+        """Returns the key (content digest) of the image that a task has to run. If the task has no key and its
+        image's name has no registry's digest, the managers are asked. The key is empty if such a digest identifies
+        the image, if any image of that name will do, or if no manager gives a key.
         """
         name = task.spec.container_spec.image
         if task.image_key or "@" in name:
@@ -180,9 +182,10 @@ class SwarmImages:
     async def _download(
         self, wanted: pb.DescribeImageRequest, progress: "TransferProgress", *, named: bool = True
     ) -> ReceivedImage:
-        """Downloads the missing layers of an image from the managers, loads the image into the engine, and adds it
-        to the stored lists of the images that pyswarm has put on this host. The image gets its name only if
-        ``named`` is set. The caller must hold the lock ``_download_lock``.
+        """Downloads an image from the managers, without the layers that the engine can reuse, and loads it into
+        the engine. An image that is new on this host is added to the stored list of those that pyswarm has put
+        here. Only if ``named`` is set does the image get its name, which is then recorded as received from the
+        managers. The caller must hold the lock ``_download_lock``.
         """
         managers = self._managers(wanted.image)
         async with _ImageDownload(self._identity(), managers, wanted, self.clock, progress) as download:
@@ -319,8 +322,8 @@ class SwarmImages:
 
 @dataclass
 class TransferProgress:
-    """The progress of an image's download to this host. The byte counts cover only the layers that the host
-    lacks.
+    """The progress of an image's download to this host. The byte counts leave out the layers that the engine can
+    reuse, which are not downloaded.
     """
 
     state: str = COMING
@@ -339,8 +342,8 @@ class TransferProgress:
 
 
 class _ImageDownload:
-    """Downloads one image through the managers. When a manager fails, the download continues with the next
-    manager.
+    """Downloads one image through the managers. When a manager cannot be reached, or fails while it sends a layer,
+    the download continues with another manager.
     """
 
     def __init__(
@@ -369,11 +372,13 @@ class _ImageDownload:
         await self._open.aclose()
 
     async def describe(self) -> pb.ImageDescription:
-        """Returns the image's configuration and list of layers, from the first manager that can provide the image.
-        It waits while all managers are busy with other images.
+        """Returns the image's configuration and list of layers, from the first manager that provides the image. It
+        waits while all managers are busy with other images. Later calls ask for the same build, even if the name
+        refers to another image by then.
 
-        If no manager provides the image, it raises one of their errors, and prefers a retryable error. Later calls
-        ask for the same build, even if the name refers to another image by then.
+        After a retryable error or FailedPrecondition, the next manager is asked. If none provides the image, one
+        of these errors is raised, preferably a retryable one. Any other error, such as NotFound, is raised at
+        once.
         """
         while True:
             failures: list[PyswarmError] = []
@@ -403,7 +408,10 @@ class _ImageDownload:
 
     async def read(self, layer: ImageLayer) -> AsyncGenerator[bytes, None]:
         """Yields the bytes of a layer, whose digest the manager has checked and the engine checks again. When a
-        manager fails, the next manager continues at the same offset. Raises the last error if no manager is left.
+        call to a manager fails, the download continues at the same offset, through another manager if possible.
+
+        Raises a PyswarmError if no manager provides the image any more, if more calls in a row fail than there are
+        managers, or if the layer ends too early.
         """
         offset, failures = 0, 0
         while offset < layer.size:
@@ -447,8 +455,8 @@ def _manager_error(exc: grpc.aio.AioRpcError, addr: str) -> PyswarmError:
 def manager_order(managers: Sequence[str], leader: str, name: str) -> list[str]:
     """Returns the managers in the order in which a node asks them for the image ``name``.
 
-    All nodes begin with the same manager for one image, so that the image is read from an engine only once. The
-    order depends on the name, which spreads different images over the managers. The leader comes last, because it
-    has other work.
+    Nodes that know the same managers and leader begin with the same manager for one image, so that the image
+    usually has to be read from an engine only once. The order depends on the name, which spreads different images
+    over the managers. The leader comes last, because it has other work.
     """
     return sorted(managers, key=lambda addr: (addr == leader, hashlib.sha256(f"{name} {addr}".encode()).digest()))

@@ -1,6 +1,6 @@
 """Decides when to tell the leader which version of the overlay map (the data in etcd that says which host has each
-overlay address) this host has applied, and which tasks are out of load balancing but still have open requests from
-this host's proxy.
+overlay address) this host has applied, and which tasks are draining: they are out of load balancing, but requests
+at this host's HTTPS proxy still use them or wait for their replacements.
 """
 
 import asyncio
@@ -9,20 +9,19 @@ from pyswarm.common.network.fence import Fence
 
 
 class AppliedFence:
-    """Holds the newest fence that this host has applied, until it is sent to the leader. A fence is a version of
-    the overlay map, the data in etcd that says which host has each overlay address: the Raft term and log index at
+    """Holds the newest fence that this host has applied, for sending to the leader. A fence is a version of the
+    overlay map, the data in etcd that says which host has each overlay address: the Raft term and log index at
     which the leader wrote it.
 
-    The fence is sent the first time, whenever the leader has asked for it, in each new session, and when
-    ``draining`` is set: the tasks that are out of load balancing but still have open requests from this host's
-    proxy.
+    The fence is sent the first time, whenever the leader has asked for it, in each new session, and whenever
+    ``set_draining`` is called. That method sets the tasks that are out of load balancing while requests at this
+    host's HTTPS proxy still use them or wait for their replacements.
     """
 
     def __init__(self) -> None:
         self._fence: Fence | None = None
         self._changed = asyncio.Event()
-        #: The tasks that are out of load balancing but still have requests from this host's proxy. They are sent
-        #: with each fence.
+        #: The draining tasks, as ``set_draining`` describes them. They are sent with each fence.
         self.draining: frozenset[str] = frozenset()
 
     def put(self, fence: Fence, *, asked: bool) -> None:
@@ -36,8 +35,12 @@ class AppliedFence:
             self._changed.set()
 
     def set_draining(self, task_ids: frozenset[str]) -> None:
-        """Sets the tasks that are out of load balancing but still have open requests from this host's proxy. Their
-        IDs are then sent to the leader, with the version of the overlay's state that this host has applied.
+        """Sets the tasks that are out of load balancing while requests at this host's HTTPS proxy depend on them.
+        A plain task ID means that the task still serves requests. An ID followed by ``!`` or ``!!`` means that
+        requests wait for the task's replacement.
+
+        The IDs are sent to the leader with the version of the overlay's state that this host has applied, as soon
+        as there is such a version.
         """
         self.draining = task_ids
         self.again()

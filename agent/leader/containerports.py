@@ -24,7 +24,8 @@ from pyswarm.overlay.api import entered
 from pyswarm.proto.enginedata import PORT_REQUEST, next_of, send_from
 from pyswarm.proto.v1 import enginelink_pb2 as pb
 
-#: A connection within one namespace takes this long only if the program's backlog is full.
+#: A connection within one namespace is normally made at once. It may hang if the program's backlog is full, for
+#: example.
 CONNECT_TIMEOUT_S = 10.0
 _SWITCHED = b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"
 _LISTENING = "0A"
@@ -59,8 +60,9 @@ def requested_port(data: bytes) -> tuple[str, int] | None:
 
 
 async def _pid_of(engine: Engine, container: str) -> int:
-    """Returns the PID of a container's main process. Raises NoSuchContainer if the container does not run, and
-    FailedPrecondition if the engine is in another PID namespace.
+    """Returns the PID of a container's main process. Raises NoSuchContainer if the container does not run or this
+    host shows no process with that PID, and FailedPrecondition if the PID belongs to another process here, as when
+    the engine is in another PID namespace. Errors of the engine are passed on.
     """
     info = await engine.inspect(container)
     with suppress(FileNotFoundError, ProcessLookupError):

@@ -1,8 +1,9 @@
-"""Lets managers connect to this node's engine, for users who run commands in containers here or attach to them.
+"""Lets managers connect to this node's engine, for example for users who run commands in containers here or attach
+to them.
 
-Nobody can connect to a node. So the leader names a manager, and this node opens a gRPC stream to that manager,
-called a link, on which the manager orders connections to the engine. A link is not part of the session with the
-leader, so its connections continue when the leader changes.
+An agent accepts no connections from managers. So the leader names a manager, and this node opens a gRPC stream to
+that manager, called a link, on which the manager orders connections to the engine. A link is not part of the
+session with the leader, so its connections continue when the leader changes.
 """
 
 import asyncio
@@ -96,7 +97,8 @@ class ManagerLinks:
 
     async def _connect(self, stub: Any, order: pb.ConnectOrder) -> None:
         """Opens one connection to the engine, and relays it to the manager until the engine or the user closes it.
-        Above the limit of connections, it sends the manager an error instead.
+        If the first request is for port forwarding, the manager is connected to that port of the container
+        instead. Above a limit of connections, or if the engine cannot be reached, the manager is sent an error.
         """
         first, call = pb.EngineData(connection_id=order.connection_id), stub.Carry()
         self._open += 1

@@ -13,10 +13,12 @@ from pyswarm.proto import queries
 
 
 async def send_signal(engine: Engine, exec_id: str, number: int) -> None:
-    """Sends a signal to the process of a ``docker exec`` instance; does nothing if the process has ended.
+    """Sends a signal to the process of a ``docker exec`` instance; does nothing if the process has ended, or this
+    host shows no process with its PID.
 
     Raises NotFound for an unknown ``exec_id``, Unavailable if the process has not started yet, and
-    FailedPrecondition if the engine is in another PID namespace. Errors of the engine are passed on.
+    FailedPrecondition if the PID belongs to another process here, as when the engine is in another PID namespace.
+    Errors of the engine are passed on.
     """
     process = await engine.exec_process(exec_id)
     if process is None:

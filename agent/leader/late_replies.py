@@ -23,8 +23,8 @@ T = TypeVar("T")
 LATE_S = 0.5
 PROBE_TIMEOUT_S = 1.5
 PROBE_PAUSE_S = 1.0
-#: How much later than the first probe the other managers are asked for the leader. No election is over before
-#: that.
+#: How much later than the first probe the other managers are asked for the leader. The delay gives them time for
+#: an election.
 ASK_AFTER_S = 1.0
 ASK_TIMEOUT_S = 1.5
 ASK_PAUSE_S = 0.5

@@ -26,8 +26,9 @@ _MAX_UPDATES = 1_000
 async def send_leave_notice(
     identity: TLSIdentity, managers: Sequence[str], statuses: Mapping[str, TaskStatus]
 ) -> str:
-    """Tells the leader that this node has left, with the last statuses of its tasks. Returns why that failed, or
-    an empty string."""
+    """Tells the leader that this node has left, with as many of its tasks' last ``statuses`` as fit into one
+    message. Returns why that failed, or an empty string.
+    """
     last = first_batch(((task_id, TaskReport(status)) for task_id, status in statuses.items()), _MAX_UPDATES)
     request = pb.LeaveClusterRequest(updates=status_updates(last))
 

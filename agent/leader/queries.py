@@ -30,8 +30,8 @@ class QueryFeed:
     """Receives the leader's queries and answers them. Call ``serve`` for as long as a session with the leader
     lasts, and ``stop`` when the agent ends.
 
-    The work on a query outlasts the session. The leader repeats the query in the next session, and gets the answer
-    then.
+    The work on a query outlasts the session. A leader that still waits for the answer repeats the query in the
+    next session, and gets the answer then.
     """
 
     def __init__(self, handlers: QueryHandlers, clock: Clock) -> None:
@@ -40,7 +40,7 @@ class QueryFeed:
         self._listener = new_id()
         self._working = TaskGroupOwner("queries")
         #: The pending and finished answers by query ID, the oldest first. An answer is kept until a leader has
-        #: taken or declined it.
+        #: taken or declined it, or newer answers displace it (``MAX_KEPT_ANSWERS``).
         self._answers: dict[str, asyncio.Task[pb.QueryAnswer]] = {}
 
     async def serve(self, identity: TLSIdentity, addr: str) -> None:
@@ -62,7 +62,7 @@ class QueryFeed:
 
     async def _send_answer(self, stub: Any, query: pb.NodeQuery) -> None:
         """Sends the leader the answer to a query. If sending fails, the answer is kept for when the leader repeats
-        the query.
+        the query, unless the leader has declined it with SessionInvalid.
         """
         answer = await asyncio.shield(self._answer_once(query))
         try:

@@ -75,7 +75,7 @@ BACKOFF_MAX_S = 2.0
 STEADY_S = 2.0
 _MAX_REDIRECTS = 3
 
-#: After one of these errors, the same request would fail again.
+#: After one of these errors, repeating the same request at once would be of no use.
 _REFUSALS = (InvalidArgument, NotFound, PermissionDenied, FailedPrecondition)
 _ASSIGNED_TYPES: dict[str, type[Assignment]] = {
     "task": Task,
@@ -221,8 +221,8 @@ class LeaderSession:
         """Asks the leader for an address on an overlay network for a standalone container. Returns the ID of the
         task, which runs nothing, by which the managers keep the address reserved.
 
-        Raises the error with which the leader refuses the request, or Unavailable if there is no session within a
-        few seconds or it ends before the answer.
+        Raises the error with which the leader refuses the request. Raises Unavailable if no answer comes, for
+        example because there is no session within a few seconds, or the session ends first.
         """
         await wait_at_most(self._connected, self._clock, NEXT_SESSION_S)
         if self._open is None:
@@ -462,9 +462,10 @@ class LeaderSession:
 
     async def _send_applied(self, stub: Any, session_id: str) -> None:
         """Tells the leader which version of the overlay map (the data in etcd that says which host has each
-        overlay address) this host has applied, and which tasks outside load balancing still have open requests
-        from this host's proxy. It does so at the start of the session, and again whenever the leader asks for it
-        or those tasks change.
+        overlay address) this host has applied, and which tasks outside load balancing still serve requests from
+        this host's proxy or have requests waiting for their replacements. The first report of a session is sent as
+        soon as any version has been applied. Further reports follow whenever the leader asks for one or those
+        tasks change.
         """
         self._applied.again()
         while True:

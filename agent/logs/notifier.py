@@ -26,8 +26,8 @@ class LogNotifier:
                 listener.set()
 
     def all_left(self, task_id: str) -> asyncio.Event | None:
-        """Returns an event that is set when the last reader of the task's log has finished; None if the log has no
-        readers now.
+        """Returns an event that is set when the last reader that follows the task's log has finished; None if no
+        reader follows the log now.
         """
         return self._all_left.get(task_id)
 

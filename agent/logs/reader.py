@@ -17,8 +17,8 @@ from pyswarm.proto.v1 import logs_pb2 as pb
 #: How often an engine that does not answer is asked again, even without an event.
 RETRY_S = 2.0
 BROKEN_OFF_S = 0.2
-#: How many lines from the end of a log are searched for the last line that was read. Only if the line is not among
-#: them is the log searched from the beginning.
+#: How many lines from the end of a running container's log are searched for the last line that was read, in order
+#: to follow the log from there. If the line is not among them, the log is searched from the beginning.
 NEAR_END_LINES = 1000
 
 
@@ -26,7 +26,7 @@ class TaskLog:
     """Reads one task's log, and keeps its position in ``cursor``.
 
     Call ``history`` once and then, to follow the log, ``live``. Both raise EngineError when the log cannot be
-    read.
+    read. A missing container is no error, and neither is an outage of the engine if the log is to be followed.
     """
 
     def __init__(
@@ -92,8 +92,8 @@ class TaskLog:
 
     async def live(self) -> AsyncGenerator[bytes, None]:
         """Follows the log, and yields new lines in Docker's log frames (each a header and a line) until the
-        container has ended and its last line was yielded. It waits for a container that has not started, and
-        resumes after an outage of the engine.
+        container has ended and its last line was yielded. It waits for a container that is missing or has not
+        started, until the task is known to have ended. It resumes after an outage of the engine.
         """
         broke_off = False
         with self._notifier.listening(self.task_id) as changed:
@@ -132,7 +132,7 @@ class TaskLog:
 
     async def _following(self) -> AsyncGenerator[bytes, None]:
         """Follows the container's log from the last line that was read, and yields new lines until the engine ends
-        the stream, which means that the container or the engine has ended.
+        the stream, which usually means that the container or the engine has ended.
         """
         if max(self.cursor.stdout.lines, self.cursor.stderr.lines):
             try:

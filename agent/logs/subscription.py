@@ -2,7 +2,8 @@
 stream.
 
 Existing lines are sent in the order of their timestamps, then new lines as they come. The leader takes a message
-only when it has room; until then this node reads no further, and neither does the engine.
+only when it has room. This node reads only a limited amount ahead, so a slow leader slows down the reading from
+the engine.
 """
 
 import asyncio
@@ -32,7 +33,7 @@ MAX_ENDED = 1000
 
 class Subscription:
     """Sends the logs of this node's tasks for one log request to the leader. Call ``run`` with the stream to write
-    to; ``order`` may add tasks meanwhile.
+    to. If the request follows the logs, ``order`` may add tasks meanwhile.
     """
 
     def __init__(self, order: pb.LogOrder, *, engine: Engine, notifier: LogNotifier, clock: Clock) -> None:

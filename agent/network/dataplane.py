@@ -20,13 +20,15 @@ class DataPlane(Protocol):
     """
 
     async def attach(self, network: LocalNetwork) -> None:
-        """Connects a network's existing bridge to the other hosts; does nothing if the network was joined
-        before.
+        """Connects a network's existing bridge to the other hosts. It may be called again for a connected network,
+        as after a restart of the engine.
         """
         ...
 
     async def detach(self, network_id: str) -> None:
-        """Disconnects a network's bridge from the other hosts; does nothing if the network was not joined."""
+        """Disconnects a network's bridge from the other hosts. It may also be called for a network that this
+        process has not connected, to remove what an earlier process left.
+        """
         ...
 
     async def prune(self, keep_network_ids: Iterable[str] = ()) -> None:
@@ -86,7 +88,8 @@ class DataPlane(Protocol):
 
     async def check(self, network_ids: Iterable[str] = ()) -> NodeReport:
         """Checks and repairs this host's setup of the overlay networks, and tests whether the other hosts answer.
-        Returns a report on the networks in ``network_ids`` and on the parts that all networks share.
+        Returns a report on the networks in ``network_ids``, or on all networks if that is empty, and on the parts
+        that all networks share.
         """
         ...
 
@@ -103,8 +106,9 @@ class DataPlane(Protocol):
         ...
 
     async def restrict_ports(self, task_id: str) -> None:
-        """Waits until the firewall lets only the clients in a task's label ``pyswarm.ports.allow`` reach the ports
-        that it publishes in mode ``host``. Raises OverlayError if that fails.
+        """Waits until the firewall lets only the clients that a task's service allows (label
+        ``pyswarm.ports.allow``) reach the ports that the task publishes in mode ``host``. Raises OverlayError if
+        that fails.
         """
         ...
 

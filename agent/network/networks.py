@@ -1,5 +1,6 @@
-"""Manages the cluster networks that this host has joined. A network is set up before its first task starts, and is
-kept for a grace period after its last task has ended.
+"""Manages the cluster networks that this host has joined. A network is set up before its first task starts. After
+its last task has ended, it is kept for a grace period, unless the leader no longer assigns it to this node or it
+is in the way of another network.
 """
 
 import asyncio
@@ -99,8 +100,8 @@ class JoinedNetworks:
         return found
 
     def macs(self, task: Task, container: ContainerInfo) -> dict[str, str]:
-        """Returns the MAC addresses of the task's container, by network ID; empty while the container does not
-        run.
+        """Returns the MAC addresses of the task's container, by network ID. A network is left out if it is not
+        known here or the engine shows no address for it, as is usual while the container does not run.
         """
         macs = {}
         for attached in task.networks:
@@ -110,8 +111,8 @@ class JoinedNetworks:
         return macs
 
     def needs_egress(self, task: Task) -> bool:
-        """Returns whether the task's container needs the egress network (``docker_gwbridge``, the bridge to the
-        outside), because it publishes ports or is on a network that is not internal.
+        """Returns whether the task publishes ports or is on an overlay network that is not internal. A container
+        with overlay networks then needs the egress network (``docker_gwbridge``, the bridge to the outside).
         """
         if task.ports:
             return True
@@ -146,15 +147,17 @@ class JoinedNetworks:
                     await self._set_up(network)
 
     async def restrict_ports(self, task: Task) -> None:
-        """Waits until the firewall lets only the clients in the task's label ``pyswarm.ports.allow`` reach the
-        ports that it publishes in mode ``host``. Does nothing without such a label or ports. Call it before the
-        container starts. Raises OverlayError if the restriction cannot be applied.
+        """Waits until the firewall lets only the clients that the task's service allows reach the ports that the
+        task publishes in mode ``host``. Does nothing unless the task has such ports and was created with the label
+        ``pyswarm.ports.allow``. Call it before the container starts. Raises OverlayError if the restriction cannot
+        be applied.
         """
         if restricted_host_ports(task):
             await self._overlay.restrict_ports(task.id)
 
     def _check_routes(self, network: LocalNetwork) -> None:
-        """Raises RouteConflict if the network's subnet overlaps with a route of this host.
+        """Raises RouteConflict if the network's subnet overlaps with a route of this host. Default routes and the
+        cluster's own routes do not count.
 
         Subnets are chosen to avoid the routes that the hosts have at that time, but a host may join or change
         later.
@@ -166,8 +169,9 @@ class JoinedNetworks:
             )
 
     def introduce(self, task: Task, container: ContainerInfo) -> None:
-        """Registers the task's container with the overlay for service discovery and anti-spoofing, with those of
-        its addresses that are known so far.
+        """Tells the overlay about the task's container, with those of its addresses that are known so far. The
+        container is registered for service discovery if the task has overlay networks, and for anti-spoofing once
+        it is known whether the container has NET_ADMIN.
         """
         if container.net_admin is not None:
             self._overlay.set_sender(task.id, sender_of(task, container))
@@ -234,7 +238,7 @@ class JoinedNetworks:
                 self._tasks.spawn(self._leave_later(wanted.network_id), "leave-network-later")
 
     async def restore(self) -> bool:
-        """Sets up every overlay network that a task uses again, as after a restart of this process or of the
+        """Sets up every known overlay network that a task uses again, as after a restart of this process or of the
         engine. Returns whether that succeeded for all of them, but raises EngineUnavailable if the engine does not
         answer.
         """

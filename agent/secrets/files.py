@@ -1,7 +1,7 @@
 """Keeps the secrets and configs of this node's tasks in memory, and gives them to containers as files on a tmpfs.
 
-They are written nowhere else. The task database stores only their IDs, and the leader sends them again after a
-restart of this process, while the files of running containers stay where they are.
+The agent writes their contents nowhere else. The task database stores only the tasks' references to them. The
+leader sends them again after a restart of this process, while the files of running containers stay where they are.
 """
 
 import asyncio

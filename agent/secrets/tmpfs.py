@@ -1,7 +1,9 @@
-"""Mounts tmpfs directories for secrets and configs: one for each task, which only root can enter.
+"""Mounts tmpfs directories for secrets and configs: one for each task that has any. Only root can enter such a
+directory.
 
-Containers get parts of their directory by bind mounts. A directory stays until its task has ended, and so outlives
-this process. A directory whose creation was interrupted lacks the marker file ``complete``, and is recreated.
+Containers get parts of their directory by bind mounts. A tmpfs stays mounted until its task has ended, and so
+outlives this process. A directory whose creation was interrupted lacks the marker file ``complete``, and is
+recreated.
 """
 
 import os
@@ -64,9 +66,9 @@ class TmpfsDirectories:
         """Replaces the tmpfs with a plain directory that has a placeholder at each path, unless that was done
         already.
 
-        An engine copies files from a stopped container only if the sources of all its mounts exist. A file's
-        placeholder is a socket, which cannot be opened: a container that is started again by hand must not read an
-        empty password. A directory's placeholder is an empty directory.
+        An engine copies files from a stopped container only if the sources of all its mounts exist. A path that is
+        a directory at the time of the call gets an empty directory. Any other path gets a socket, which cannot be
+        opened: a container that is started again by hand must not read an empty password.
         """
         placeholders = [self.path(name) / path for path in paths]
         directories = set(filter(Path.is_dir, placeholders))

@@ -1,9 +1,8 @@
 """Network attachments of standalone containers, made with ``docker run`` or ``docker network connect``.
 
 The leader reserves the address as for any task; the task that represents the attachment runs nothing. The agent
-finds the container by its address in the engine, so it stores nothing about it, and a container that is stopped,
-or whose host restarts, keeps its attachment. When the container is removed or disconnected, the address is
-released.
+finds the container by its address in the engine, so a container that is stopped, or whose host restarts, keeps its
+attachment. When the container is removed or disconnected, the address is released.
 """
 
 import asyncio

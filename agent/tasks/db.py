@@ -1,9 +1,9 @@
-"""The agent's database of its tasks and networks, which outlasts a restart. A task is stored before the agent acts
-on it.
+"""The agent's database of its tasks and networks, which outlasts a restart. A new task is stored before the agent
+acts on it, unless writes are failing.
 
-The database is SQLite with a write-ahead log, and each transaction is flushed. A damaged file is moved aside: its
-content comes back when the leader sends all of this node's tasks and networks, and from the labels of the
-containers. On a full disk the file is only read, and changes are kept in memory until there is space.
+The database is SQLite with a write-ahead log, and each transaction is flushed. A damaged file is moved aside: the
+leader sends all of this node's tasks and networks again, and the agent finds their containers in the engine. On a
+full disk the file is only read, and changes are kept in memory until there is space.
 """
 
 import asyncio
@@ -40,8 +40,9 @@ CREATE TABLE IF NOT EXISTS networks (id TEXT PRIMARY KEY, network BLOB NOT NULL)
 
 
 class TaskRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """The stored record of a task: the task as it was assigned, its last observed status, and whether a manager
-    has acknowledged that status.
+    """The stored record of a task: the task as it was assigned, and its last known status. ``reported`` means that
+    the status need not be sent to the leader after a restart of the agent, as when the status came from the
+    leader.
     """
 
     task: Task
@@ -95,8 +96,8 @@ class TaskDB:
         self.is_read_only = False
 
     def open(self) -> DatabaseContents:
-        """Opens the database, and returns all its tasks and networks. A damaged file is moved aside and replaced
-        with an empty database.
+        """Opens the database, and returns all its tasks and networks. A file that is damaged or has an unknown
+        schema version is moved aside and replaced with an empty database.
         """
         try:
             return self._open_or_read()
@@ -221,8 +222,8 @@ def _contents(connection: sqlite3.Connection) -> DatabaseContents:
 
 
 def _without_credentials(task: Task) -> Task:
-    """Returns the task without its registry credentials. Workers store no credentials, and the leader sends them
-    again.
+    """Returns the task without its registry credentials, which the task database must not hold. The leader sends
+    them again while the task may still have to pull its image.
     """
     return msgspec.structs.replace(task, pull_auth=RegistryAuth()) if task.pull_auth.value else task
 

@@ -54,15 +54,15 @@ class TaskDriver:
 
     @property
     def given_up(self) -> bool:
-        """Whether the managers have deleted the task or marked it as orphaned, and so may have given its addresses
-        to other tasks.
+        """Whether the managers no longer assign the task to this node, as after its deletion, or have marked it as
+        orphaned. They may then have given its addresses to other tasks.
         """
         return self._dropped or self.task.status.state is TaskState.ORPHANED
 
     @property
     def _desired(self) -> TaskState:
-        """The task's desired state. It is at least SHUTDOWN if the managers have deleted the task or marked it as
-        orphaned.
+        """The task's desired state. It is at least SHUTDOWN if the managers no longer assign the task to this node
+        or have marked it as orphaned.
         """
         desired = self.task.desired_state
         return max(desired, TaskState.SHUTDOWN, key=lambda state: state.rank) if self.given_up else desired

@@ -22,8 +22,8 @@ from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task
 
-#: The shortest interval between checks for data in a volume. If the host is lost within this time after the first
-#: write, the managers never learn of the data.
+#: The shortest interval between checks for data in a volume. If the host is lost between the first write and the
+#: next check, the managers never learn of the data.
 SCAN_INTERVAL_S = 1.0
 #: The share of the time that looking at a volume with many files may take.
 _MAX_LOAD = 0.01
@@ -42,7 +42,7 @@ class ImageVolumes:
         self._clock = clock
         self._task = task
         self._is_kept = keeps_image_volumes(task.service_labels, task.spec.container_spec)
-        #: The names of the volumes that have data, by their path in the container.
+        #: The names of the volumes that count as having data, by their path in the container.
         self.written = written
         self._container: ContainerInfo | None = None
         self._interval_s = SCAN_INTERVAL_S
@@ -75,9 +75,10 @@ class ImageVolumes:
         return with_declared(task, declared_volumes(image.content))
 
     async def scan(self, container: ContainerInfo | None) -> None:
-        """Checks the volumes that the container has for the ``VOLUME`` lines of its image, and adds those with
-        data to ``written``, which maps paths in the container to volume names. With None, it uses the container as
-        it was last seen, whose volumes may outlast it.
+        """Checks the volumes that a started container has for the ``VOLUME`` lines of its image, and adds those
+        with data to ``written``, which maps paths in the container to volume names. A volume that the managers
+        have added to the task's spec counts as having data. With None, it uses the container as it was last seen,
+        whose volumes may outlast it.
         """
         container = self._container = container or self._container
         if container is None or not container.started:

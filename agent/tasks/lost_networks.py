@@ -11,7 +11,10 @@ from pyswarm.common.types import Task
 
 
 def lost_networks(task: Task, container: ContainerInfo | None, joined: JoinedNetworks) -> list[str]:
-    """Returns the names of the networks that the task's running container was created on, and is no longer on."""
+    """Returns the names of the networks that the task's running container was created on, and is no longer on. A
+    task without overlay networks counts as having lost ``bridge`` only if its container is on no network at all
+    and does not share another task's network namespace.
+    """
     if container is None or not container.running or container.networks is None:
         return []
     if not task.networks:

@@ -39,8 +39,8 @@ log = get_logger("agent")
 
 RETRY_FIRST_S = 0.2
 RETRY_MAX_S = 10.0
-#: How long the managers have to end an unhealthy task, before the agent stops it by itself. They need at most 2 s,
-#: and a few more while there is no leader.
+#: How long the managers have to take an unhealthy task out of load balancing and tell it to end, before the agent
+#: stops the task by itself.
 DEFER_S = 10.0
 DEFAULT_HTTP_PORT = 80
 
@@ -84,8 +84,8 @@ class TaskManager(TaskDriver):
 
     @property
     def _desired(self) -> TaskState:
-        """The task's desired state. It is at least SHUTDOWN if the managers have deleted the task or marked it as
-        orphaned, or if the task runs in the network namespace of another task that is ending.
+        """The task's desired state. It is at least SHUTDOWN if the managers no longer assign the task to this node
+        or have marked it as orphaned, or if the task runs in the network namespace of another task that is ending.
         """
         desired = super()._desired
         is_cut_off = self._network is NetworkState.ENDING and desired.rank < TaskState.SHUTDOWN.rank
@@ -105,7 +105,9 @@ class TaskManager(TaskDriver):
 
     @property
     def running_container(self) -> ContainerInfo | None:
-        """The task's container if it runs, also before it is healthy."""
+        """The task's container if it ran when it was last inspected and the task has not ended, also before the
+        container is healthy; otherwise None.
+        """
         return self._shown if self._shown is not None and self._shown.running and not self.state.ended else None
 
     def lost_networks(self, container: ContainerInfo | None) -> list[str]:
@@ -433,9 +435,12 @@ class TaskManager(TaskDriver):
         await self._update_status(await self._inspect_container())
 
     async def _update_status(self, container: ContainerInfo | None) -> None:
-        """Updates the task's status from its container's current state; None means that the container is gone. A
-        running container is also registered for service discovery, gets its bandwidth limits and published ports,
-        and is checked for whether it listens on its ports and is still on its networks.
+        """Updates the task's status from its container's current state; None means that the container is gone.
+
+        A running container is also registered with the overlay, gets its bandwidth limits, and is checked for
+        whether it is still on its networks. A starting task that has ports to wait for becomes RUNNING only once
+        it listens on them or that wait times out. The routing mesh is told about the container before the task
+        becomes RUNNING.
         """
         self._shown = container
         if container is not None and container.running:
@@ -477,8 +482,9 @@ class TaskManager(TaskDriver):
 
     async def _stop(self) -> None:
         """Stops the task's container, after the tasks that share its network namespace (sidecars), and sets the
-        final status: FAILED if the task was unhealthy and its container still exists, and otherwise SHUTDOWN. A
-        container that has already exited gets the status of its own exit.
+        final status. That is SHUTDOWN if the container is gone, or if the task was told to end and its status is
+        not marked unhealthy; otherwise it is FAILED. If the container had already exited, the status follows from
+        that exit instead.
         """
         container = before = await self._inspect_container()
         if container is not None and container.started and not container.running:
@@ -511,8 +517,8 @@ class TaskManager(TaskDriver):
     async def _kill(self) -> None:
         """Kills a container that somebody else has started although its task must not run.
 
-        The container gets no grace period, because another task may be writing to its volumes. If the kill fails,
-        the next periodic check of all containers (``Worker.audit``) stops the container.
+        The container gets no grace period, because another task may be writing to its volumes. If the kill fails
+        and the task has ended, the next periodic check of all containers (``Worker.audit``) stops the container.
         """
         self._is_started_by_others = False
         log.info("killing a container that was started while its task does not run", task=self.task.id)

@@ -1,4 +1,6 @@
-"""Finds out when a task without a health check is ready for requests: once it listens on its ports."""
+"""Finds out when a starting task listens on its ports, so that a task without a health check can be kept from
+getting requests too early.
+"""
 
 import asyncio
 from typing import NamedTuple
@@ -16,11 +18,12 @@ _FIRST_POLL_S, _LONGEST_POLL_S = 0.02, 0.25
 
 
 class AwaitedPorts(NamedTuple):
-    """The ports on which a starting task has to listen before it counts as running.
+    """The ports on which a starting task has to listen before it counts as running, unless the wait times out.
 
     The task must listen on all ``required`` ports, to which the HTTPS proxy sends the requests for its service's
-    domain names. If there are none, it must listen on at least one ``optional`` port, which are the ports that its
-    service publishes or declares. The remaining optional ports are waited for only briefly.
+    domain names. If there are none, it must listen on at least one ``optional`` port. The remaining optional ports
+    are waited for only briefly. The optional ports are those that the service publishes or declares, and only some
+    tasks that take over from another task have any, as in an update of a Compose project.
     """
 
     required: frozenset[Port] = frozenset()
@@ -39,7 +42,8 @@ class PortReadiness:
 
     async def missing(self, pid: int, ports: AwaitedPorts) -> frozenset[Port]:
         """Returns those of ``ports`` on which the container with the process ``pid`` does not listen yet: the
-        missing ``ports.required``, or else the missing ``ports.optional``.
+        missing ``ports.required``, or else the missing ``ports.optional``. Listening only on loopback does not
+        count.
 
         The result is empty once the wait has timed out. That is ``LISTEN_TIMEOUT_S`` after the first call or, if
         that is sooner, ``OPTIONAL_TIMEOUT_S`` after all required ports (or, if there are none, one optional port)

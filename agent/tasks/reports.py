@@ -1,5 +1,5 @@
 """Queues the status reports of tasks for the leader. The newest report of each task is kept until the leader
-acknowledges it, and reports are sent in batches.
+acknowledges it or no longer assigns the task to this node. Reports are sent in batches.
 """
 
 import asyncio

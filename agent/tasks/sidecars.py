@@ -1,4 +1,5 @@
-"""Lets a sidecar run only while its owner is up, even when no manager can be reached.
+"""Lets a sidecar start only once its owner is up, and makes it end when its owner ends, even when no manager can
+be reached.
 
 A sidecar is a task that runs in the network namespace of another task, which is its owner.
 """

@@ -1,5 +1,6 @@
-"""Derives the facts about a task's container that the managers need and that only its image reveals: whether it
-has an exposed port with a health check, and a volume with data to keep. Pure.
+"""Derives the facts about a task's inspected container that the managers need and cannot tell from the spec alone,
+because they depend on the image too: whether the container has an exposed port and a health check, and a volume
+from its image with data to keep. Pure.
 """
 
 from pyswarm.agent.engine import ContainerInfo

@@ -1,20 +1,22 @@
 """Decides the next step of a task, and computes how its status changes. Pure.
 
-A task is one attempt to run one container. Its states are ACCEPTED, PREPARING, READY, STARTING and RUNNING, and
-then one of the final states. The rules:
+A service's task is one attempt to run one container. On its node, its states are ACCEPTED, PREPARING, READY,
+STARTING and RUNNING, and then one of the final states. The rules for such a task:
 
-- A task passes through its states in order, one step at a time, and never returns to an earlier state. Its desired
-  state, which the managers set, only decides how far it may go and when it has to end.
+- A task passes through its states in order, may end in any of them, and never returns to an earlier state. Its
+  desired state, which the managers set, decides how far it may go and when it has to end.
 - No step is taken until the leader has sent the full list of this node's tasks.
-- A READY task starts once its desired state is RUNNING, the client that it awaits has attached, and the task whose
-  network namespace it shares, if any, is up.
+- A READY task starts once its desired state is RUNNING or COMPLETE, the client that it awaits has attached, and
+  the task whose network namespace it shares, if any, is up.
 - A container with a health check counts as RUNNING once it has been healthy.
-- A task that becomes unhealthy or loses a network stays unhealthy, and is stopped. If it was RUNNING, the managers
-  first get time to take it out of load balancing.
-- A task above its disk limit is stopped at once, and its container is removed.
-- A task is COMPLETE only if its container exited by itself with code 0. It is SHUTDOWN if it was told to end and
-  was not unhealthy. An error makes it REJECTED before STARTING, and FAILED from then on.
-- Unless the task was stopped for its disk usage, its container is kept until the managers remove the task.
+- A task that becomes unhealthy or loses a network is stopped. If it was RUNNING, it stays marked as unhealthy, and
+  the managers first get time to take it out of load balancing.
+- A task that is found above its disk limit is stopped at once and fails, and its container is removed.
+- A task is COMPLETE only if its container exited by itself with code 0. It is SHUTDOWN if it ends because it was
+  told to, unless it was marked as unhealthy. An error that ends it makes it REJECTED before STARTING, and FAILED
+  from then on.
+- Unless the task was stopped for its disk usage, its container is kept until the managers remove the task or mark
+  it for removal.
 """
 
 from collections.abc import Sequence
@@ -72,7 +74,7 @@ class StepKind(StrEnum):
 class Situation(msgspec.Struct, frozen=True, kw_only=True):
     """All facts about a task from which its next step is chosen.
 
-    - ``allowed``: the leader has sent the full list of this node's tasks. Until then containers are only watched.
+    - ``allowed``: the leader has sent the full list of this node's tasks. Until then the only step is to wait.
     - ``dropped``: the managers no longer assign the task to this node.
     - ``removed``: the agent has removed the task's container.
     - ``started``: the container was running when it was last seen.
@@ -150,7 +152,7 @@ def _startup_step(situation: Situation) -> TaskStep:
     if situation.state is TaskState.PREPARING:
         return TaskStep(StepKind.PREPARE)
     if situation.state is TaskState.READY and situation.desired.rank < TaskState.RUNNING.rank:
-        # The managers let the task start once its predecessor in the slot has ended.
+        # The managers hold the task back, for example until its predecessor in the slot has ended.
         return TaskStep(StepKind.WAIT)
     if situation.state is TaskState.READY and situation.awaits_attach:
         return TaskStep(StepKind.WAIT)
@@ -203,7 +205,7 @@ def _with_pause(status: TaskStatus, now: datetime, *, paused: bool) -> TaskStatu
 
 def noted(status: TaskStatus, note: str) -> TaskStatus:
     """Returns the status with ``note`` appended to its message, in place of an earlier note. The note is carried
-    over to the task's later states.
+    over to the task's later states, unless a failure replaces the whole message.
     """
     return msgspec.structs.replace(status, message=f"{status.message.partition(NOTE)[0]}{NOTE}{note}")
 
@@ -347,7 +349,9 @@ def was_evicted(status: TaskStatus) -> bool:
 
 
 def stopped(status: TaskStatus, container: ContainerInfo | None, now: datetime) -> TaskStatus:
-    """Returns the SHUTDOWN status of a task whose container the agent has stopped on request."""
+    """Returns the SHUTDOWN status of a task whose container the agent has stopped on request. A status that is
+    SHUTDOWN or later already is returned unchanged.
+    """
     return entered(status, TaskState.SHUTDOWN, now, container)
 
 

@@ -62,7 +62,8 @@ Assignment = Task | Network | Secret | Config | ProxySettings | ProxyCertificate
 
 class Worker:
     """Runs this node's tasks as the leader assigns them. Until the leader has first sent the full list of this
-    node's tasks, it only watches their containers, and neither starts nor stops a task.
+    node's tasks, it watches their containers, but does not act on the tasks' desired states, which may be
+    outdated.
     """
 
     def __init__(
@@ -134,8 +135,8 @@ class Worker:
         return containers
 
     def host_ports(self) -> set[tuple[str, int]]:
-        """Returns the ports, as (protocol, number), that this node's tasks publish in mode ``host`` or are about
-        to.
+        """Returns the ports, as (protocol, number), that this node's tasks have in mode ``host``, according to the
+        tasks or their statuses. Tasks that have not started yet or have ended count too.
         """
         ports = set()
         for manager in self._managers.values():
@@ -148,8 +149,8 @@ class Worker:
 
     def load(self, contents: DatabaseContents) -> None:
         """Resumes the tasks and networks that were stored before the agent's restart, and queues the statuses that
-        the leader has not acknowledged for sending. No task is started or stopped before the leader has sent the
-        full list of this node's tasks (``complete``).
+        are not marked as ``reported`` for sending to the leader. The tasks' desired states are not acted on before
+        the leader has sent the full list of this node's tasks (``complete``).
         """
         for network in contents.networks:
             self._known_networks.add(network.id)
@@ -324,7 +325,8 @@ class Worker:
 
     def detach(self, task_id: str) -> None:
         """Releases the overlay address that the task ``task_id`` reserves for a standalone container, because the
-        container is not going to be created.
+        container is not going to be created. Does nothing if the task is unknown or a container has used the
+        address.
         """
         if isinstance(manager := self._managers.get(task_id), AttachmentManager):
             manager.give_up()
