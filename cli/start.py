@@ -1,5 +1,5 @@
 """The entry point of the ``pyswarm`` process. It keeps Python's startup and shutdown short, as they take most of a
-command's time.
+quick command's time.
 """
 
 import contextlib

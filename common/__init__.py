@@ -1,4 +1,6 @@
-"""Used by all other packages: types, errors, ids, clock, logs, TLS. Imports nothing else of pyswarm."""
+"""Code that the other packages share, such as types, errors, ids, the clock, logs and TLS. Imports nothing else of
+pyswarm.
+"""
 
 import os
 

@@ -9,7 +9,9 @@ from pyswarm.common.text import escaped
 
 
 def warn_of_labels(keys: Collection[str], kind: str) -> None:
-    """Prints a warning for each label that seems to be meant for pyswarm, but has no effect."""
+    """Prints a warning for each label that seems to be meant for pyswarm, but has no effect on an object of this
+    ``kind``, such as ``network``. At most ten warnings are printed.
+    """
     if any(key.lower().startswith("p") for key in keys):
         # Imported here, as loading the stored types makes a command start slower.
         from pyswarm.common.services.known_labels import label_warnings

@@ -73,7 +73,7 @@ def write_bytes(stream: Any, data: bytes | memoryview) -> None:
 
 def template_of(form: str) -> "Template":
     """Returns the parsed template of a ``--format`` option, where ``json`` stands for ``{{json .}}``. The template
-    engine is imported only here, as most commands run without it.
+    engine is imported inside this function, as most commands run without it.
     """
     from pyswarm.cli.shared.template import Template
 

@@ -1,4 +1,6 @@
-"""Renders the Go templates of ``--format``, with the functions that Docker adds to them."""
+"""Renders the Go templates of ``--format``, with some of the functions that Docker adds to them, such as ``json``
+and ``join``.
+"""
 
 import json
 import sys
@@ -15,7 +17,9 @@ _ESCAPES = (("\\t", "\t"), ("\\n", "\n"), ("\\r", "\r"))
 
 
 class FormatError(CliError):
-    """The template is invalid, or asks for a field that does not exist."""
+    """A ``--format`` template cannot be parsed, or fails while it is rendered, for example because it asks for a
+    field of a string. A key that a mapping lacks does not raise this error.
+    """
 
 
 class _Escaped(str):

@@ -1,4 +1,4 @@
-"""Parses and formats bit rates, CPU counts, numbers, durations and times, as Docker does."""
+"""Parses and formats bit rates, CPU counts, numbers, durations and times. Most of the notations are Docker's."""
 
 import re
 from datetime import UTC, datetime

@@ -14,9 +14,11 @@ _STAGING_HOST = "acme-staging-v02.api.letsencrypt.org"
 
 
 def warn_if_untrusted(client: Client, specs: Sequence[Mapping[str, Any]]) -> None:
-    """Warns of each public DNS name in these services' ``pyswarm.domain`` labels whose HTTPS certificate browsers
-    will reject. Certificates that the user supplies in a secret are not checked. Call it after deploying the
-    services.
+    """Warns of the public DNS names in these services' ``pyswarm.domain`` labels whose HTTPS certificates browsers
+    will reject. Call it after deploying the services.
+
+    Certificates that the user supplies in a secret are not checked. There is no warning if the daemon cannot be
+    asked.
     """
     from pyswarm.common.domains.labels import (  # This module is slow to import, and few commands get here.
         is_private_name,

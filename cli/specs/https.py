@@ -108,7 +108,7 @@ def _has_every_address(network: str) -> bool:
 
 def https_lines(spec: Mapping[str, Any]) -> list[str]:
     """Returns the lines of ``pyswarm info`` about the swarm's settings for HTTPS. Settings that are not set get no
-    line.
+    line, and the certificates of ``--acme-ca`` are never shown.
     """
     https = https_of(spec)
     values = {

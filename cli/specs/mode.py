@@ -32,7 +32,7 @@ def is_job(mode: str) -> bool:
 
 
 def concurrent_of(spec: Mapping[str, Any]) -> int:
-    """Returns how many tasks of a replicated job run at once."""
+    """Returns how many tasks of a replicated job may run at once."""
     return int((spec["Mode"]["ReplicatedJob"]).get("MaxConcurrent", 1))
 
 

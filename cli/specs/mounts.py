@@ -22,7 +22,9 @@ _PARTS = (("bind", "BindOptions"), ("volume", "VolumeOptions"), ("tmpfs", "Tmpfs
 
 
 def parse_mount(text: str) -> Mount:
-    """Parses ``type=volume,source=data,target=/data,...``; raises ValueError with Docker's message."""
+    """Parses ``type=volume,source=data,target=/data,...`` into the API's mount. Raises ValueError, mostly with
+    Docker's message.
+    """
     text = text.strip()
     if not text:
         raise ValueError("value is empty")

@@ -74,7 +74,8 @@ def changed_attachments(
 ) -> list[Spec]:
     """Returns a service's ``Networks`` after ``--network-rm`` and ``--network-add``.
 
-    Raises CliError for an added network that the service already has.
+    Raises CliError for a network that does not exist, and for an added network that the service still has after
+    the removals.
     """
     removed = {network_attachment(client, text)["Target"] for text in remove}
     networks = [network for network in present if network["Target"] not in removed]

@@ -1,4 +1,4 @@
-"""Parses, changes and shows the published ports of services, as Docker's client does."""
+"""Parses, changes and shows the published ports of services, mostly as Docker's client does."""
 
 from __future__ import annotations
 
@@ -26,8 +26,9 @@ _MODES = ("ingress", "host")
 
 
 def parse_publish(text: str) -> list[Port]:
-    """Parses ``8080:80/udp``, ``8000-8002:80-82`` or ``target=80,published=8080,mode=host``; raises ValueError
-    with Docker's message."""
+    """Parses ``8080:80/udp``, ``8000-8002:80-82`` or ``target=80,published=8080,mode=host`` into the API's ports.
+    Raises ValueError, mostly with Docker's message.
+    """
     return [_long_form(text)] if "=" in text else _short_form(text)
 
 

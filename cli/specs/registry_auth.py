@@ -19,7 +19,7 @@ from pyswarm.common.security.registry_auth import address_of, encoded_auth
 from pyswarm.common.text import one_line
 
 _HELPER_TIMEOUT_S = 30.0
-#: Every credential helper prints this for a registry that it has no credentials for.
+#: By Docker's convention, a credential helper prints this for a registry that it has no credentials for.
 _NOT_FOUND = "credentials not found in native keychain"
 _VARIABLE = "DOCKER_AUTH_CONFIG"
 _FIELDS = ("username", "password", "identitytoken", "registrytoken")
@@ -35,10 +35,11 @@ def registry_auth(image: str) -> str:
 
 
 def credentials(address: str) -> dict[str, str]:
-    """Returns the user's credentials for a registry, from ``DOCKER_AUTH_CONFIG`` or else from Docker's
-    ``config.json``.
+    """Returns the user's credentials for a registry, from ``DOCKER_AUTH_CONFIG``, or else from Docker's
+    ``config.json`` or the credential helper that this file names.
 
-    The result has fields such as ``username`` and ``password``, and is empty if there are none. Raises CliError.
+    The result has fields such as ``username`` and ``password``, whose values may be empty. It has no fields if the
+    registry has no entry. Raises CliError.
     """
     return _from_environment(address) or _from_file(address)
 

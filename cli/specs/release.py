@@ -1,5 +1,5 @@
-"""Checks that the daemon's pyswarm release is new enough for a feature that a service label turns on, such as a
-schedule. An older daemon would store the label, and not act on it.
+"""Checks that the daemon's pyswarm release is new enough for a feature. For example, an older daemon would store
+the label of a schedule, and not act on it.
 """
 
 import re

@@ -45,7 +45,7 @@ _HEALTH = (
     ("health_start_interval", "StartInterval"), ("health_retries", "Retries"),
 )  # fmt: skip
 _BANDWIDTH = (("limit_ingress", "IngressBps"), ("limit_egress", "EgressBps"))
-#: The options that Docker's services do not have, each with its field in the spec's ``Pyswarm``.
+#: Some of the options that Docker's services do not have, each with its field in the spec's ``Pyswarm``.
 _EXTRAS = (("update_progress_deadline", "ProgressDeadline"), ("volume_placement", "VolumePlacement"))
 
 
@@ -78,7 +78,8 @@ def apply_shared(spec: Spec, given: Given) -> None:
 
 
 def _apply_update_configs(spec: Spec, given: Given) -> None:
-    """Puts the options ``--update-*`` and ``--rollback-*`` into the service's spec, in place.
+    """Puts the options ``--update-*`` and ``--rollback-*``, except for ``--update-progress-deadline``, into the
+    service's spec, in place.
 
     If a service of a Compose project gets its first such settings without an order, a label is added so that the
     managers go on choosing between start-first and stop-first. A given ``--update-order`` or ``--rollback-order``

@@ -1,4 +1,6 @@
-"""Parses the values of service options that are not plain numbers or texts, as Docker does."""
+"""Parses the values of various service options, such as ``--ulimit``, ``--host`` and ``--device``, mostly as
+Docker does.
+"""
 
 import ipaddress
 import os

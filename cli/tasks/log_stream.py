@@ -1,4 +1,4 @@
-"""Reads the daemon's stream of logs, for ``service logs`` and ``compose logs``."""
+"""Reads the daemon's stream of logs, for commands such as ``service logs`` and ``compose logs``."""
 
 import time
 from collections.abc import Callable, Iterator

@@ -51,7 +51,9 @@ def slot_of(task: Task) -> str:
 
 
 def is_stopped(service: Service) -> bool:
-    """Returns whether a user has stopped the service, so that it keeps its spec but is to run no tasks."""
+    """Returns whether the service is stopped, for example by a user or for a restore of its data, so that it keeps
+    its spec but is to run no tasks.
+    """
     return "StoppedAt" in service.get("Pyswarm", {})
 
 
@@ -71,7 +73,9 @@ def is_wanted_running(task: Task) -> bool:
 
 
 def is_being_removed(task: Task) -> bool:
-    """Returns whether the task's slot or service is gone, so that the task is deleted once it has ended."""
+    """Returns whether the task's desired state is ``remove``, so that the task is deleted once it has ended. For
+    example, its slot or service is gone, or it belongs to an earlier run of a job.
+    """
     return task["DesiredState"] == "remove"
 
 
@@ -107,7 +111,10 @@ def has_ended(task: Task) -> bool:
 
 
 def exit_code_of(task: Task) -> int | None:
-    """Returns the exit code of the task's container, or None if the container still runs or never ran."""
+    """Returns the exit code that a task in the state ``complete``, ``failed`` or ``shutdown`` reports for its
+    container. Returns None in any other state, for a task without a container, and if starting the container has
+    failed.
+    """
     state, code = state_of(task), task["Status"].get("ContainerStatus", {}).get("ExitCode")
     never_ran = state == "failed" and task["Status"].get("Err", "").startswith("starting container failed")
     return code if state in ("complete", "failed", "shutdown") and not never_ran else None
@@ -124,8 +131,8 @@ def has_failed(task: Task) -> bool:
 
 
 def reason_to_stay_ended(task: Task) -> str:
-    """Returns the managers' reason for not restarting a task that has ended. Returns "" if the task has been
-    replaced, or may still be.
+    """Returns the managers' reason for refusing to restart a task that has ended, such as its service's restart
+    condition. Returns "" if there is no such refusal, for example for a task that was replaced or told to stop.
     """
     reason = extras_of(task).get("StopReason", "")
     return reason.removeprefix(NOT_RESTARTED) if reason.startswith(NOT_RESTARTED) else ""

@@ -53,8 +53,8 @@ def _problem(problem: Any, now: datetime) -> list[str]:
 
 
 def _copies(copies: list[Any]) -> list[str]:
-    """Returns lines that list, for each volume of a replica, the hosts that have a volume of that name, each with
-    a description and with the command that makes the swarm use that copy.
+    """Returns lines that list, for each volume of a replica, the hosts that have a volume of that name. Each host
+    has a description and may have a hint, such as the command that makes the swarm use that copy.
     """
     lines = []
     for (slot, name), group in groupby(copies, lambda copy: (copy["Slot"], copy["Name"])):

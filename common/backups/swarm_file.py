@@ -13,8 +13,8 @@ import msgspec
 from pyswarm.common.errors import InvalidArgument
 
 FORMAT = 1
-#: The size above which a file is not taken for a backup. It is more than 100 times the state of a cluster with
-#: 100,000 tasks.
+#: The size above which a file is not taken for a backup. The state of a cluster with 100,000 tasks has about 35
+#: MiB.
 MAX_BACKUP_BYTES = 1024 * 1024 * 1024
 _MAGIC = b"PSWMBAK"
 #: The format of an encrypted file (``common/security/encrypted_backup.py``), which wraps a plain file.

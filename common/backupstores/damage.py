@@ -29,7 +29,7 @@ class DamagedFile(FailedPrecondition):
 
 
 def tells_of_damage(error: str) -> bool:
-    """Returns whether an error message, or restic's output, says that a file of a repository is corrupt or
-    missing.
+    """Returns whether an error message, or restic's output, has one of the known phrases that indicate a corrupt
+    or missing file of a repository. restic's complaint about a wrong password counts too.
     """
     return any(sign in error for sign in _SIGNS)

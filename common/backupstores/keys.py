@@ -1,4 +1,4 @@
-"""The swarm's recovery key, which opens all its backups, and the keys that are derived from it.
+"""The swarm's recovery key, which opens the backups in its backup stores, and the keys that are derived from it.
 
 Each derived key is an HMAC-SHA256 of a text under the recovery key as it is printed, so that ``openssl dgst
 -hmac`` derives it too.
@@ -13,7 +13,8 @@ import re
 from pyswarm.common.errors import InvalidArgument
 
 _PREFIX = "PYSWARM-RECOVERY-1-"
-#: 25 bytes are 40 characters of base32, which then needs no padding. Base32 has no characters that look alike.
+#: 25 bytes are 40 characters of base32, which then needs no padding. Base32 has no 0 and no 1, which look like
+#: letters.
 _KEY_BYTES = 25
 _KEY = re.compile(_PREFIX + "[A-Z2-7]{40}")
 

@@ -2,8 +2,9 @@
 backups, in S3 or on a node's disk. A swarm that was restored from an older state learns of the backup from this
 file.
 
-The file is encrypted and authenticated with a key that only managers have. The volume and the restic snapshot are
-named inside, so a copy of the file stands for the same backup wherever it is put.
+The file is encrypted and authenticated with a key that is derived from the swarm's recovery key, and that workers
+do not get. The volume and the restic snapshot are named inside, so a copy of the file stands for the same backup
+wherever it is put.
 """
 
 import os

@@ -38,7 +38,8 @@ class StoreRequest(msgspec.Struct, frozen=True):
 
     verb: Verb
     type: FileType
-    #: The SHA-256 of the file's content; empty for a list and for the config.
+    #: The SHA-256 of the file's content, or for ``records`` the result of ``record_name``. It is empty for a list
+    #: and for the config.
     name: str = ""
     #: The range to get. A ``length`` of 0 means up to the end.
     offset: _Position = 0

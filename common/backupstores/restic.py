@@ -12,7 +12,7 @@ _STUCK_OPTION = "--stuck-request-timeout"
 
 
 class Restic:
-    """Runs the commands of one installed restic, all with the same options, environment variables and
+    """Runs the commands of one installed restic with common options, default environment variables, and a
     ``confinement`` (restrictions on the process, such as dropped capabilities).
     """
 
@@ -33,8 +33,8 @@ class Restic:
         launcher: Sequence[str] = (),
         env: Mapping[str, str] | None = None,
     ) -> AsyncIterator[Program]:
-        """Runs a restic command while the block lasts. Raises ProgramFailed, with restic's fatal error if it has
-        printed one.
+        """Runs a restic command while the block lasts. Raises ProgramFailed if the command fails, usually with
+        restic's fatal error as the message.
 
         ``launcher`` is put before the command line, and ``env`` replaces the instance's environment variables.
         """

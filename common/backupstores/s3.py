@@ -1,7 +1,7 @@
 """Keeps backups as objects in an S3 bucket. This is the only module that imports MinIO's client.
 
-The client is given its server and its access key, and no provider of credentials. So it reads neither the
-environment nor files, and asks no instance metadata service.
+The client is given its server and its access key, and no provider of credentials. So it looks for credentials
+neither in the environment nor in files, and asks no instance metadata service.
 """
 
 import io
@@ -28,7 +28,7 @@ from pyswarm.common.types.backup_store import BackupStore
 
 T = TypeVar("T")
 
-#: The most objects in one list, which is enough for 8 TiB of restic's packs.
+#: The most objects in one list, which is enough for about 8 TB of restic's packs.
 MAX_LISTED_OBJECTS = 500_000
 #: A listed key that is longer than this, without the store's prefix, is not one of pyswarm's.
 _MAX_KEY_CHARS = 256
@@ -94,8 +94,8 @@ class S3Store:
         )
 
     def get(self, key: str, offset: int = 0, length: int = 0) -> bytes:
-        """Downloads an object, or a range of it. An interrupted download resumes where it stopped, which is safe
-        because no object ever gets other content.
+        """Downloads an object, or a range of it. An interrupted download resumes where it stopped, as long as the
+        attempts make progress. That relies on the object keeping its content meanwhile, as restic's files do.
         """
         content = io.BytesIO()
         while True:

@@ -70,8 +70,8 @@ class _TlsConnection(_Connection, HTTPSConnection):
 class S3Connections(urllib3.PoolManager):
     """The pool of HTTP connections that MinIO's client uses for one S3 backup store.
 
-    It uses no proxy, follows no redirect and retries no request. It raises ValueError for a response that defines
-    XML entities, and for a listing with more than ``MAX_REQUESTS`` pages.
+    It uses no proxy, follows no redirect and retries no request. It raises ValueError for a response, other than
+    an object's content, that defines XML entities, and for a listing with more than ``MAX_REQUESTS`` pages.
     """
 
     def __init__(self, *, uses_tls: bool) -> None:

@@ -57,8 +57,8 @@ def is_s3_url(text: str) -> bool:
 
 def canonical_s3_url(text: str) -> str:
     """Converts any accepted spelling of an S3 backup store's URL, such as ``https://HOST/BUCKET``, to
-    ``s3://HOST/BUCKET...``, or to ``s3+http://...`` without TLS. That spelling is stored, as every release of
-    pyswarm can parse it. Raises InvalidArgument for an invalid URL.
+    ``s3://HOST/BUCKET...``, or to ``s3+http://...`` without TLS. That spelling is the one that is stored, and that
+    ``parse_s3_url`` accepts. Raises InvalidArgument for an invalid URL.
     """
     url = text.strip()
     if len(url) <= MAX_URL_CHARS and (found := _SPELLING.fullmatch(url)):
@@ -72,7 +72,7 @@ def canonical_s3_url(text: str) -> str:
 
 def default_region(location: S3Location) -> str:
     """Returns the region to sign requests for if the server does not tell the bucket's region: the region in a
-    known provider's hostname, or else ``us-east-1``. Cloudflare accepts that too.
+    hostname of AWS, Backblaze or Hetzner, or else ``us-east-1``, which Cloudflare accepts too.
     """
     found = re.fullmatch(_PROVIDER, location.endpoint)
     if found is None:

@@ -50,13 +50,15 @@ class TmpfsMounts:
         self._is_tmpfs |= {posixpath.normpath(mount["Destination"]): mount["Type"] == "tmpfs" for mount in mounts}
 
     def below(self, directory: str) -> list[str]:
-        """Returns the paths of the tmpfs mounts that the service's spec has inside a directory."""
+        """Returns the paths of the container's tmpfs mounts inside a directory, other than ``/dev``, ``/proc`` and
+        ``/sys``.
+        """
         found = (path for path, is_tmpfs in self._is_tmpfs.items() if is_tmpfs and path not in _KERNEL_MOUNTS)
         return sorted(path for path in found if PurePosixPath(directory) in PurePosixPath(path).parents)
 
     def check_read(self, path: str) -> None:
-        """Raises CliError if the container's path is on a tmpfs, or in ``/dev``, ``/proc`` or ``/sys``, where
-        Docker Engine cannot read it for a copy.
+        """Raises CliError if the container's path is on a tmpfs, or on the file system of ``/dev``, ``/proc`` or
+        ``/sys``, where Docker Engine cannot read it for a copy.
         """
         if mount := self._mount_of(path):
             tar = command_line("pyswarm service exec", self._task_name, "tar")
@@ -64,8 +66,9 @@ class TmpfsMounts:
             raise CliError(f"{mount} is a file system in memory, which the engine cannot read; use: {command}")
 
     def check_write(self, path: str) -> None:
-        """Raises CliError if the directory that contains this path of the container is on a tmpfs, or in ``/dev``,
-        ``/proc`` or ``/sys``. A file that Docker Engine copied there would be hidden by that mount.
+        """Raises CliError if the directory that contains this path of the container is on a tmpfs, or on the file
+        system of ``/dev``, ``/proc`` or ``/sys``. A file that Docker Engine copied there would be hidden by that
+        mount.
         """
         if mount := self._mount_of(posixpath.dirname(posixpath.normpath(path))):
             tar = command_line("pyswarm service exec -i", self._task_name, "tar")
@@ -102,8 +105,8 @@ def split_name(path: str) -> tuple[str, bool]:
 def target_of(
     path: str, is_folder: Callable[[str], bool | None], source_is_folder: bool, content_only: bool
 ) -> Target:
-    """Returns where and under which name to unpack a copy whose destination is ``path``. Raises CliError if ``cp``
-    would refuse the copy.
+    """Returns where and under which name to unpack a copy whose destination is ``path``. Raises CliError if a
+    directory would be copied onto a file, or if a directory that the destination needs is missing or is a file.
 
     ``is_folder`` says whether a path at the destination is a directory, and returns None if the path does not
     exist.
@@ -189,7 +192,8 @@ def _checked_entries(
     is in an entry's way just before.
 
     Raises ``TarError`` for an entry that would be written outside the target's directory, or is a hard link to a
-    file outside it, as the container may not be trusted.
+    file outside it, as the container may not be trusted. Also raises ``TarError`` if a file would replace a
+    directory, or a directory would replace a file or link.
     """
     folder = os.path.realpath(target.folder)
     for file in files:
@@ -348,7 +352,10 @@ class _Relay(RawIOBase):
 
 
 def relay(read: Callable[[int], bytes], send: Callable[[bytes], None], check: Callable[[str], None]) -> None:
-    """Copies a ready-made archive from ``read`` to ``send``, and calls ``check`` with each name in the archive."""
+    """Copies a ready-made tar archive from ``read`` to ``send``, and calls ``check`` with each name in the
+    archive. An archive that cannot be decompressed or parsed here is still copied, and its remaining names are not
+    checked.
+    """
     stream = BufferedReader(_Relay(read, send), _PIECE_BYTES)
     # tarfile would decompress each piece whole, which can be gigabytes.
     content: Any = Decompressed(stream)
@@ -402,7 +409,7 @@ def resolved(client: Client, task: RunningTask, path: str) -> str:
 
 def tmpfs_mounts(client: Client, task: RunningTask) -> TmpfsMounts:
     """Inspects the task's container, and returns its tmpfs mounts, which the engine cannot copy to or from. Raises
-    CliError unless the user is an admin.
+    CliError if the user is a viewer or an operator, as the daemon shows those roles no mounts.
     """
     container = client.get(f"/containers/{quote(task.container)}/json")
     # Only admins are shown the mounts. For other users, the refusal of the next request, a HEAD, would have no

@@ -124,7 +124,7 @@ def raw_terminal(wanted: bool) -> Iterator[None]:
 @contextmanager
 def _signals_passed_on(host: DaemonHost, exec_id: str) -> Iterator[None]:
     """Forwards SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 to the exec process during the ``with``
-    block. The third Ctrl-C raises KeyboardInterrupt instead, so that the user can leave a process that does not
+    block. The third SIGINT raises KeyboardInterrupt instead, so that the user can leave a process that does not
     end.
     """
     interrupts = 0
@@ -151,8 +151,8 @@ def send_signal(host: DaemonHost, exec_id: str, name: str) -> None:
     """Sends the signal ``name`` to an exec process, and prints a message if that fails, unless the process has
     ended.
 
-    It retries for a while, as the process may not have started yet, or a manager may be unreachable. If an answer
-    is lost, the process may get the signal twice.
+    After a server error or a failed connection it retries for a while, as the process may not have started yet, or
+    a manager may be unreachable. If an answer is lost, the process may get the signal twice.
     """
     for pause_s in (*_SIGNAL_PAUSES_S, None):
         try:

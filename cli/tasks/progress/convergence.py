@@ -1,5 +1,5 @@
 """Waits until a service has converged, which means that its tasks run with its current spec, and shows the
-progress with the texts of Docker's CLI.
+progress, mostly with the texts of Docker's CLI.
 
 On a terminal, lines are updated in place; otherwise each change is a line of its own.
 ``common/services/readiness.py`` compares this wait with that of ``compose up``.
@@ -107,8 +107,8 @@ def wait_converged(
 
 
 def wait_all_converged(client: Client, services: dict[str, str], quiet: bool = False) -> list[str]:
-    """Waits until one service after the other has converged, and returns an error line for each service that has
-    not. ``services`` maps ids to names. Ctrl-C ends the whole wait.
+    """Waits until one service after the other has converged, and returns an error line for each service whose wait
+    has failed. ``services`` maps ids to names. Ctrl-C ends the whole wait, and adds no error.
     """
     errors = []
     for service_id, name in services.items():

@@ -1,4 +1,6 @@
-"""``pyswarm node update --wait``: follows the tasks of a drained node until each has moved or cannot move."""
+"""Follows the tasks of a drained node until each has moved, has stopped or cannot move, for commands such as
+``pyswarm node update --wait``.
+"""
 
 from __future__ import annotations
 
@@ -29,16 +31,17 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Task
 
 _POLL_S = 0.5
-#: How long a drain may make no progress. That is longer than the managers wait for a replacement, and than
-#: databases take to stop.
+#: How long a drain may make no progress. That is longer than the managers wait for a replacement by default, and
+#: than databases usually take to stop.
 STUCK_AFTER_S = 900.0
 
 
 class _Progress(NamedTuple):
     """What has become of the tasks of a drained node so far.
 
-    ``moved`` and ``stopped`` count the tasks with and without a replacement; a global service's task gets none.
-    ``obstacles`` says for each slot that runs nowhere else why its replacement does not start.
+    Of the tasks that have ended on the node, ``moved`` counts those whose replacement has started, and ``stopped``
+    those without a replacement, such as a global service's task. ``obstacles`` says for each slot whose
+    replacement cannot start what the reason is.
     """
 
     moved: int
@@ -189,8 +192,9 @@ def _has_started(task: Task) -> bool:
 
 
 def _obstacle(successors: Sequence[Task]) -> str:
-    """Returns why the newest of a slot's replacement tasks does not run; empty if there is none, or if it runs or
-    is only being started.
+    """Returns why the newest of a slot's replacement tasks does not run: its own error or what it waits for, or
+    else how the last failed replacement ended. The result is empty if there is no replacement, if the newest runs
+    or has completed, or if it is being started and no replacement has failed.
     """
     if not successors or _has_started(newest := successors[-1]):
         return ""

@@ -27,7 +27,7 @@ from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service, Task, Version
 
-#: The most tasks that get a line each. With more tasks, only the sum is shown.
+#: The most tasks that get a line each. With more tasks, only a summary is shown.
 _MAX_TASK_LINES = 20
 _RUNNING = rank("running")
 _COMPLETE = rank("complete")
@@ -91,7 +91,10 @@ class ProgressView(Protocol):
         """
 
     def failure(self, seen: ServiceSnapshot) -> str:
-        """Returns why the tasks will never all run or be complete; empty while they still may."""
+        """Returns an error message if the service counts as failed, or else "". A service counts as failed only if
+        no task is on its way any more, and some tasks have ended without success. A job's failed task may still be
+        replaced after that.
+        """
 
 
 def view_of(service: Service) -> ProgressView:
@@ -134,7 +137,9 @@ class ReplicatedProgress:
         return running == wanted
 
     def failure(self, seen: ServiceSnapshot) -> str:
-        """Returns why some slots will never run; empty while they still may."""
+        """Returns an error message if the tasks of all slots that do not run have ended and are not restarted. The
+        result is empty otherwise, and during an update or a rollback.
+        """
         return _service_failure(_newest(seen.tasks, _slot), seen, _slot)
 
 
@@ -163,13 +168,15 @@ class GlobalProgress:
         return running == len(current)
 
     def failure(self, seen: ServiceSnapshot) -> str:
-        """Returns why the tasks of some nodes will never run; empty while they still may."""
+        """Returns an error message if the tasks of all nodes on which the service does not run have ended and are
+        not restarted. The result is empty otherwise, and during an update or a rollback.
+        """
         return _service_failure(_newest(seen.tasks, _node), seen, _node)
 
 
 class ReplicatedJobProgress:
     """Shows the progress of a replicated job: how many tasks are complete, how many are active, and a line for
-    each task.
+    each task unless there are too many.
     """
 
     def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
@@ -193,7 +200,9 @@ class ReplicatedJobProgress:
         return done == total
 
     def failure(self, seen: ServiceSnapshot) -> str:
-        """Returns why the job will never be complete; empty while it still may."""
+        """Returns an error message that counts the failed slots of the job's present run. The result is empty if
+        there are none, or while a task of the run has not ended. The managers may still replace a failed task.
+        """
         return _job_failure(_furthest_behind(seen.of_this_run, _slot))
 
 
@@ -223,7 +232,10 @@ class GlobalJobProgress:
         return done == total
 
     def failure(self, seen: ServiceSnapshot) -> str:
-        """Returns why the job will never be complete; empty while it still may."""
+        """Returns an error message that counts the job's failed tasks on the nodes that are waited for. The result
+        is empty if there are none, or while a task on such a node has not ended. The managers may still replace a
+        failed task.
+        """
         current = _furthest_behind(seen.of_this_run, _node)
         return _job_failure({node: task for node, task in current.items() if node in self._nodes})
 
@@ -300,7 +312,7 @@ def _preference(task: Task) -> tuple[int, int]:
 
 def _furthest_behind(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[Key, Task]:
     """Returns a job's task for each slot or node. Of several tasks, that in the earliest state is chosen, as it is
-    the newest.
+    usually the newest.
     """
     chosen: dict[Key, Task] = {}
     for task in tasks:

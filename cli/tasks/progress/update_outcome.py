@@ -37,8 +37,8 @@ class UpdateOutcome:
         self._has_waited = False
 
     def observe(self, service: Service, converged: bool, lines: Lines) -> bool:
-        """Takes note of the service's update status, and shows its messages. Raises CliError if the update is
-        paused.
+        """Takes note of the service's update status, and shows its messages. Raises CliError if the update or its
+        rollback is paused, or if the update waits for another service whose update is paused.
 
         Returns True if the update has completed although the tasks were not seen to have ``converged``, so that
         the caller stops waiting.
@@ -68,7 +68,7 @@ class UpdateOutcome:
 
     def tell(self, converged: bool, lines: Lines) -> None:
         """Shows how the update has ended. Raises CliError if the update was rolled back although the user had not
-        requested that, or if it leaves tasks failing. The message has a failed task's error, if there is one.
+        requested that, or if it leaves tasks failing. The message usually includes the error of a failed task.
         """
         undone = self.is_going_back and not self._asked_back
         if converged:
