@@ -31,7 +31,7 @@ def rolling_update(request: PageRequest) -> Any:
     service_id = request.params["id"]
     query = {"stale": "1"} if request.query.get("stale") else {}
     with request.swarm.client() as client:
-        # Only lists can be read without a quorum.
+        # Unlike a single service, the list of services can be read without a quorum.
         services = client.listed("services", {"id": [service_id]}, **query)
         status = services[0].get("UpdateStatus") if services else None
         if not status:
@@ -44,10 +44,12 @@ def rolling_update(request: PageRequest) -> Any:
 
 def progress(tasks: list[Task], up_to_date: Set[str], started_at: str | None) -> dict[str, Any]:
     """Returns the progress of a service's rolling update: ``Slots`` has the ``Old`` and the ``New`` task of each
-    slot (a replica, such as ``web.3``), and ``Change`` describes in words how their specs differ. ``up_to_date``
-    has the ids of the tasks with the service's current spec, and ``started_at`` is when the update began.
+    slot (a replica, such as ``web.3``). ``Change`` says in words what has changed for the newest task that an
+    update has created, and is empty if there is no such task. ``up_to_date`` has the ids of the tasks with the
+    service's current spec, and ``started_at`` is when the update began.
 
-    A global service has a slot on each node. In a rollback, the new tasks are those of the restored spec.
+    A global service has a slot on each node that has a task of the service. In a rollback, the new tasks are those
+    of the restored spec.
     """
     ordered = sorted((task for task in tasks if not is_being_removed(task)), key=_created_at)
     by_slot = defaultdict(list)

@@ -17,7 +17,8 @@ from pyswarm.cli.shared.errors import DaemonError, UsageError
 from pyswarm.common.values.moments import parse_moment
 
 #: The requests that are forwarded to the swarm's API with their query, and without a body. None of them returns
-#: tokens, keys or secrets.
+#: join tokens, private keys or the content of the swarm's secrets. The specs of services and tasks do show their
+#: environment variables.
 PASSED_ON = (
     "GET /nodes",
     "GET /services",
@@ -102,7 +103,9 @@ def tasks(request: PageRequest) -> Any:
 
 
 def events(request: PageRequest) -> Any:
-    """Returns the past events that the manager remembers, the oldest first."""
+    """Returns the past events that the manager remembers, the oldest first. Only the types of events in
+    ``EVENT_FILTERS`` are included.
+    """
     with request.swarm.client() as client:
         # The end is taken from the manager's clock. With a time in the manager's future, the answer would wait
         # until then.

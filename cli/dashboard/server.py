@@ -180,7 +180,9 @@ class _DashboardHandler(BaseHTTPRequestHandler):
         self._send(HTTPStatus.OK, _CONTENT_TYPES[file.suffix], body, nonce)
 
     def _call(self, path: str, query: str) -> None:
-        """Runs the handler of the API route that matches ``path``, and sends its result or its error as JSON."""
+        """Runs the handler of the API route that matches ``path``, and sends its result or its error as JSON,
+        unless the handler has answered with a stream.
+        """
         for route in ROUTES:
             if (params := route.match(self.command, path)) is not None:
                 break

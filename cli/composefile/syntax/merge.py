@@ -71,8 +71,9 @@ def _member(key: str, base: Any, over: Any) -> Any:
 def _lists(key: str, base: list[Any], over: list[Any]) -> list[Any]:
     """Merges the lists that two stack files have under a service's ``key``, by concatenating them.
 
-    Four lists differ: a later item replaces an earlier item with the same published port (``ports``), source
-    (``secrets``, ``configs``) or target (``volumes``), and the result is sorted by that value.
+    Four lists differ: a later item replaces an earlier item with the same published port and protocol (``ports``),
+    source (``secrets``, ``configs``) or target (``volumes``), and the result is sorted by that value. Ports
+    without a published number are compared by their target and protocol.
     """
     key_of = _KEYED.get(key)
     if key_of is None:

@@ -1,4 +1,5 @@
-"""Resolves plain YAML text as docker does: by YAML 1.2's core schema, with the octal numbers of 1.1.
+"""Resolves plain YAML text as docker does: by YAML 1.2's core schema, with some spellings of numbers from YAML
+1.1, such as the octal ``0755`` and ``1_000``.
 
 ``yes``, ``on`` and ``12:30`` are text, unlike with PyYAML.
 """

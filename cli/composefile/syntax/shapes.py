@@ -162,7 +162,7 @@ class Fields:
     """Validates and converts a YAML mapping with known keys, which are read in the order of ``fields``.
 
     ``extra`` is the minor version of file format 3 from which on users may add keys ``x-...``. With ``any_other``,
-    unknown keys are ignored instead of refused.
+    no unknown key is refused. The result keeps the keys ``x-...``, and lacks all other unknown keys.
     """
 
     kinds = ("mapping",)
@@ -242,7 +242,8 @@ class MappingOf:
 
 class Either:
     """Validates and converts a YAML value with the first of several validators (``shapes``) that accepts its type,
-    such as a string or a list.
+    such as a string or a list. If no validator accepts text, text that comes from a variable goes to the first
+    validator, which may convert it to a number or a boolean.
     """
 
     def __init__(self, *shapes: Shape) -> None:

@@ -19,8 +19,8 @@ def from_short(text: str) -> dict[str, Any]:
 
 
 def from_compose_short(text: str) -> dict[str, Any]:
-    """Converts a volume's short form to Compose's long form. A bind mount gets the key ``bind``, which means that
-    a missing source is created. Raises ValueError.
+    """Converts a volume's short form to Compose's long form. A bind mount gets the key ``bind`` even if it has no
+    options. Raises ValueError.
     """
     parts = [text] if len(text) < 3 else _COMPOSE_SECTION.findall(text)
     volume = _long(text, parts)

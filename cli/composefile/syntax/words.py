@@ -59,8 +59,9 @@ def split(line: str) -> list[str]:
 
 
 class SplitCommand(NamedTuple):
-    """A command line split into ``words`` as Compose does. ``ignored`` is the end of the line from the first
-    unquoted shell operator on, which Compose drops.
+    """A command line split into ``words`` as Compose does. ``ignored`` is the end of the line, which Compose
+    drops. That end begins at the first shell operator that is neither quoted nor escaped, or at the number of a
+    redirection such as ``2>&1``.
     """
 
     words: list[str]
@@ -71,7 +72,7 @@ def split_as_compose(line: str) -> SplitCommand:
     """Splits a command line into words as Docker Compose does. Raises ValueError.
 
     There are no comments. Backticks and ``$(...)`` keep words together and stay in them. The command ends at the
-    first unquoted ``;``, ``&``, ``|``, ``<`` or ``>``.
+    first ``;``, ``&``, ``|``, ``<`` or ``>`` that is neither quoted nor escaped.
     """
     words: list[str] = []
     word: list[str] = []

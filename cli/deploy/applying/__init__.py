@@ -1,3 +1,3 @@
-"""Makes the changes that come before and after ``compose up`` updates the services: generates missing passwords,
-and stops and starts services.
+"""Generates a project's missing passwords, and stops and starts its services, for commands such as ``compose up``,
+``compose stop`` and ``compose down``.
 """

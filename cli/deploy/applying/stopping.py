@@ -25,7 +25,7 @@ _REPORT_S = 60.0
 
 def request(client: Client, service: Service, verb: str, **query: str) -> None:
     """Sends the request ``verb`` (``stop``, ``start``, ``signal`` or ``pull``) for a service, and prints the
-    answer's warnings. Raises Unsupported if the manager runs a release of pyswarm before 0.4.
+    answer's warnings. Raises Unsupported if the swarm runs a release of pyswarm that is too old for the request.
     """
     warn(client.post(f"/pyswarm/services/{service['ID']}/{verb}", **query))
 
@@ -82,8 +82,9 @@ def stop_at_once(
 
 
 def stop_before_removal(client: Client, stack: str, names: Collection[str] | None, timeout_s: int | None) -> None:
-    """Stops the stack's services ``names``, or all for None, in the reverse order of their dependencies. Does
-    nothing if they have no dependencies and no ``timeout_s`` is given.
+    """Stops the stack's services ``names``, or all for None, in the reverse order of their dependencies. Without
+    ``timeout_s``, it does nothing if the services have no dependencies, and only warns if the swarm's release is
+    too old to stop services.
 
     Removing the services together would end all their tasks at once. Removing one after the other is unsafe: the
     requests for a URL path that a removed service has protected, for example by a login, would go to the service

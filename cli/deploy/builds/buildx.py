@@ -35,8 +35,8 @@ def is_usable() -> bool:
 
 
 def build(endpoint: DaemonEndpoint, source: BuildSource, *, quiet: bool) -> None:
-    """Builds one image by running ``docker buildx build`` against the daemon at ``endpoint``. The progress goes to
-    standard error. Raises CliError if the build fails.
+    """Builds one image by running ``docker buildx build`` against the daemon at ``endpoint``. Without ``quiet``,
+    the progress goes to standard error. Raises CliError if the build fails.
     """
     environment = {name: value for name, value in os.environ.items() if name not in _ENDPOINT_VARIABLES}
     # Attestations have the time of the build, so each build from the cache would be another image.

@@ -24,7 +24,7 @@ _REMEDY = "needs BuildKit: install docker with its buildx plugin on this machine
 
 
 def check(project: Project, source: BuildSource) -> None:
-    """Raises CliError if the build uses an option or Dockerfile syntax that only BuildKit supports."""
+    """Raises CliError if the build uses an option or Dockerfile syntax that is known to need BuildKit."""
     options, keys = source.build.options, ("services", source.build.service, "build")
     for key in _BUILDKIT_KEYS:
         if options.get(key, "false") != "false":
@@ -40,8 +40,8 @@ def check(project: Project, source: BuildSource) -> None:
 
 
 def build(client: Client, source: BuildSource, *, quiet: bool) -> None:
-    """Builds one image with the engine's classic builder, and prints the builder's output on standard error.
-    Raises CliError if the build fails.
+    """Builds one image with the engine's classic builder. Without ``quiet``, prints the builder's output on
+    standard error. Raises CliError if the build fails.
     """
 
     def write_body(send: Callable[[bytes], None]) -> None:
@@ -95,8 +95,8 @@ def _query(source: BuildSource) -> list[tuple[str, str]]:
 
 
 def _registry_header(source: BuildSource) -> dict[str, str]:
-    """Returns the HTTP header with the user's credentials for the registries of the base images, and for no other
-    registry.
+    """Returns the HTTP header with the user's credentials for the registries of the images that the Dockerfile
+    starts or copies from, and for no other registry.
     """
     addresses = {address_of(registry_of(image)) for image in source.dockerfile.images}
     found = {

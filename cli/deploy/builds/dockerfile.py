@@ -12,7 +12,7 @@ from e2b_dockerfile_utils import DockerfileInstruction, ShellLex, parse_dockerfi
 
 from pyswarm.common.docker.image import is_image_reference, with_tag
 
-#: The flags that the classic builder knows.
+#: The flags of ``ADD``, ``COPY`` and ``RUN`` that the classic builder knows.
 _CLASSIC_FLAGS = {"ADD": ("--chown",), "COPY": ("--chown", "--from"), "RUN": ()}
 _HEREDOC = "with a here-document"
 #: The first release of Docker Engine whose own frontend knows the syntax. Engine 23 has Dockerfile 1.4, 25 has
@@ -60,9 +60,10 @@ class Feature(NamedTuple):
 class Dockerfile(NamedTuple):
     """What the analysis of a Dockerfile has found.
 
-    ``images`` are the images that it starts or copies from, with their tags. ``needs_buildkit`` is the first
-    syntax that the classic builder lacks. ``recent`` is the syntax that older engines lack, and ``names_frontend``
-    says whether the Dockerfile has a ``# syntax`` line.
+    ``images`` are the images that its ``FROM`` instructions and ``--from`` flags name, with their tags.
+    ``needs_buildkit`` is the first syntax that the classic builder is known to lack. ``recent`` is the syntax that
+    older engines are known to lack, and ``names_frontend`` says whether a ``# syntax`` line names Docker's own
+    frontend.
     """
 
     images: tuple[str, ...] = ()
@@ -84,7 +85,7 @@ def analyze(content: bytes, args: Mapping[str, str], target: str) -> Dockerfile:
     """Returns the base images of a Dockerfile's stages up to ``target``, given the build's ``args``, and the
     syntax in those stages that needs BuildKit or a recent engine.
 
-    A Dockerfile with syntax errors gives an empty result, as the builder reports the errors. If a ``# syntax``
+    A Dockerfile that cannot be parsed gives an empty result, as the builder reports the errors. If a ``# syntax``
     line names another frontend than Docker's, the result says only that BuildKit is needed. Raises ExpandsTooFar
     if expanding the ``ARG`` variables would be too much work.
     """

@@ -25,8 +25,8 @@ _POLL_S = 0.2
 
 
 def outdated(client: Client, project: Project) -> list[Build]:
-    """Returns the project's builds that have to run: the image is missing or was built from other sources, or the
-    service has ``pull_policy: build``. Images that can be fetched from another host are left out.
+    """Returns the project's builds that have to run: the service has ``pull_policy: build``, or the image is
+    missing or was built from other sources and cannot be fetched from another host.
     """
     lacking = _outdated(client, project, read_sources(project, builds_of(project)))
     return [source.build for source, key in lacking if not key]
@@ -34,8 +34,8 @@ def outdated(client: Client, project: Project) -> list[Build]:
 
 def build_images(client: Client, project: Project, force: bool = False, quiet: bool = False) -> list[str]:
     """Builds the project's images that are missing, were built from other sources, or have ``pull_policy: build``.
-    An image that another host has built from the same sources is fetched instead, unless it has that policy. With
-    ``force``, all images are built, and none is fetched.
+    If a service runs an image that another host has built from the same sources, that image is fetched instead,
+    unless it has that policy or does not arrive. With ``force``, all images are built, and none is fetched.
 
     Returns the names of the images that were built or fetched. Raises CliError.
     """
@@ -190,8 +190,8 @@ def _built_elsewhere(source: BuildSource, local: Mapping[str, Any], everywhere: 
 
 
 def _local_images(client: Client) -> dict[str, Any]:
-    """Returns the images of the manager's engine, by each of their tags. Raises CliError unless the user is an
-    admin.
+    """Returns the images of the manager's engine, by each of their tags. Raises CliError if the user has a role
+    other than admin.
     """
     try:
         images = client.get("/images/json")

@@ -26,7 +26,8 @@ class BuildSource(NamedTuple):
 
     ``context`` is None for a URL, which the engine fetches. ``path`` is None unless the Dockerfile is a local
     file. ``digest`` is a hash of the input, which tells whether the image must be built again. It does not cover
-    base images from outside the project, the content behind a URL, or the options for secrets, SSH and caches.
+    base images from outside the project, the content behind a URL, or the options ``secrets``, ``ssh``,
+    ``cache_from`` and ``cache_to``.
     """
 
     build: Build
@@ -113,8 +114,8 @@ def _dockerfile_path(directory: Path, name: str) -> Path:
 
 
 def _bases(source: BuildSource) -> list[str]:
-    """Returns the images that a build uses as bases or additional contexts. The build's own image is left out: a
-    Dockerfile that starts from that name extends the registry's image.
+    """Returns the images that a build starts or copies from, and its additional contexts, which may name images
+    too. The build's own image is left out: a Dockerfile that starts from that name extends the registry's image.
     """
     contexts = source.build.options.get("additional_contexts", {}).values()
     images = (*source.dockerfile.images, *(context.removeprefix("docker-image://") for context in contexts))
@@ -122,8 +123,9 @@ def _bases(source: BuildSource) -> list[str]:
 
 
 def _digest(source: BuildSource, bases: list[str], digest_of: Callable[[BuildContext], str]) -> str:
-    """Returns a hash of a build's contexts, its Dockerfile, its options except those for secrets, SSH and caches,
-    and ``bases``: the same kind of hash for each of the project's own images that the build uses.
+    """Returns a hash of a build's contexts, its Dockerfile, its options except ``secrets``, ``ssh``,
+    ``cache_from`` and ``cache_to``, and ``bases``: the same kind of hash for each of the project's own images that
+    the build uses.
     """
     options = source.build.options
     parts = [

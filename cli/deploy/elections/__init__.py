@@ -1,3 +1,3 @@
-"""Lets a deployment outlive a leader election: finds out, for each kind of change, whether a request that got no
-answer was stored.
+"""Lets a deployment outlive a leader election: finds out whether a change whose request got no answer was stored.
+``checks.py`` lists the kinds of changes for which that is done.
 """

@@ -1,8 +1,8 @@
-"""Maps each kind of API request with which a deployment changes the swarm to a check. If a leader election leaves
-the request without an answer, the check keeps the change from being made twice.
+"""Maps the API requests with which a deployment changes the swarm to checks. If a leader election leaves such a
+request without an answer, its check keeps the change from being made twice, unless that does no harm.
 
-``cli/api/resend.py`` applies the checks. A request that is missing here ends its command if its outcome is
-unknown.
+``cli/api/resend.py`` applies the checks. A change that is missing here is not sent again if its outcome is
+unknown, and fails with an error.
 """
 
 import re
@@ -45,8 +45,9 @@ _CHECKS: tuple[tuple[str, Callable[[Client, ChangeRequest], ResendCheck]], ...] 
 
 
 def outlast_elections(client: Client) -> None:
-    """Makes the client wait for a new leader when an election leaves a request without an answer, and then
-    continue with that request.
+    """Makes the client wait for some time for a new leader when an election leaves a request without an answer,
+    and then continue with that request. A change whose outcome is unknown is continued only if ``_CHECKS`` has an
+    entry for it.
     """
     client.resend_with(_check_of)
 

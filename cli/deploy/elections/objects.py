@@ -2,8 +2,8 @@
 config, or of a volume's baseline (the list of the files that were sent to the volume).
 
 The leader refuses a second creation because the name is taken, and a second update because the object's version
-has changed. So these changes are sent again, and the checks find out whether the first attempt or somebody else
-has caused the refusal.
+has changed. So these changes can safely be sent again. After such a refusal, most checks find out whether the
+first attempt or somebody else has caused it.
 """
 
 import base64
@@ -76,9 +76,10 @@ class Creation(_ObjectCheck):
 class ServiceUpdate(_ObjectCheck):
     """Checks whether an unanswered update of a service was stored.
 
-    It was if the service has the spec that was sent, or has been rolled back from that spec. A job (a service that
-    runs to completion) without a schedule runs again at every update, even if its spec stays the same. So such a
-    job must have a new run too.
+    It usually was if the service has the spec that was sent, or has been rolled back from that spec. An update
+    that brings a new build of the image under the same name may still be missing then, which is checked too. A job
+    (a service that runs to completion) without a schedule runs again at every update, even if its spec stays the
+    same. So such a job must have a new run too.
     """
 
     def __init__(self, client: Client, change: ChangeRequest) -> None:
@@ -163,7 +164,7 @@ def _is_rolled_back(service: Any) -> bool:
 
 def _specs_given(service: Any) -> list[Spec]:
     """Returns the specs that the service's last update may have sent: its present spec and, after a rollback, also
-    the previous spec. A failed update is rolled back within seconds.
+    the previous spec. The leader may roll a failed update back within seconds.
     """
     if _is_rolled_back(service) and service.get("PreviousSpec"):
         return [service["Spec"], service["PreviousSpec"]]

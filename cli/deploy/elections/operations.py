@@ -49,7 +49,8 @@ class _OperationCheck(ResendCheck):
 
 class ProjectBackup(_OperationCheck):
     """Checks whether an unanswered request has begun the backup of a project. It has if new backup operations of
-    the project exist; a backup has one for each host.
+    the project exist; one backup may have several. If the request is for the backup before a deployment, only
+    operations of that kind count, and otherwise only the other operations.
     """
 
     def before_resend(self) -> AlreadyStored | None:

@@ -1,5 +1,6 @@
-"""Locks a project, so that the commands that change it do not interleave. The leader ends a lock that is not
-renewed.
+"""Locks a project, so that commands such as ``compose up``, ``down``, ``rollback`` and ``restore`` do not
+interleave. Commands that do not ask for the lock, such as ``compose stop``, are not held up. A lock expires if it
+is not renewed.
 """
 
 import os
@@ -47,9 +48,10 @@ def machine_name() -> str:
 def project_lock(
     client: Client, project: str, command: str, *, may_change_nothing: bool = False
 ) -> Iterator[HeldProjectLock]:
-    """Waits for the project's lock, which keeps other commands from changing the project, and holds and renews it
-    during the ``with`` block. Also sets ``client`` up to wait for a new leader, and to continue, when an election
-    leaves a request without an answer.
+    """Waits for the project's lock, and holds and renews it during the ``with`` block. Other commands that ask for
+    the lock wait meanwhile. If the managers' release has no locks, the block runs without a lock. Also sets
+    ``client`` up to wait for a new leader when an election leaves a request without an answer
+    (``outlast_elections``).
 
     With ``may_change_nothing``, the leader keeps the lock in memory, and writes it to the Raft log only once it is
     renewed or a deployment begins.
@@ -99,8 +101,8 @@ def _acquire(client: Client, path: str, query: dict[str, str]) -> Any:
 
 
 def _renew(client: Client, path: str, query: dict[str, str], ended: threading.Event) -> None:
-    """Renews the lock regularly until ``ended`` is set. Errors are ignored: if another command has taken the lock,
-    the leader refuses this command's next step.
+    """Renews the lock regularly until ``ended`` is set. Errors are ignored. While another command holds the lock,
+    the leader refuses this command's requests to record a deployment or to roll back, but not its other requests.
     """
     with closing(Client(client.host, _REQUEST_TIMEOUT_S)) as own:
         while not ended.wait(RENEWAL_INTERVAL_S):

@@ -28,8 +28,9 @@ def describe(project: str, directory: Path, plan: ProjectPlan, renames: Sequence
 
 
 def _changes(prefix: str, plan: ProjectPlan, renames: Sequence[Rename]) -> Iterator[str]:
-    """Yields a short text for each service, secret, config, volume and project directory that the plan of a
-    ``compose up`` changes, such as ``+web`` or ``db (image)``. The names lack the project's ``prefix``.
+    """Yields a short text, such as ``+web`` or ``db (image)``, for each service that the plan of a ``compose up``
+    creates, changes or removes, and for each existing secret, config, volume and project directory that the plan
+    changes. The names lack the project's ``prefix``.
     """
     for name, change in sorted(plan.services.items()):
         short_name = name.removeprefix(prefix)
@@ -56,8 +57,9 @@ def _changed_keys(change: ServiceChange) -> str:
 
 
 def _data_changes(plan: ProjectPlan) -> Iterator[str]:
-    """Yields a note for each effect of a ``compose up`` that stays after a rollback without ``--data``: what the
-    job services without a schedule do, and the edited project files that are sent to volumes.
+    """Yields notes on two effects of a ``compose up`` that stay after a rollback without ``--data``: the work of
+    each job service without a schedule that the plan creates or changes, and the edited project files that are
+    sent to volumes.
     """
     for name, change in sorted(plan.services.items()):
         if is_job(mode_of(change.request.spec)) and not has_schedule(change.request.spec):

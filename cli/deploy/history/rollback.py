@@ -19,7 +19,7 @@ from pyswarm.common.types.deployment import RollbackPlan, ServiceStep
 
 def plan_rollback(client: Client, project: str, number: int, *, with_data: bool) -> RollbackPlan:
     """Asks the leader for the plan of a rollback to the deployment ``number``. 0 lets the leader choose, usually
-    the last healthy deployment. Raises CliError for a rollback that would be refused.
+    the last healthy deployment before the newest one. Raises CliError for a rollback that would be refused.
     """
     answer = client.get(project_path(project, "rollback"), number=str(number), data=str(int(with_data)))
     return msgspec.convert(answer, RollbackPlan)

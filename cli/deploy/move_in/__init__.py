@@ -2,6 +2,7 @@
 ``cli/commands/compose/move_in.py`` has the steps in order.
 
 ``survey/`` finds the project, ``plan/`` says what will change, and ``old_project/`` stops and restores what Docker
-Compose has made. ``record.py`` stores the data locations and settings that the project keeps, which every later
-command applies to the Compose files. ``guard.py`` keeps a plain ``up`` from starting beside Docker Compose.
+Compose has made. ``record.py`` stores the data locations and settings that the project keeps, which later commands
+such as ``up``, ``build`` and ``run`` apply to the Compose files. ``guard.py`` keeps a plain ``up`` from starting
+beside Docker Compose.
 """

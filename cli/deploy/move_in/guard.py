@@ -40,7 +40,7 @@ _NOTHING = Takeover(lambda: None)
 
 class LeftBridge(NamedTuple):
     """A bridge network that Docker Compose has made for the project and left on a host. The swarm's own network
-    for the project needs its name or subnet.
+    for the project may need its name or subnet.
     """
 
     host: ForeignHost
@@ -51,12 +51,13 @@ def require_no_other(
     client: Client, project: Project, translation: Translation, command: str, deployed: Collection["Service"]
 ) -> Takeover:
     """Raises CliError if a service would start beside Docker Compose's containers of the project, or beside
-    another writer of its data. An ordinary update, which starts no further service and mounts no new source, is
-    not checked.
+    another writer of its data (see ``require_no_writers``). An ordinary update, which starts no further service
+    and mounts no new source, is checked only after an interrupted ``--move-in``. Nothing is checked if the
+    manager's release is too old to look for such containers.
 
-    ``command`` is ``up`` as the user has typed it. Returns a ``Takeover``: a callback for the deployment that
-    removes the networks which Docker Compose has left behind for the project, together with their names. Only
-    admins get to see those networks.
+    ``command`` is ``up`` as the user has typed it. Returns a ``Takeover`` for the deployment, which has the names
+    of the unused networks that Docker Compose has left behind for the project, and a callback that removes those
+    networks. Only admins get to see those networks.
     """
     running = {service["Spec"]["Name"]: service["Spec"] for service in deployed if not is_stopped(service)}
     in_use = {source for spec in running.values() for source in _mount_sources(spec)}
@@ -91,7 +92,9 @@ def require_no_other(
 
 
 def require_no_compose(client: Client, project: str, remedy: str) -> None:
-    """Raises CliError if Docker Compose has containers of the project."""
+    """Raises CliError if Docker Compose has containers of the project. Hosts that do not answer are not checked,
+    and nothing is checked if the manager's release is too old to look for such containers.
+    """
     _require_no_containers(_foreign_hosts_if_supported(client, ForeignQuery(project)), project, remedy)
 
 

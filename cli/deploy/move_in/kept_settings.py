@@ -1,12 +1,13 @@
 """Keeps the settings that Docker Compose gave a project's containers although the Compose files do not have them,
 when the swarm takes the project over. The *server* is the host on which Docker Compose ran the project. Pure.
 
-- Every release of Docker Compose adds the proxies of ``~/.docker/config.json`` to the variables of containers and
-  to the arguments of builds. Other checkouts of the project are on machines without that file.
+- Docker Compose adds the proxies of ``~/.docker/config.json`` to the variables of containers and to the arguments
+  of builds. Other checkouts of the project may be on machines without that file.
 - Docker Compose 1 names a built image ``PROJECT_SERVICE``. Other services may use that name, and Docker Compose 1
   looks for it when it takes the project back.
-- A service with ``host-gateway`` or ``devices`` uses the server's programs or hardware. Unless its data keeps it
-  on the server anyway, it gets a placement constraint, which lasts while the files have such a key.
+- A service with ``host-gateway`` or ``devices`` uses the server's programs or hardware. It gets a placement
+  constraint, which lasts while the files have such a key. It gets none if its data keeps it on the server anyway,
+  or if the files give it constraints or spread it over several hosts.
 
 A value in the files always wins over a kept one.
 """

@@ -28,7 +28,8 @@ class RelativeMount(NamedTuple):
     #: The spelling of the source that is the same in every copy, such as ``./data``.
     portable: str
     server_path: str
-    #: Whether the mount is only read, so that ``up`` could send a copy of it as a secret.
+    #: Whether the mount is only read and the files write its source as a relative path or with ``~``, so that
+    #: ``up`` could send a copy of it as a secret.
     can_be_sent: bool
 
 
@@ -112,8 +113,8 @@ def file_references(project: Project, service: str) -> Iterator[tuple[str, str, 
 
 def portable_of(project: Project, source: str) -> str:
     """Returns a spelling such as ``./data`` for the source of a bind mount that depends on where the project is.
-
-    That includes a source written with ``$PWD``. Returns an empty text for any other source.
+    That is a source which the files write as a relative path or with ``~``, or an absolute path in the project's
+    directory, as from ``$PWD/data``. Returns an empty text for any other source.
     """
     paths = client_paths(project)
     if source in paths.written:

@@ -11,14 +11,15 @@ _VERSION_LABEL = "com.docker.compose.version"
 
 
 class ServiceContainer(NamedTuple):
-    """A container that Docker Compose has made for a service in the Compose files, with the output of ``docker
-    inspect`` for it, its image and its mounts.
+    """A container that Docker Compose has made for a service in the Compose files. It comes with the output of
+    ``docker inspect`` for the container and its image, and with its mounts matched to those in the files.
     """
 
     listed: ForeignContainer
     #: The container as its engine inspects it.
     inspected: Mapping[str, Any]
-    #: The inspected image with which the service starts. It is empty for a service that is not started.
+    #: The inspected image with which the service starts. It is empty if the host has no image for a service that a
+    #: profile disables.
     image: Mapping[str, Any]
     mounts: MatchedMounts
 
@@ -35,8 +36,8 @@ class ServiceContainer(NamedTuple):
 
     @property
     def has_lost_image(self) -> bool:
-        """Whether the image that the container runs was deleted, so that ``image`` is the image that now has its
-        name.
+        """Whether the image that the container runs was deleted. ``image`` is then the image that now has its name
+        or the name in the Compose files, or is empty.
         """
         return bool(self.image.get("Id") != self.inspected["Image"])
 

@@ -41,8 +41,8 @@ class MoveInRecord(msgspec.Struct, frozen=True):
     """What the swarm stores about a project that it takes over from Docker Compose: the old containers and
     networks, and the data locations and settings that the project keeps.
 
-    ``MovedIn`` describes the fields that have no comment here, except ``settings``. Release 0.5 wrote the fields
-    up to ``is_finished``, so all later fields need a default.
+    ``MovedIn`` describes the fields from ``paths`` to ``aliases``. Records of an earlier release may lack the
+    fields after ``is_finished``, so each of those fields needs a default.
     """
 
     #: The server from which the project has moved in.

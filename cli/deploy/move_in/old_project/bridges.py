@@ -94,7 +94,7 @@ class SharedBridges:
     """Replaces the bridge networks that a project shares with other containers by overlay networks while the swarm
     takes the project over from Docker Compose, and undoes that on failure.
 
-    Failed requests raise CliError.
+    Failed requests raise CliError, except that a refused connection to an overlay network only causes a warning.
     """
 
     def __init__(self, client: Client, project: Project, move: MoveInRecord, hosts: Sequence[ForeignHost]) -> None:
@@ -104,7 +104,8 @@ class SharedBridges:
         self._bridges = {bridge["Name"]: bridge for bridge in move.bridges}
         #: The bridges that the project's files call external, so that no deployment replaces them.
         self.external = frozenset(self._bridges.keys() & external_names(project))
-        #: The external networks that are overlay networks already, as after the move of another project.
+        #: The other external networks. They are taken to be overlay networks already, as after the move of another
+        #: project.
         self._converted = external_names(project) - self.external
 
     def plan_lines(self) -> Iterator[str]:
@@ -162,7 +163,8 @@ class SharedBridges:
 
     def attach_standalone(self) -> None:
         """Connects the stopped containers that are in no Compose project to the overlay networks that have
-        replaced their bridges, so that they can start again. Call it after the swarm has taken the project over.
+        replaced their bridges, so that they can start again. Where that is not possible from this client, prints
+        the command for the user. Call it after the swarm has taken the project over.
         """
         for container, network, settings in self._stopped_neighbours():
             if not container.project:
@@ -197,11 +199,12 @@ class SharedBridges:
 
     def _attach(self, container_id: str, container_name: str, network: str, settings: Mapping[str, Any]) -> None:
         """Connects a container to an overlay network, and to ``docker_gwbridge`` if it needs that for outgoing
-        connections.
+        connections. A container for which Traefik might choose ``docker_gwbridge`` gets a warning instead of that
+        second connection.
 
         Only pyswarm's API on the container's own host can connect it to an overlay network. So if the client talks
-        to another host, and after an error, this prints the command for the user. A fixed IP address was in the
-        bridge's subnet, and is dropped.
+        to another host, or if the daemon refuses a connection, this prints the command for the user. A fixed IP
+        address was in the bridge's subnet, and is dropped.
         """
         aliases = sorted(set(settings.get("Aliases") or ()))
         reason = ""

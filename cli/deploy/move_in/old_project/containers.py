@@ -23,7 +23,8 @@ from pyswarm.common.docker.foreign import COMPOSE_SERVICE_LABEL
 from pyswarm.common.docker.ownership import is_own_network
 from pyswarm.common.text import escaped
 
-#: How long to wait for a container to stop. It is longer than any ``stop_grace_period``, which the engine applies.
+#: How long to wait for a container to stop. It is far longer than a usual ``stop_grace_period``, which the engine
+#: applies.
 _STOP_TIMEOUT_S = 24 * 3600.0
 _MAX_STOPPING = 16
 _BRIDGE_FIELDS = ("Name", "Driver", "EnableIPv6", "IPAM", "Internal", "Attachable", "Options", "Labels")
@@ -91,7 +92,7 @@ class OldProject:
     """Stops, restores or removes the containers that Docker Compose has made for a project which the swarm is
     taking over.
 
-    Restoring also creates their bridge networks again. All methods raise CliError.
+    Restoring also creates their bridge networks again. All methods may raise CliError.
     """
 
     def __init__(self, client: Client, project: Project, move: MoveInRecord) -> None:
@@ -235,8 +236,8 @@ def _stale_networks(
 
 
 def _in_start_order(project: Project, containers: Sequence[OldContainer]) -> list[list[OldContainer]]:
-    """Returns the containers in batches, each after the batches that it depends on by ``depends_on``. There are no
-    cycles, as loading the Compose files refuses them.
+    """Returns the containers in batches, each after the batches that it depends on by ``depends_on``. Loading the
+    Compose files refuses a cycle among the services that no profile disables.
     """
     sorter = TopologicalSorter({container.service: () for container in containers})
     for key, service in project.all_services.items():

@@ -1,5 +1,6 @@
 """Keeps each service of a project that is taken over from Docker Compose on the image that its old container runs,
-whatever the image's name means by now.
+whatever the image's name means by now. If that image was deleted, the service keeps the image that has the name at
+the time of the takeover.
 """
 
 import time
@@ -69,9 +70,9 @@ def with_pins(translation: Translation, pins: Mapping[str, Pin]) -> Translation:
     """Returns the ``translation`` (a project's swarm specs) with the image of each service in ``pins`` replaced by
     the image that its old container of Docker Compose runs.
 
-    ``pins`` are by the services' names in the swarm. A digest stays in the spec as long as any other resolved
-    digest does. A newly made tag stays until the next ``up``, which must see a new image under the name in the
-    Compose files.
+    ``pins`` are by the services' names in the swarm. Later deployments treat a pinned digest like a digest that an
+    earlier ``up`` has resolved. A newly made tag stays only until the next ``up``, which returns to the image name
+    in the Compose files.
     """
 
     def pinned(spec: dict[str, Any]) -> dict[str, Any]:
@@ -101,7 +102,8 @@ def name_images(engine: NodeEngine, pins: Mapping[str, Pin]) -> None:
 
 
 def spread_image(client: Client, name: str) -> None:
-    """Has every host pull or receive the image now, so that no task waits for it while the project is down.
+    """Has the hosts that are ready pull or receive the image now, so that no task waits for it while the project
+    is down.
 
     A host on which that fails gets the image when it has a task.
     """

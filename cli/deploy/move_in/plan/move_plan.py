@@ -54,14 +54,16 @@ class MovePlan(NamedTuple):
     translation: Translation
     #: The images that the services keep, by the names of the services in the swarm.
     pins: dict[str, Pin]
-    #: The names of the files' volumes that the swarm has no record of yet.
+    #: The names of the files' volumes that exist on Docker Compose's host, and that the swarm has no record of
+    #: yet.
     unrecorded_volumes: list[str]
     image_volumes: list[AnonymousVolume]
 
     @property
     def old_ports(self) -> frozenset[tuple[str, int]]:
-        """The protocols and host ports that Docker Compose's containers publish. A range counts as its first port,
-        which is the port that the service will publish.
+        """The protocols and host ports that Docker Compose's containers are set to publish, without the ports that
+        the engine chooses freely. A range counts as its first port, which is the port that the service will
+        publish.
         """
         ports = set()
         for container in self.found.containers:

@@ -2,7 +2,8 @@
 Pure.
 
 Everything that the takeover stops, removes or changes must have a line in the plan. If a change can be avoided,
-avoid it and do not list it. ``tests/e2e/test_before_and_after.py`` fails for a difference that has no line.
+avoid it and do not list it. ``tests/e2e/test_before_and_after.py`` moves a sample project in, and fails if it
+observes a difference that has no line.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
