@@ -130,8 +130,8 @@ class LazyGroup(_WithSwitchValues, click.Group):
 
 class Command(_WithSwitchValues):
     """A click command whose help ends with an example, and may group its options under headings. It also enables
-    shell completion of its arguments. ``option_groups`` maps each heading to space-separated patterns of option
-    names.
+    shell completion of arguments that name existing objects, such as services. ``option_groups`` maps each heading
+    to space-separated patterns of option names.
     """
 
     def __init__(
@@ -179,8 +179,7 @@ def command(name: str, example: str, **kwargs: Any) -> Callable[[Callable[..., A
     return click.command(name, cls=Command, example=example, context_settings=settings, **kwargs)
 
 
-#: The commands that act on one host. With a context, they go to the context's own host and never to another
-#: manager.
+#: Commands that act on one host. With a context, they go to the context's own host and never to another manager.
 _FOR_ONE_HOST = frozenset(
     {
         "network capture", "network connect", "network disconnect",

@@ -17,7 +17,7 @@ _LEFT_OUT = ("keep_data", "start_empty")
 
 def typed_command() -> str:
     """Returns the running command line as text, with the options and arguments that the user has typed, except
-    ``--keep-data`` and ``--start-empty`` (``_LEFT_OUT``).
+    ``--keep-data`` and ``--start-empty`` (``_LEFT_OUT``), and flags that were given as ``--flag=false``.
     """
     return command_line("pyswarm", *_arguments_of(click.get_current_context()))
 
@@ -53,7 +53,8 @@ def typed_path(path: str) -> str:
 
 def _arguments_of(context: click.Context) -> list[str | Option]:
     """Returns the subcommand names, options and arguments that the user has typed for a click command and its
-    parent groups, from the first word after ``pyswarm``. ``--keep-data`` and ``--start-empty`` are left out.
+    parent groups, from the first word after ``pyswarm``. ``--keep-data``, ``--start-empty`` and flags that were
+    given as ``--flag=false`` are left out.
     """
     arguments: list[str | Option] = []
     if context.parent is not None:

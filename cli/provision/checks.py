@@ -16,13 +16,14 @@ from pyswarm.common.version import VERSION
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Swarm
 
-#: A node or a swarm, as the API shows it.
+#: A JSON object of the API, such as a node or a swarm.
 Json = Mapping[str, Any]
 
 #: The label of a swarm that ``swarm create`` has made. It tells a repeated ``swarm create`` from a command that
 #: names a host of another swarm by mistake.
 CREATED_LABEL = "pyswarm.created-over-ssh"
-#: The oldest supported version of each system. These are the first versions that have Python 3.11.
+#: The oldest supported version of each system. These are the first versions with long-term support that have
+#: Python 3.11 or later.
 _OLDEST_SYSTEMS = {"debian": (12,), "ubuntu": (24, 4)}
 _ARCHITECTURES = ("x86_64", "aarch64")
 _OWN_DAEMON_PATH = "/opt/pyswarm/current/bin/pyswarmd"
@@ -39,7 +40,9 @@ def is_newer(release: str) -> bool:
 
 
 def install_problems(host: ServerFacts) -> Iterator[str]:
-    """Yields each reason why this client's release cannot be installed on the host."""
+    """Yields the reasons that the host's facts show why this client's release cannot be installed there. For an
+    unsupported operating system, that is the only reason.
+    """
     oldest = _OLDEST_SYSTEMS.get(host.system)
     # Debian's testing has no version.
     if oldest is None or (version_numbers(host.system_version) or oldest) < oldest:
@@ -58,7 +61,9 @@ def install_problems(host: ServerFacts) -> Iterator[str]:
 
 
 def config_problems(host: ServerFacts) -> Iterator[str]:
-    """Yields the reason why the daemon's configuration file on the host is invalid, if it is."""
+    """Yields a message if the daemon's configuration file on the host cannot be parsed as TOML. The settings in
+    the file are not checked.
+    """
     try:
         host.settings()
     except ValueError as exc:
@@ -66,7 +71,8 @@ def config_problems(host: ServerFacts) -> Iterator[str]:
 
 
 def join_problems(host: ServerFacts, others: Sequence[ServerFacts], nodes: Sequence[Node]) -> Iterator[str]:
-    """Yields each reason why the host cannot be in the swarm that has ``nodes``.
+    """Yields reasons why the host cannot be in the swarm that has ``nodes``, such as its membership in another
+    swarm or a duplicate hostname. Encryption, the advertised address and ports are not checked here.
 
     ``others`` are further hosts of the same command, with which the host must not share its hostname.
     """
@@ -82,8 +88,8 @@ def join_problems(host: ServerFacts, others: Sequence[ServerFacts], nodes: Seque
 
 
 def _newcomer_problems(host: ServerFacts, nodes: Sequence[Node]) -> Iterator[str]:
-    """Yields each reason why a host that is not yet a node of this swarm cannot get pyswarm installed and join the
-    swarm.
+    """Yields reasons why a host that is not yet a node of this swarm cannot get pyswarm installed and join the
+    swarm. If the host is in a swarm or is joining one, that is the only reason.
     """
     if host.is_member and not host.swarm:
         yield "it is in a swarm, and pyswarmd does not respond: 'journalctl -u pyswarmd' there says why"

@@ -2,10 +2,11 @@
 
 The rules:
 
-1. All hosts are checked before any is changed, so that one run names all problems.
+1. All hosts are checked before any is changed, so that one run names the problems of all hosts.
 2. The hosts are installed in parallel, and the ports between them are tried before any host joins.
 3. The hosts join one at a time, and the first hosts become the managers.
-4. No progress is stored. A repeated command finds the swarm that it has begun, and continues if its options agree.
+4. No progress is stored. A repeated command finds the swarm that it has begun, and continues unless its options
+   contradict that swarm's settings.
 """
 
 from __future__ import annotations
@@ -166,8 +167,8 @@ def _check_hosts(hosts: Hosts, options: plan.ProvisionOptions) -> SshHost:
 
 
 def _resumed_swarm(hosts: Hosts) -> tuple[SshHost, Swarm, list[Node]] | None:
-    """Returns a manager's host, the swarm and its nodes if an earlier, interrupted ``swarm create`` has begun a
-    swarm on these hosts, and None otherwise.
+    """Returns a manager's host, the swarm and its nodes if an earlier ``swarm create``, usually an interrupted
+    one, has made a swarm whose nodes are all among these hosts. Returns None otherwise.
 
     Raises CliError, for example if a manager's swarm does not answer.
     """

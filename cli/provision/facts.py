@@ -64,7 +64,7 @@ class ServerFacts:
     #: Whether the kernel has WireGuard, or what wireguard-go needs.
     can_encrypt: bool = False
     addresses: tuple[HostAddress, ...] = ()
-    #: The addresses to which the client's ssh connects. Empty if it connects through a jump host.
+    #: The IPv4 addresses to which the client's ssh connects. Empty if they are not known, as with a jump host.
     ssh_addrs: tuple[str, ...] = ()
     host_keys: frozenset[str] = frozenset()
     ssh_port: int = 22
@@ -81,7 +81,7 @@ class ServerFacts:
 
     @property
     def node_id(self) -> str:
-        """The host's ID in its swarm."""
+        """The host's ID in its swarm. Empty if it is in none, or if its daemon does not respond."""
         return str(self.swarm.get("NodeID", ""))
 
     @property
@@ -97,7 +97,8 @@ class ServerFacts:
     @property
     def translated_addr(self) -> str:
         """The address at which this client's ssh reaches the host through NAT. Empty if ssh connects to one of the
-        host's own addresses, or if that is not known, as with a jump host.
+        host's own addresses or to a loopback or link-local address, or if the address is not known, as with a jump
+        host.
         """
         if set(self.ssh_addrs) & set(self.addrs):
             return ""
@@ -126,7 +127,9 @@ class ServerFacts:
         return self.checksum == checksum and bool(self.release)
 
     def settings(self) -> dict[str, Any]:
-        """Returns the parsed configuration file of the host's daemon. Raises ValueError if it is invalid."""
+        """Returns the parsed configuration file of the host's daemon. Raises ValueError if it is not valid
+        TOML.
+        """
         return parse_config(self.config)
 
 

@@ -24,7 +24,7 @@ _POLL_S = 0.5
 
 class Doctor:
     """Runs ``pyswarm doctor``, which checks a host's setup, on hosts over SSH. Prints each of a host's warnings
-    and errors only once, however often it runs there.
+    and errors at most once, however often it runs there.
     """
 
     def __init__(self) -> None:
@@ -32,7 +32,7 @@ class Doctor:
 
     def examine(self, host: SshHost, down_addrs: Sequence[str] = ()) -> None:
         """Runs ``pyswarm doctor``, which checks a host's setup, on the host, and prints the warnings and errors
-        that were not printed before.
+        that were not printed before. Warnings that advise ``--advertise-addr`` are left out.
 
         Raises CliError if doctor fails or finds something broken. Errors about the managers at ``down_addrs``,
         which are known to be down, raise nothing.
@@ -90,7 +90,8 @@ def wait_while(problem: Callable[[], str], timeout_s: float) -> str:
 
 
 def check_overlay(manager: Client, node_id: str = "") -> None:
-    """Raises CliError unless containers on a node reach the other nodes within 30 seconds.
+    """Raises CliError if, after 30 seconds of retries, containers on a node still do not reach another node. Nodes
+    that do not answer the check are left out.
 
     If ``node_id`` is empty, all nodes are checked. A successful join proves only that TCP works, and the overlay
     uses UDP.

@@ -45,8 +45,8 @@ def install(host: SshHost, release: Release) -> None:
 
 
 def prepare(host: SshHost, facts: ServerFacts, release: Release, metrics_token: str) -> None:
-    """Makes a host ready to join a swarm: stores the token that protects its Prometheus metrics, and installs this
-    release of pyswarm, or starts the daemon if the host has the release already.
+    """Makes a host ready to join a swarm: stores the token that protects its Prometheus metrics, if there is one,
+    and installs this release of pyswarm, or starts the daemon if the host has the release already.
     """
     store_token(host, facts, metrics_token)
     if facts.has(release.checksum):

@@ -69,8 +69,8 @@ def complete(host: SshHost, facts: ServerFacts, manager: Client, role: str) -> N
 
 
 def label_node(manager: Client, node_id: str, facts: ServerFacts, *, promote: bool = False) -> None:
-    """Stores the host's SSH destination, and any public address, in the labels of its node. ``promote`` also makes
-    it a manager.
+    """Stores the host's SSH destination in the labels of its node. The public address of a host behind NAT is
+    stored too, unless the host's configuration sets ``public-addr``. ``promote`` also makes the node a manager.
     """
 
     def change(spec: NodeSpec) -> bool:

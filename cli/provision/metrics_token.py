@@ -1,6 +1,6 @@
 """Creates, reads and stores the token that protects a host's Prometheus metrics.
 
-All hosts get the same token, so that one scrape job of Prometheus can read them all.
+The hosts of a swarm normally get the same token, so that one scrape job of Prometheus can read them all.
 """
 
 import secrets
@@ -68,7 +68,7 @@ def config_with_token(facts: ServerFacts) -> bytes | None:
 
 def store_token(host: SshHost, facts: ServerFacts, token: str) -> None:
     """Stores the token on the host, so that requests for its Prometheus metrics need the token from the daemon's
-    next start.
+    next start. An empty ``token`` changes nothing.
 
     No setting is ever removed or replaced. If the host's configuration names a token file at a path of the user's
     own, or names one although ``token`` is empty, this only warns.

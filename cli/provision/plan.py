@@ -3,13 +3,14 @@
 The rules:
 
 1. Unless its options say otherwise, a new swarm is encrypted and backs up its volumes every hour.
-2. It has one manager, three managers from three hosts, and five from seven. Hosts that are managers already stay
-   so, and the first of the other hosts fill the remaining places.
-3. The first host advertises an address that all other hosts reach, preferably a private one. Failing that, it
-   advertises a public address.
-4. A repeated ``swarm create`` continues only if the options that are given agree with the swarm that exists.
+2. By default it has one manager, three managers from three hosts, and five from seven. Hosts that are managers
+   already stay so, and the first of the other hosts fill the remaining places.
+3. Unless the user has chosen an address, the first host advertises one that all other hosts reach, preferably a
+   private one. Failing that, a public address is preferred.
+4. A repeated ``swarm create`` continues only if the given options for addresses, encryption, metrics, backups and
+   HTTPS agree with the swarm that exists.
 5. An upgrade takes unhealthy nodes first, then workers, then managers, and the leader last.
-6. While some manager is unreachable or locked, no other manager restarts if that would lose the quorum.
+6. While some manager is unreachable or locked, an upgrade restarts no other manager if that would lose the quorum.
 """
 
 from __future__ import annotations
@@ -30,8 +31,8 @@ if TYPE_CHECKING:
 
 
 class ProvisionOptions(NamedTuple):
-    """The options of ``swarm create``. An option that was not given is empty or None, except ``managers``, which
-    then has the default number of managers.
+    """The options of ``swarm create`` that shape the swarm and its hosts. An option that was not given is empty or
+    None, except ``managers``, which then has the default number of managers.
     """
 
     managers: int
@@ -57,7 +58,7 @@ def init_request(options: ProvisionOptions, addr: str) -> Json:
 
 def resume_problems(options: ProvisionOptions, swarm: Swarm, manager: ServerFacts) -> Iterator[str]:
     """Yields a message for each option of a repeated ``swarm create`` that contradicts the swarm which its earlier
-    run has created.
+    run has created. The options for HTTPS share one message, and ``--managers`` is not compared.
     """
     addr = manager.swarm["NodeAddr"]
     names = {"", addr, *(address.interface for address in manager.addresses if address.addr == addr)}
@@ -131,9 +132,10 @@ def addrs_with_key(scan: Sequence[str], host_keys: Collection[str]) -> set[str]:
 def choose_advertise_addr(addrs: Sequence[str], reached: Collection[str]) -> str:
     """Returns the address among ``addrs`` that the first host should advertise.
 
-    The addresses that all other hosts have ``reached`` come first, and among them a private address. Of the rest,
-    a public address is preferred. It needs no proof, as a firewall may let only the user's machine connect to SSH.
-    An address that is neither public nor private, such as Tailscale's, comes last.
+    The addresses that all other hosts have ``reached`` come first, and among them a private address. If none was
+    reached, a public address is preferred. It needs no proof, as a firewall may let only the user's machine
+    connect to SSH. In both cases, an address that is neither public nor private, such as Tailscale's, is the last
+    choice.
     """
 
     def rank(addr: str) -> tuple[bool, ...]:
@@ -146,7 +148,8 @@ def node_labels(labels: Mapping[str, str], host: ServerFacts) -> dict[str, str]:
     """Returns a node's labels with the host's SSH destination added, and with its public address if the host is
     behind NAT.
 
-    A host behind NAT cannot know that address, unless its configuration sets ``public-addr``.
+    A host behind NAT cannot know that address by itself. If its configuration sets ``public-addr``, no address is
+    added.
     """
     changed = {**labels, SSH_LABEL: host.name}
     if host.translated_addr and not host.settings().get("public-addr"):
@@ -171,7 +174,7 @@ def upgrade_order(nodes: Sequence[Node]) -> list[Node]:
     """Returns the nodes in the order of an upgrade: unhealthy nodes, workers, managers, and the leader last.
 
     Unhealthy nodes come first, so that a repeated upgrade does not pass the host at which it stopped. A bad
-    release does the least harm on workers. With the leader last, the upgrade causes only one election.
+    release does the least harm on workers. With the leader last, the upgrade usually causes only one election.
     """
 
     def rank(node: Node) -> tuple[bool, bool, bool, str]:

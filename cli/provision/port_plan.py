@@ -108,8 +108,8 @@ def needed_probes(
     """Yields a port test for each port that one of the hosts must reach on another, assuming that no host is
     behind NAT.
 
-    An encrypted swarm sends nothing to VXLAN's port. ``replicates`` says that the swarm mirrors volumes
-    synchronously between hosts, which uses WireGuard in any case.
+    An encrypted swarm needs WireGuard's port in place of VXLAN's. ``replicates`` says that the swarm mirrors
+    volumes synchronously between hosts, which uses WireGuard in any case.
     """
     overlay_port, transport = (data_path_port + 1, "WireGuard") if encrypted else (data_path_port, "VXLAN")
     for target in peers:

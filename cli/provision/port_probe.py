@@ -29,8 +29,8 @@ _SO_ATTACH_FILTER = 26
 
 
 def listen(token: str, tcp_ports: Sequence[int]) -> None:
-    """Listens on the TCP ports, and prints ``ready PID``. Then prints a line for each UDP test packet that carries
-    ``token``, the random ID of this test, and arrives on any port.
+    """Listens on the TCP ports, and prints ``ready PID``. Then prints a line for each UDP test whose packets carry
+    ``token``, the random ID of this run, and arrive on any port. The same line is not printed twice.
 
     It runs until it is killed, or for at most two minutes. It also ends with its SSH session, because printing the
     empty heartbeat lines then fails.

@@ -43,7 +43,7 @@ _NANOSECONDS_PER_S = 1e9
 #: A file that is created before the reboot, and whose absence proves the reboot, as a boot empties /run. The
 #: kernel's boot ID would stay the same for a host that is a system container.
 _BOOT_MARKER = "/run/pyswarm-reboot"
-#: The lowest exit code of a shell that stands for a signal.
+#: From this exit code on, a shell's command is taken to have been ended by a signal.
 _KILLED = 128
 _BUSY_TIMEOUT_S = 60.0
 #: How long to wait before the swarm's status is read. A status may be this old, and so not count the tasks that a
@@ -193,7 +193,9 @@ class _Reboot:
         report(self._host, "rebooted")
 
     def _leave_dns(self) -> None:
-        """Waits until the node's DNS records are removed, and until resolvers can no longer have them cached."""
+        """Waits until the node's DNS records are removed, and until resolvers can no longer have them cached.
+        Records that stay because no other host could take the node's visitors are not waited for.
+        """
 
         def problem() -> str:
             return reboot_plan.why_in_dns(self._node_id, self._zones())

@@ -2,10 +2,11 @@
 
 The rules:
 
-- A host must be a node of this swarm, must run systemd, and must not be the host on which the command runs.
+- A host must be a node of this swarm, and must run systemd. If the command talks to the local daemon, the host
+  must not be that daemon's host.
 - If the swarm has autolock, the command must have the current unlock key.
-- A reboot may lose the quorum only if the user has accepted that at the start, by an answer or by ``--force``.
-  A loss that was not foreseen at the start stops the command, also with ``--force``.
+- A reboot may lose the quorum only if the user has accepted that at the start, by an answer or by ``--force``. A
+  loss that was not foreseen at the start stops the command, also with ``--force``.
 """
 
 from __future__ import annotations

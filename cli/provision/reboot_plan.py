@@ -13,7 +13,7 @@ The rules:
 5. The node is drained start-first.
 6. A reboot may lose the quorum only if the user has accepted that for this node (``reboot_checks.py``).
 7. The next host follows once the swarm has a leader, no new or graver problem, no more missing tasks than before,
-   and all the complete standbys and DNS records that it had before.
+   and all the complete standbys that it had before, and once the rebooted node's DNS records are back.
 """
 
 from __future__ import annotations

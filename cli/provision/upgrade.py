@@ -73,7 +73,8 @@ class _Upgrader:
         """Installs the release on the host unless it has it already, unlocks its manager, and waits until it is
         healthy.
 
-        Raises CliError, also if the restart would lose the quorum.
+        Raises CliError, also if other managers stay unreachable or locked, so that the restart would lose the
+        quorum.
         """
         is_current = facts.has(self._release.checksum)
         if not is_current:
@@ -98,8 +99,11 @@ class _Upgrader:
             raise
 
     def _wait_until_quorum_allows(self, node_id: str) -> None:
-        """Waits until the node's daemon can restart without losing the quorum. Raises CliError after the
-        timeout.
+        """Waits while a restart of the node's daemon would lose the quorum because other managers are unreachable
+        or locked. Raises CliError after the timeout.
+
+        In a swarm with one or two healthy managers there is no wait, although the restart of a manager loses the
+        quorum.
         """
 
         def problem() -> str:

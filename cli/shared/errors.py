@@ -63,13 +63,17 @@ class NotPyswarm(CliError):
 
 
 class ReportedError(CliError):
-    """Ends a command with a failing exit code and no message, because its errors were printed already."""
+    """Ends a command with a failing exit code and no message, because its errors or findings were printed
+    already.
+    """
 
     prefix = ""
 
 
 class RemoteExit(ReportedError):
-    """Ends the command, without a message, with the exit code of a process that it has run in a container."""
+    """Ends the command, without a message, with a given exit code. That is usually the exit code of a process in a
+    container, or else 128 plus the number of a signal that has interrupted the command.
+    """
 
     def __init__(self, exit_code: int) -> None:
         super().__init__()
@@ -77,9 +81,7 @@ class RemoteExit(ReportedError):
 
 
 def not_supported(what: str) -> CliError:
-    """Returns the error which says that pyswarm does not support ``what``, such as one of Docker's options. Such
-    an option is refused by name, and never ignored.
-    """
+    """Returns the error which says that pyswarm does not support ``what``, such as one of Docker's options."""
     return CliError(f"{what} is not supported by this version of pyswarm")
 
 

@@ -2,8 +2,8 @@
 nothing, as it must be ready before all others.
 """
 
-#: The subcommands that change nothing, and so can be stopped without a message. ``config`` stands for ``stack
-#: config`` and ``compose config``.
+#: Subcommands that change nothing, and so can be stopped without a message. ``config`` stands for ``stack config``
+#: and ``compose config``.
 _READING = frozenset(
     {
         "capture",

@@ -45,7 +45,8 @@ def external_volumes(project: Project | None, services: Iterable[Service]) -> se
     """Returns the names of the volumes that are external in the Compose files, or were so when the services were
     deployed.
 
-    In a deployed service, an external volume is recognized by a mount without the stack's label.
+    In a deployed service, an external volume is recognized by a mount without the stack's label. So the result
+    also has the sources of other such mounts, such as the paths of bind mounts.
     """
     labelled: set[str] = set()
     unlabelled: set[str] = set()
@@ -71,9 +72,10 @@ def remove_volumes(
     """Removes the project's volumes whose names begin with one of the ``prefixes``, and returns the error
     messages.
 
-    The volumes in ``external`` stay. Others stay with a warning, such as the volume of a ``./directory`` and what
-    a restore or a failover has left behind. Docker Compose's volumes stay unless ``is_in_swarm``, which says that
-    the project had services until now, or that the swarm has finished taking it over.
+    The volumes in ``external`` stay. Some other volumes stay with a warning, such as the volume of a
+    ``./directory`` and what a restore or a failover has left behind. Docker Compose's volumes stay unless
+    ``is_in_swarm``, which says that the project had services until now, or that the swarm has finished taking it
+    over.
     """
     found = client.get("/pyswarm/volumes", filters=json.dumps(filters_of(project)))
     volumes = [

@@ -34,15 +34,13 @@ _NO_COPY = "no copy on another host"
 #: The words for a volume's standby, by the value of its setting ``standby``.
 _STANDBYS = {"0": "", "1": "standby", "sync": "synchronous standby"}
 _MAX_NAMES = 5
-#: Matches a placeholder in a volume's name, which each task fills in differently.
+#: Matches a placeholder in a volume's name, such as ``{{.Task.Slot}}``, which is filled in for each task.
 _TEMPLATE = re.compile(r"\{\{.*?\}\}")
 
 
 def print_protection(client: Client, specs: Sequence[Json]) -> None:
     """Prints a line that says which backups and standbys (copies on other nodes that can take over) the services'
-    data has. Prints nothing if they have no data.
-
-    Errors of the daemon are ignored.
+    data has. Prints nothing if they have no data, or if the daemon answers a request with an error.
     """
     # The project is deployed already, so a failure of these requests must not fail the command.
     with suppress(DaemonError):
@@ -125,8 +123,8 @@ def _protection_of_volume(volume: Volume) -> tuple[str, str]:
 
 def _may_be_too_large(volume: Volume) -> bool:
     """Returns whether the swarm's default backup schedule applies to the volume, and may yet skip it as too large:
-    its data was there before the swarm, and has had no backup so far. A volume that the swarm has created starts
-    empty.
+    the volume has had no backup so far, and lacks the label of the volumes that the swarm has created, so it may
+    have older data of any size.
     """
     extras = volume["Pyswarm"]
     has_own_schedule = bool(extras.get("Settings", {}).get("BackupEvery"))
@@ -137,8 +135,8 @@ def _may_be_too_large(volume: Volume) -> bool:
 def _protection_of_new_volumes(
     specs: Sequence[Json], volumes: Sequence[Volume], default_s: int
 ) -> Iterator[tuple[str, str]]:
-    """Yields the name of each volume that the specs mount but that no task has created yet, with a phrase for the
-    backups and the standby copy that it will get.
+    """Yields the name of each named volume on a host's disk that the specs mount but that no task has created yet,
+    with a phrase for the backups and the standby copy that it will get.
     """
     known = {volume["Name"] for volume in volumes}
     started = {claim["ServiceName"] for volume in volumes for claim in volume["Pyswarm"]["Claims"]}

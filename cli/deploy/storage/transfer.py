@@ -27,9 +27,11 @@ _ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
 
 @contextmanager
 def archive_reader(path: str) -> Iterator[Callable[[int], bytes]]:
-    """Opens a tar archive, or stdin for ``-``, and yields a function that reads a given number of bytes from it.
+    """Opens a tar archive, or stdin for ``-``, and yields a function that reads up to a given number of bytes from
+    it.
 
-    A compressed archive is decompressed, except that zstd is refused. Raises CliError.
+    An archive that is compressed with gzip, bzip2 or xz is decompressed, and one that is compressed with zstd is
+    refused. Raises CliError.
     """
     with ExitStack() as stack:
         with _reading(path):
@@ -96,10 +98,10 @@ def _writing(path: str) -> Iterator[None]:
 
 
 def download(client: Client, operation: Any, write: Callable[[bytes], None]) -> None:
-    """Receives the tar archive that an operation (the backup of a volume) produces, and passes its bytes to
-    ``write``.
+    """Receives the tar archive that an operation (such as the backup of a volume) produces, and passes its bytes
+    to ``write``.
 
-    Raises CliError if the operation fails, or if the archive is truncated or has a wrong checksum.
+    Raises CliError, for example if the operation fails, or if the archive is truncated or has a wrong checksum.
     """
     checksum = Checksum()
 

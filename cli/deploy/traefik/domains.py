@@ -18,7 +18,7 @@ _SIMPLE_RULE = re.compile(r"h(\|\|h)*|(h|\(h(\|\|h)*\))(&&p)?|\(h&&p\)|p&&h")
 
 def without_traefik(name: str, container_labels: Mapping[str, str]) -> str:
     """Returns the warning for a service that has Traefik's labels but no Traefik on its networks. The warning
-    suggests equivalent ``pyswarm.domain`` labels.
+    suggests ``pyswarm.domain`` labels for those of the routes that have an equivalent.
 
     The labels are only suggested, as applying them would open to everybody what a middleware has protected.
     """

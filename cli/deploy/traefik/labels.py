@@ -26,10 +26,11 @@ def container_labels(spec: Mapping[str, Any]) -> dict[str, str]:
 
 def marked_if_traefik(spec: Spec) -> Spec:
     """Returns the spec with the label by which the managers recognize Traefik, if the service is a Traefik that
-    uses the Docker provider. Any other spec is returned unchanged.
+    uses the Docker provider and whose options do not name the Swarm provider. Any other spec is returned
+    unchanged.
 
-    Traefik's providers may be configured in a file, so its image counts as using the Docker provider unless its
-    options name the Swarm provider.
+    Traefik's providers may be configured in a file, so an image named ``traefik`` counts as using the Docker
+    provider even if no option says so.
     """
     container = spec["TaskTemplate"]["ContainerSpec"]
     words = [word for key in ("Command", "Args", "Env") for word in container.get(key, ())]

@@ -73,8 +73,8 @@ def with_routes(client: Client, stack: Stack) -> tuple[Stack, list[str]]:
 
 
 def connect_others(client: Client, stack: Stack) -> None:
-    """Adds the labels that Traefik needs to the services of other projects that share a network with a Traefik of
-    this stack. Call it after the stack was deployed.
+    """Adds the labels that Traefik needs to the services of other projects that ask for routes, are not stopped,
+    and share a network with a Traefik of this stack. Call it after the stack was deployed.
 
     It also warns of services whose data keeps them on another host than their Traefik, or than other services
     behind it.

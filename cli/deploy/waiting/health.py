@@ -1,19 +1,20 @@
 """Decides from successive snapshots of a project's services and tasks whether the services are up, on their way,
 or will never be up. Pure.
 
-A service is up by the strict rule in ``common/services/readiness.py``. A scheduled job is always up. A slot is one
-replica, which successive tasks fill. A service has failed if:
+A service is up by the strict rule in ``common/services/readiness.py``. A scheduled job is up unless it was removed
+or stopped. A slot is one replica, which successive tasks fill. A service has failed if:
 
 - it was removed or stopped,
-- its update is paused, or has been rolled back,
+- its update is paused, or has begun to roll back since the deployment,
 - a task has failed, and the restart policy gives its slot no other task,
 - the tasks of one slot were rejected ``MAX_REJECTIONS`` times,
 - a slot still crashes ``CRASH_TIMEOUT_S`` after its first crash and after the other services have started, or
   ``MAX_CRASH_TIMEOUT_S`` after its first crash, or
 - a task has failed its health check while no other service was starting.
 
-Crashes and rejections from before the deployment do not count. The project is stuck if a service's tasks are
-pending or wait for another service, and no task has started or stopped for ``BLOCKED_TIMEOUT_S``.
+For the last three rules, tasks that had ended before the deployment do not count. The project is stuck if a
+service is blocked (for example, its tasks are pending or wait for another service), and for ``BLOCKED_TIMEOUT_S``
+no watched service has been starting or restarting, and no task has been stopping.
 """
 
 from __future__ import annotations
@@ -82,7 +83,7 @@ class Phase(enum.Enum):
     STARTING = enum.auto()
     #: A task has failed, and is tried again.
     RESTARTING = enum.auto()
-    #: Tasks are pending, or wait for another service.
+    #: The service makes no progress, for example because its tasks are pending or wait for another service.
     BLOCKED = enum.auto()
     FAILED = enum.auto()
 
@@ -99,8 +100,10 @@ class ServiceProgress(NamedTuple):
 
 class ProjectHealth:
     """Tracks whether each of the services ``names`` is up, starting, restarting, blocked or has failed, over
-    successive snapshots of the project's services and tasks. Failures that the snapshot ``before`` the deployment
-    shows already do not count.
+    successive snapshots of the project's services and tasks.
+
+    Tasks that have already failed in the snapshot ``before`` the deployment do not count, unless the managers
+    refuse to restart them.
     """
 
     def __init__(self, names: Iterable[str], before: ProjectSnapshot, now: datetime) -> None:
@@ -133,8 +136,9 @@ class ProjectHealth:
         return [name for name, status in self.statuses.items() if status.phase is phase]
 
     def is_stuck(self, now: datetime) -> bool:
-        """Returns whether a service is blocked (its tasks are pending, or wait for another service), and for
-        ``BLOCKED_TIMEOUT_S`` no watched service has been starting or restarting, and no task has been stopping.
+        """Returns whether a service is blocked (for example, its tasks are pending or wait for another service),
+        and for ``BLOCKED_TIMEOUT_S`` no watched service has been starting or restarting, and no task has been
+        stopping.
         """
         return bool(self.in_phase(Phase.BLOCKED)) and (now - self._moved_at).total_seconds() >= BLOCKED_TIMEOUT_S
 
@@ -184,7 +188,7 @@ class _ServiceHealth:
             task["ID"]: min(now, parse_time(task["Status"]["Timestamp"])) for task in tasks if is_running(task)
         }
         self._rejections: Counter[str] = Counter()
-        #: When each slot's first task crashed, and when another service was last seen starting.
+        #: When each slot's first crash was seen, and when another service was last seen starting.
         self._crashed_at: dict[str, datetime] = {}
         self._excused_at = now
         self._last_failed: Task | None = None
@@ -347,15 +351,15 @@ def _given_up(service: Service, current: list[Task]) -> Task | None:
 
 
 def _counts_as_failure(task: Task, service: Service) -> bool:
-    """Returns whether the task has failed. A task that exits with 0 has failed too, if it is meant to run for
-    ever.
+    """Returns whether the task has failed or was rejected. A task that has exited with 0 counts too, if it is
+    meant to run for ever or is being removed.
     """
     return has_failed(task) or (is_complete(task) and not _has_completed(task, service))
 
 
 def _has_completed(task: Task, service: Service) -> bool:
     """Returns whether the task has exited with 0 and may do so, because it belongs to a job or its restart
-    condition is not ``any``.
+    condition is not ``any``. A task that is being removed does not count.
     """
     spec = service["Spec"]
     may_end = is_job(mode_of(spec)) or task["Spec"]["RestartPolicy"]["Condition"] != "any"

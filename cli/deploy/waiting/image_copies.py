@@ -21,7 +21,8 @@ STALL_TIMEOUT_S = 300.0
 def wait_for_copies(client: Client, service_names: Sequence[str]) -> None:
     """Waits until the services' images are on the hosts that would take over, and shows the progress of each copy.
 
-    A copy that fails or stalls is only a warning: the services run, and the leader goes on trying.
+    A copy that fails or stalls is only a warning: the services run, and the leader goes on trying. The function
+    does not wait if the user may not ask about the copies, or if the swarm's release is too old to make them.
     """
     display, changed_s = Display(quiet=False), time.monotonic()
     coming: dict[str, Any] = {}

@@ -93,8 +93,8 @@ def wait_until_settled(client: Client, names: list[str]) -> list[str]:
     """Waits until each of the services ``names``, of whichever stack, is up, has failed or is stuck. Returns the
     error lines for the services that have failed or are blocked.
 
-    Jobs (services that run to completion) are not waited for, and failures from before the call do not count.
-    Raises Detached for Ctrl-C.
+    Jobs (services that run to completion) are not waited for. Tasks that failed before the call do not count,
+    unless the managers refuse to restart them. Raises Detached for Ctrl-C.
     """
     display = Display(quiet=False)
     display.is_terminal &= len(names) < shutil.get_terminal_size().lines - 1
@@ -132,8 +132,9 @@ def wait_for(
     """Polls the stack until ``is_done`` has been true for each of the services ``names``, and returns the last
     snapshot of its services and tasks.
 
-    Raises CliError if one of these services fails or is stuck, by the rules of ``compose up``. Failures that the
-    snapshot ``before`` shows already do not count. Progress goes only to standard error.
+    Raises CliError if a service that is not done yet fails or is stuck, by the rules of ``compose up``. Tasks that
+    have already failed in the snapshot ``before`` do not count, unless the managers refuse to restart them.
+    Progress goes only to standard error.
     """
     health = ProjectHealth(with_dependencies(names, before.services), before, datetime.now(UTC))
     late, shown, quiet_until_s = names, set(), time.monotonic() + _QUIET_S

@@ -59,9 +59,9 @@ def gather_facts(
     """Returns the facts from which the hosts of a stack's data are chosen: its services, the swarm's volumes, and
     what the hosts have at the mounted paths.
 
-    The hosts are asked only about the services whose placement depends on the answer. ``skipped`` are the services
-    that are neither created nor updated, and ``server_id`` is the node on which Docker Compose ran the project, or
-    empty.
+    The hosts are asked only about the services whose placement may depend on the answer. ``skipped`` are the
+    services that are neither created nor updated, and ``server_id`` is the node on which Docker Compose ran the
+    project, or empty.
     """
     specs = {spec["Name"]: spec for spec in stack.services}
     facts = PlacementFacts(
@@ -90,7 +90,9 @@ def _wanted_service(spec: Spec, *, is_sent: bool) -> WantedService:
 
 
 def _has_one_task(spec: Spec) -> bool:
-    """Returns whether the service runs at most one task at a time."""
+    """Returns whether the service asks for at most one task at a time: it is not global, and has at most one
+    replica or, as a job, one concurrent task.
+    """
     mode = spec.get("Mode", {})
     if "Global" in mode or "GlobalJob" in mode:
         return False
@@ -166,8 +168,9 @@ def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]
 
 
 def _with_room(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]) -> PlacementFacts:
-    """Asks the scheduler which nodes have no room for each group of services that must share a host and gets its
-    first one. Returns ``facts`` with the answers in ``full_node_ids``.
+    """Asks the managers which nodes have no room for a group of services that must share a host, for each group
+    that has no host yet and for which the client chooses among several hosts. Returns ``facts`` with the answers
+    in ``full_node_ids``.
     """
     full_node_ids = {}
     # One request for each group, because the leader limits the number of tasks in a request.
@@ -212,7 +215,9 @@ def _constraints_of(spec: Spec) -> list[str]:
 
 
 def _scheduling_demands(spec: Spec) -> Spec:
-    """Returns the parts of a service's spec that decide on which nodes its tasks fit."""
+    """Returns the parts of a service's spec from which the managers judge whether a node has room for its tasks,
+    such as its mode, resources and published ports.
+    """
     template = {key: value for key, value in spec["TaskTemplate"].items() if key in ("Placement", "Resources")}
     template["ContainerSpec"] = {"Image": spec["TaskTemplate"]["ContainerSpec"]["Image"]}
     demands: Spec = {key: value for key, value in spec.items() if key in ("Mode", "EndpointSpec")}

@@ -33,10 +33,11 @@ class SplitGroup(NamedTuple):
 
 
 def groups_to_place(facts: PlacementFacts) -> list[ServiceGroup]:
-    """Returns the groups of services that must share a host, and whose placement depends on what the hosts have.
-    Groups without an active service are left out.
+    """Returns the groups of services that must share a host, and whose placement may depend on what the hosts
+    have. Groups without an active service are left out.
 
-    The other groups are single services that mount only volumes, which the managers keep with those volumes.
+    A group is also left out if it is a single service whose only data is in volumes, and the managers can place
+    that service without the client's help.
     """
     # This function also decides what the hosts are asked, so it must not depend on their answer.
     facts = facts._replace(managers_keep_groups=False)
@@ -51,7 +52,7 @@ def groups_to_place(facts: PlacementFacts) -> list[ServiceGroup]:
 
 
 def split_groups(facts: PlacementFacts) -> list[SplitGroup]:
-    """Returns the groups of services that share data and whose placement depends on what the hosts have, each
+    """Returns the groups of services that share data and whose placement may depend on what the hosts have, each
     split into the parts that get one host.
 
     A group splits at paths on network file systems, and at mounted parent directories whose inner paths have moved
@@ -72,10 +73,12 @@ def split_groups(facts: PlacementFacts) -> list[SplitGroup]:
 
 def movable_parts(facts: PlacementFacts, group: ServiceGroup) -> list[ServiceGroup]:
     """Splits a group of services that share data into the parts that the managers can move to other hosts
-    separately, and returns them.
+    separately, and returns them. The group stays whole if the swarm's release is too old to track paths like
+    volumes.
 
-    A service that mounts a parent directory is not tied to the services whose paths inside it the managers track
-    like volumes, if the parent is only read, left out of backups or too large.
+    A service that mounts a parent directory is not tied to a service whose path inside it is to be tracked like a
+    volume, if the parent is not to be tracked (for example because it is only read), or if the managers already
+    track the inner path separately from the parent.
     """
     if not any(host.can_record_paths for host in facts.hosts):
         return [group]
@@ -156,8 +159,9 @@ def _share_at(facts: PlacementFacts, path: str, hosts: Sequence[PlacementHost]) 
 
 
 def _has_come_apart(facts: PlacementFacts, group: ServiceGroup, parts: Sequence[ServiceGroup]) -> bool:
-    """Returns whether a volume move or a failover has taken the data of one of the ``parts`` of a group of
-    services to another host than the rest.
+    """Returns whether the ``parts`` of a group of services must be placed separately: some host has a copy at one
+    of the group's paths that a move or a failover has left behind, or the parts' data and earlier constraints are
+    on more than one host.
     """
     if any(host.details(path).is_outdated for host in facts.hosts for path in group.paths):
         return True

@@ -1,19 +1,22 @@
 """Chooses the host for a group of services that share data, so that no service starts without data that exists.
 Pure.
 
-Each step narrows the candidate hosts, and ``up`` is refused if none is left:
+These are the main steps. Each narrows the candidate hosts, and ``up`` is refused if none is left:
 
 1. Hosts whose copy of a path is from before a move or a failover drop out.
-2. The required host is taken, if the group has one: the host on which Docker Compose runs the project, or on which
-   the managers track the group's paths (``required_host.py``).
-3. The host must have the group's volumes. A constraint from an earlier ``up`` decides between hosts that have
-   volumes of the same names.
-4. The host must have the files at the group's paths. A written path is not created while a host that does not
-   answer may have it.
-5. The host on which clients expect the ports of one of the services is taken, if it is among the remaining hosts.
-6. A new service or volume needs a host that takes tasks.
-7. Of several hosts with data, the oldest is taken, so that the choice is the same after ``compose down``. Without
-   data, the host should have a current release, room for the tasks, and the fewest volumes, in that order.
+2. The required host is taken, if the group has one and it remains. That is usually the host on which Docker
+   Compose runs the project, or on which the managers track the group's paths (``required_host.py``).
+3. The host must have the group's existing volumes. If an earlier ``up`` has constrained the group to one of the
+   remaining hosts, that host is taken.
+4. If a candidate has files at one of the group's paths, the host must have files there too. A host that steps 2
+   and 3 have settled on must only not report the path as missing. If those steps have settled nothing, and one of
+   several hosts does not answer, ``up`` is refused for a written path that the managers do not track.
+5. Hosts are preferred on which the managers track the paths, or the user has prepared empty directories.
+6. The host on which clients expect the ports of one of the services is taken, if it is among the remaining hosts.
+7. Hosts that take tasks are preferred. A new service, or a volume that is to be filled, needs such a host.
+8. Of several hosts with files at the paths, the oldest is taken, so that the choice is the same after ``compose
+   down``. Without such files, the choice depends on the hosts' releases, their room for the tasks, and lastly
+   their number of volumes (``_best_for_new_data``).
 """
 
 from collections import Counter
@@ -37,8 +40,8 @@ from pyswarm.common.volumes.names import on_host
 
 
 class HostChoice(NamedTuple):
-    """The host that was chosen for a group of services that share data, and a notice for each written path that
-    has data on other hosts too.
+    """The host that was chosen for a group of services that share data. If only the files at the group's written
+    paths have decided, and several hosts have such files, ``notices`` say whose files are used.
     """
 
     host: PlacementHost
@@ -55,9 +58,10 @@ def choose_host(
     """Returns the one of the ``candidates`` on which a group of services has its data or will get it, with notices
     about data on other hosts.
 
-    That is the ``required`` host if there is one, or else the host with the group's volumes and files. New data
-    goes to a host with room and few volumes: ``volume_counts`` has the number of volumes on each node, by its ID.
-    Raises CliError if no candidate fits, or if it is in doubt which host has the data.
+    That is the ``required`` host, if there is one and its data is not outdated, or else the host with the group's
+    volumes and files. New data usually goes to a host with room and few volumes: ``volume_counts`` has the number
+    of volumes on each node, by its ID. Raises CliError if no candidate fits, or if it is in doubt which host has
+    the data.
     """
     if not candidates:
         raise refusal(group, "no host meets all placement constraints, and the data needs one")
@@ -176,6 +180,9 @@ def _without_outdated_copies(
 def _with_records_as_data(facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> PlacementHost:
     """Returns ``host`` with those paths of the services in ``group`` that the managers track there marked as
     having data, even if the host is down or its disk is not mounted.
+
+    A path that merely lies inside a directory which is tracked for other services is marked only if the host does
+    not answer.
     """
     states = dict(host.path_states)
     for path in group.paths:
@@ -188,6 +195,9 @@ def _with_records_as_data(facts: PlacementFacts, group: ServiceGroup, host: Plac
 def _with_volumes(facts: PlacementFacts, group: ServiceGroup, hosts: list[PlacementHost]) -> list[PlacementHost]:
     """Returns those of the hosts that have all existing volumes of the services in ``group``. Raises CliError if
     none has them.
+
+    If several nodes have a volume of one name, only the volumes that services use count, or else those that the
+    managers track, or else all.
     """
     for volume, copies in facts.existing_volumes(group).items():
         best_copies = _most_trusted(copies)
@@ -285,8 +295,8 @@ def _with_files(
 def _port_host_among(
     facts: PlacementFacts, group: ServiceGroup, hosts: Sequence[PlacementHost]
 ) -> list[PlacementHost]:
-    """Returns those of ``hosts`` on which clients expect the published ports of a service in ``group``, because
-    Docker Compose ran it there.
+    """Returns those of ``hosts`` on which clients expect the published ports of a service in ``group``, usually
+    because Docker Compose ran the service there.
     """
     by_service = port_hosts(facts)
     node_ids = {by_service[name] for name in facts.wanted_names(group) if name in by_service}

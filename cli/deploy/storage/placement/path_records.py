@@ -93,7 +93,8 @@ class PathRecords:
         """Returns the labels that the user could add so that the services need no placement constraint for their
         host paths, and the paths that the managers track can fail over.
 
-        ``scarce_paths`` are the paths that only some hosts have. The result is empty if no labels would help.
+        ``scarce_paths`` are the paths that only some hosts have. The result is empty if none of the paths is to be
+        tracked, or if no labels would help.
         """
         if not self._recorded:
             return []

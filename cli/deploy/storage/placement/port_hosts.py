@@ -1,9 +1,9 @@
-"""Says on which node clients expect the ports of each service that the swarm has taken over from Docker Compose.
+"""Says on which node clients expect the ports of the services that the swarm has taken over from Docker Compose.
 Pure.
 
 A port on 127.0.0.1 or another single address, a port of mode ``host``, and ``network_mode: host`` answer only on
-the host of the task. A label names that node, the port host, and the managers keep the service there
-(``manager/tasks/scheduler/port_hosts.py``).
+the host of the task. A label names that node, the port host. The managers usually keep the service there, but the
+service's volumes and constraints come first (``manager/tasks/scheduler/port_hosts.py``).
 """
 
 from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts

@@ -1,8 +1,8 @@
 """Finds the host that a group of services with shared data must use, and refuses a group that would leave its data
 behind. Pure.
 
-A group must use the host from which its project is being taken over from Docker Compose, or else the host on which
-the managers track its bind-mounted paths like volumes.
+That is usually the host from which the group's project is being taken over from Docker Compose, or else the host
+on which the managers track the group's bind-mounted paths like volumes.
 """
 
 from collections.abc import Collection, Sequence
@@ -20,9 +20,12 @@ _START_WITHOUT_DATA = "run 'pyswarm compose down' first to start without that da
 def required_host(
     facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
 ) -> PlacementHost | None:
-    """Returns the host that a group of services with shared data must use: the host from which their project is
-    being taken over from Docker Compose, or else the host with the paths that the managers track for them. None if
-    there is neither.
+    """Returns the host that a group of services with shared data must use, or None if no particular host is
+    required.
+
+    That is the host from which their project is being taken over from Docker Compose, if they have existing
+    volumes or bind mounts and may run there. Otherwise it is the host with the paths that the managers track for
+    them or, if that host is ruled out, the host to which the user has copied those paths.
 
     ``candidates`` are the hosts on which the group may run. Raises CliError if its data is out of their reach, or
     it is unclear which host has it.
@@ -58,11 +61,12 @@ def _refuse_records_of_removed_hosts(facts: PlacementFacts, group: ServiceGroup)
 def _server_of_move_in(
     facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
 ) -> PlacementHost | None:
-    """Returns the host from which the project is being taken over from Docker Compose, if the services in
-    ``group`` have volumes or bind mounts and may run there; otherwise None.
+    """Returns the host from which the project is being taken over from Docker Compose (or from which
+    ``--keep-live`` adds paths later), if the services in ``group`` have existing volumes or bind mounts and may
+    run there; otherwise None.
 
-    Raises CliError if they have data there but may not run there, or if the swarm keeps one of their paths on
-    another host.
+    Raises CliError if they have existing volumes or written paths but may not run there, or if the swarm keeps one
+    of their paths on another host.
     """
     server = next((host for host in facts.hosts if host.id == facts.storage.home), None)
     has_volumes = bool(facts.existing_volumes(group))
@@ -178,7 +182,8 @@ def _refuse_leaving_pinned_host(
     facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
 ) -> None:
     """Raises CliError if services that an earlier ``up`` has constrained to the host of their data would start on
-    another host, without what they have written to their bind-mounted paths.
+    another host, without what they have written to their bind-mounted paths. If the host of their data has left
+    the swarm, any written path causes the error.
     """
     pin = facts.pin_of(group)
     if not pin or not written_paths(group):
