@@ -30,7 +30,8 @@ from pyswarm.common.text import abridged
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
 
-#: Matches the suffix of the tag that a move gives an image which the tag in the Compose file no longer meant.
+#: Matches the suffix of the tag that ``compose up --move-in`` gives an image if neither a digest nor the name in
+#: the Compose file is sure to mean that image on all hosts.
 _MOVED_IN_SUFFIX = re.compile(r"-moved-in-[0-9a-f]{12}$")
 _POLL_S = 0.2
 
@@ -39,8 +40,9 @@ def leave_last_images(client: Client, project: str, service_ids: Collection[str]
     """Points the services' image tags at the images that they last ran, on the hosts where Docker Compose could
     continue: those with data of the project, or else ``origin_id``.
 
-    It warns of each tag that cannot be changed. Call it as an admin, while the services exist. ``origin_id`` is
-    the node on which Docker Compose ran the project before the swarm took it over, or empty.
+    It warns of the tags that it must keep or fails to change, but skips a host that does not answer. Call it as an
+    admin, while the services exist. ``origin_id`` is the node on which Docker Compose ran the project before the
+    swarm took it over, or empty.
     """
     try:
         changes = _plan(client, project, service_ids, origin_id)
@@ -53,8 +55,9 @@ def leave_last_images(client: Client, project: str, service_ids: Collection[str]
 
 
 def _plan(client: Client, project: str, service_ids: Collection[str], origin_id: str) -> list[TagChange]:
-    """Returns what to do with each image tag that does not point at the image that its service last ran, on the
-    hosts that have data of the project, or else on the node ``origin_id``.
+    """Returns what to do with the image tags that do not point at the images that their services last ran, on the
+    hosts that have data of the project, or else on the node ``origin_id``. Hosts that list no images, and services
+    whose last image cannot be identified, are left out.
     """
     snapshot = take_snapshot(client, project)
     node_ids = _data_node_ids(client, snapshot) or {origin_id}

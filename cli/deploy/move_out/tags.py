@@ -1,18 +1,18 @@
 """Decides which tags ``compose down`` points at the images that a project's services last ran. Pure.
 
 Tasks run an image by its digest or its content, so a host's tag may still mean an earlier release. Docker Compose
-starts whatever the tag means, and would run that release on newer data.
+starts whatever the tag means, and would run that release on newer data. Rules 4 and 5 go before rules 2 and 3:
 
 1. Only the hosts on which Docker Compose could continue are changed: those with data of the project, or else the
    host on which Docker Compose ran the project before the swarm took it over.
 2. A host that has the image gets the tag.
 3. A host that lacks the image gets it from the swarm if the tag means another image there. It also gets it if the
-   project was taken over from Docker Compose and the host is the only one of rule 1. Otherwise Docker Compose
-   pulls or builds it.
-4. An existing tag stays as it is if a container of somebody else was made from it, as that would get another image
-   too.
-5. A tag stays as it is on all hosts while any host has an image of that name that was built or loaded after the
-   last deployment, and so waits for the next ``up``.
+   project was taken over from Docker Compose and the host is the only one of rule 1 that answers. Otherwise Docker
+   Compose pulls or builds it.
+4. An existing tag stays as it is if a container that is neither a task nor the project's was made from it, as that
+   container would get another image when it is created again.
+5. If the service ran its image without a digest, the tag stays as it is on all hosts while any host has another
+   image of that name that was built or loaded after the last deployment, and so waits for the next ``up``.
 """
 
 import enum
@@ -38,16 +38,18 @@ class LastImage(NamedTuple):
 
     tag: str
     key: str
-    #: ``REPOSITORY@DIGEST`` if it came from a registry.
+    #: ``REPOSITORY@DIGEST`` if the task's spec named the image with a registry's digest.
     digest: str = ""
-    #: Whether an image was built or loaded under the tag after the last deployment.
+    #: Whether another image waits under the tag for the next ``up``, as one that was built or loaded after the
+    #: last deployment does. Always False for an image with a ``digest``.
     has_pending_update: bool = False
 
 
 class ReturnHost(NamedTuple):
     """A host on which Docker Compose could continue the project, with its images.
 
-    ``tag_users`` has the names of the containers outside the project, by the tags of their images.
+    ``tag_users`` has the names of the containers that are neither tasks nor the project's, by the tags of their
+    images.
     """
 
     node_id: str
@@ -86,10 +88,10 @@ class TagChange(NamedTuple):
 def plan_tags(images: Sequence[LastImage], hosts: Sequence[ReturnHost], *, has_moved_in: bool) -> list[TagChange]:
     """Returns an action for each tag on the ``hosts`` that does not point at the image that its service last ran.
 
-    The tag is kept if an image of that name waits for the next ``up``, or if the tag exists and containers outside
-    the project were made from it. Otherwise it is set, and the image is fetched if the host lacks it. A host with
-    neither the tag nor the image is left out, unless it is the only host and the project was taken over from
-    Docker Compose (``has_moved_in``).
+    The tag is kept if an image of that name waits for the next ``up``, or if the tag exists and the host's
+    ``tag_users`` lists containers that were made from it. Otherwise it is set, and the image is fetched if the
+    host lacks it. A host with neither the tag nor the image is left out, unless it is the only host and the
+    project was taken over from Docker Compose (``has_moved_in``).
     """
     changes = []
     for host in hosts:

@@ -1,7 +1,7 @@
 """Gives the one-off job of ``compose run`` the present content of its secrets' and configs' files.
 
-Updating a secret or config would also update the services that use it. So the job gets its own copy of each secret
-and config whose file differs from the swarm's content.
+Updating a secret or config would also update the services that use it. So the job gets its own copy of each of its
+secrets and configs that a deployment would create or give a new content.
 """
 
 from typing import Any
@@ -21,8 +21,8 @@ _FIELDS = {"secret": "Secret", "config": "Config"}
 
 def with_copies(client: Client, project: Project, stack: Stack, name: str) -> Stack:
     """Returns the stack with a separate secret or config for the ``compose run`` job ``name`` in place of each one
-    that the job uses, and that the swarm lacks or has with other content. The original stays if other services use
-    it. The job's spec is changed in place to use the new ones. Raises CliError.
+    that the job uses, and that a deployment would create or give a new content. The original stays if other
+    services use it. The job's spec is changed in place to use the new ones. Raises CliError.
     """
     files = [StackFile.of(*content) for content in read_contents(stack, [project.source])]
     versions = compare_contents(client, stack.name, files, ()).versions

@@ -12,8 +12,8 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, ONE_OFF_LABEL, PORTS_ALLOW_LABEL
 
-#: The keys that the job does not inherit. They would send the service's requests to the job, restart the job, or
-#: end it for not being the usual server.
+#: Keys that the job does not inherit, except ``ports`` with ``--service-ports``. They would send the service's
+#: requests to the job, run the job several times, or end it for not being the usual server.
 _LEFT_OUT = ("container_name", "healthcheck", "ports", "scale")
 _KEPT_OF_DEPLOY = ("placement", "resources")
 

@@ -23,12 +23,13 @@ FileKey = tuple[str, str]
 
 
 class ContentChanges(NamedTuple):
-    """Which secrets, configs and built images of a stack differ from those in the swarm.
+    """Which secrets, configs and built images of a stack a deployment would change in the swarm.
 
-    ``versions`` maps the kind and name of each secret and config to the number of the stored version that matches
-    its file, or to None if no version does. The files in ``same`` need no update at all. ``rebuilt`` are the
-    services whose image has a new build. ``is_certain`` is False if the managers are too old to compare, and all
-    contents then count as new.
+    ``versions`` maps the kind and name of each secret and config to the number of its newest version in the swarm,
+    or to None if a deployment would create it or give it a new version. A content that was updated by hand stays
+    until its file changes. The files in ``same`` need no update at all. ``rebuilt`` are the services whose image
+    has a new build. ``is_certain`` is False if the managers are too old to compare, and all contents then count as
+    new.
     """
 
     versions: dict[FileKey, int | None]
@@ -37,8 +38,8 @@ class ContentChanges(NamedTuple):
     is_certain: bool
 
     def outdated_in(self, spec: ServiceSpec) -> list[FileKey]:
-        """Returns the kinds and names of the secrets and configs of which a service with this spec has another
-        content than the project's files now have.
+        """Returns the kinds and names of the project's secrets and configs of which a service with this spec has
+        another version than a deployment would give it.
         """
         used = {key: newest_version(reference) for key, reference in file_references(spec).items()}
         return sorted(key for key, version in used.items() if self.versions.get(key, version) != version)
@@ -57,8 +58,8 @@ def file_references(spec: Mapping[str, Any]) -> dict[FileKey, Any]:
 def compare_contents(
     client: Client, stack: str, files: list[StackFile], services: Collection[str]
 ) -> ContentChanges:
-    """Asks the leader which of the ``files`` differ from the stack's secrets and configs, and which of the
-    ``services`` have a newer build of their image.
+    """Asks the leader which of the ``files`` would give the stack's secrets and configs a new version, and which
+    of the ``services`` have a newer build of their image.
     """
     stored = {}
     for kind in sorted({file.kind for file in files}):

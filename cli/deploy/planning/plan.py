@@ -68,8 +68,9 @@ Spec = dict[str, Any]
 class Choices(NamedTuple):
     """The options of ``compose up`` that affect the plan.
 
-    ``forced`` and ``left_out`` are the names in the swarm of the services whose tasks are replaced in any case,
-    and of those that are not deployed. ``resolve_image`` replaces what the services' ``pull_policy`` says.
+    ``forced`` are the names in the swarm of the services whose tasks are replaced even if nothing has changed,
+    which does not apply to scheduled jobs. ``left_out`` are the names of the services that are not deployed.
+    ``resolve_image`` replaces what the services' ``pull_policy`` says.
     """
 
     forced: frozenset[str] = frozenset()
@@ -79,7 +80,7 @@ class Choices(NamedTuple):
     take_over: bool = False
     resolve_image: str | None = None
     with_registry_auth: bool = False
-    #: Whether the command line has left out services of the active profiles.
+    #: Whether the command line names services, and some other services of the Compose files are left out.
     is_partial: bool = False
     data: DataChoice = DataChoice()
     #: Whether the data is backed up before an image changes or a job runs.
@@ -112,8 +113,9 @@ class ProjectPlan(NamedTuple):
     """All that ``compose up`` is going to change in a project, with the warnings and the project's state
     ``before``.
 
-    ``steps`` has only the services, networks, secrets and configs that change, and the leader has checked that it
-    would accept them. ``services`` says by name why each service in the steps changes.
+    ``steps`` has only the services, networks, secrets and configs that may change, and the leader was asked
+    whether it would accept those services and networks. ``services`` says by name why each service in the steps
+    changes.
     """
 
     before: ProjectSnapshot
@@ -123,8 +125,8 @@ class ProjectPlan(NamedTuple):
     seeds: list[Seed]
     edits: list[Edits]
     volumes: list[VolumeChange]
-    #: Whether a warning is about something that the plan does not apply. Warnings about hosts only inform, and do
-    #: not count.
+    #: Whether a warning is about something that the plan does not apply. Notices that only inform, for example
+    #: about the hosts of the data, do not count.
     is_incomplete: bool
     moves: Mapping[str, Sequence[RemountedVolume]] = {}
     recordings: Sequence[Recording] = ()
@@ -140,7 +142,9 @@ class ProjectPlan(NamedTuple):
 
     @property
     def is_empty(self) -> bool:
-        """Whether the plan changes nothing, as the swarm matches the Compose files already."""
+        """Whether the plan changes no service, network, secret, config or volume, sends no edits, and has the
+        managers track no new host path. The plan may still have warnings.
+        """
         is_sent = bool(self.edited_paths)
         is_recorded = not any(recording.new for recording in self.recordings)
         return not any(self.steps) and not is_sent and not self.seeds and not self.volumes and is_recorded
@@ -258,7 +262,8 @@ class Planner:
 
     def guard_data(self, plan: ProjectPlan) -> list[Rename]:
         """Checks that no new image or new name would make a service start without its data, and raises CliError if
-        the user first has to choose what becomes of such data. The plan's images must have been built.
+        the user first has to choose what becomes of such data. It reads images, so a deployment calls it after the
+        builds.
 
         Updates ``self.moves``, which says by service where the data at a former ``VOLUME`` path is mounted from
         now on. Returns the renamed services, which must first get the volumes of the services that they replace.
@@ -342,8 +347,9 @@ class Planner:
         """Returns the steps that deploy the changed ``services``, secrets and configs, and remove the services
         ``gone``.
 
-        Raises CliError if the services need a permission that the swarm does not allow, if the leader would refuse
-        a step, or if a secret or config belongs to another stack and ``--take-over`` is not given.
+        Raises CliError if the deployment is refused, for example because the services need a permission that the
+        swarm does not allow, because an external network is missing, or because a secret or config that would be
+        updated exists outside the project and ``--take-over`` is not given.
         """
         if not services and not gone and all(file.key in contents.same for file in self._files):
             return DeploymentSteps([], [], [], [], [])
@@ -406,7 +412,8 @@ class Planner:
         rerun: str,
     ) -> ServiceChange | None:
         """Returns how the service ``name`` has to change, or None if it is up to date. ``rerun`` is a reason to
-        restart its tasks in any case, or empty.
+        restart its tasks even if its spec is unchanged, or empty. A scheduled job is not restarted for such a
+        reason.
         """
         request, service = self._requests[name], before.services.get(name)
         request = request._replace(spec=with_moves(request.spec, self.moves[name]))
@@ -454,7 +461,8 @@ class Planner:
 
     def _unresolved(self, changed: Collection[str]) -> Iterator[str]:
         """Yields the warnings that a registry did not give the digest of an image, for the services that are not
-        ``changed``. An image without a digest never came from a registry, and gets no warning.
+        ``changed``. An image whose spec has no digest from an earlier deployment is taken to be from no registry,
+        and gets no warning.
         """
         for name, request in self._requests.items():
             if name not in changed and "@" in image_of(request.spec):

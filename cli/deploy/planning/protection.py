@@ -35,7 +35,7 @@ def left_unprotected(
 ) -> Iterator[str]:
     """Yields warnings about URL paths that the Compose files protect, by a login or a list of allowed addresses,
     for a service that will not be in the swarm after the ``steps``. A path is named if its requests go to another
-    service that lacks this protection.
+    service of the stack that lacks this protection.
 
     ``present`` are the stack's services by name.
     """
@@ -50,9 +50,11 @@ def left_unprotected(
 
 
 def removed_protection(client: Client, present: Mapping[str, Service], steps: DeploymentSteps) -> Iterator[str]:
-    """Yields the warnings that the leader will give when the deployment's ``steps`` are carried out: about
+    """Yields warnings like those that the leader gives when the deployment's ``steps`` are carried out: about
     services that lose a login or a limit on who reaches their domains or ports, and about protected URL paths that
     lose their service. Such a path then answers 403, or goes to a service with less protection.
+
+    Only the stack's own services are considered. ``present`` has them by name.
     """
     sites = _sites(_specs_after(present, steps).values())
     for spec in steps.services:

@@ -15,8 +15,8 @@ from pyswarm.common.types import ServiceSpec
 
 Spec = dict[str, Any]
 
-#: The fields that hold lists whose order means nothing, each with a template for the key that tells its items
-#: apart.
+#: The fields that hold lists of objects which are compared one by one, in any order. Each has a template for the
+#: key that tells its items apart.
 _KEYED = {
     "Mounts": "{Target}", "Secrets": "{File[Name]}", "Configs": "{File[Name]}", "Ulimits": "{Name}",
     "Networks": "{Target}", "DependsOn": "{Service}",
@@ -37,7 +37,9 @@ class Difference(NamedTuple):
 
 
 def differences(present: Mapping[str, Any], wanted: Spec, network_names: Mapping[str, str]) -> list[Difference]:
-    """Returns the values that change if a service with the spec ``present`` gets ``wanted``, sorted by path.
+    """Returns the values that change if a service with the spec ``present`` gets ``wanted``, sorted by their full
+    paths in the spec.
+
     ``network_names`` are the names of networks by id.
     """
     old, new = (dict(_values((), _canonical(spec, network_names))) for spec in (present, wanted))

@@ -21,8 +21,8 @@ Spec = dict[str, Any]
 
 
 def changed_networks(project: Project, wanted: Iterable[Spec], networks: Iterable[Network]) -> Iterator[str]:
-    """Yields a message for each existing network that has other settings than the files. Networks cannot be
-    updated.
+    """Yields a message for each existing network that differs from the files in a setting that
+    ``network_differences`` compares. Networks cannot be updated.
     """
     present = {network["Name"]: network for network in networks}
     written = {
@@ -48,7 +48,9 @@ def network_differences(present: Network, wanted: Spec) -> list[str]:
     """Returns the names of the settings in which an existing network differs from the ``wanted`` spec. Raises
     CliError for an invalid encryption option.
 
-    Subnets and options that the swarm has added, and encryption by default, are no differences.
+    Only ``internal``, ``attachable``, the subnets, the labels, the encryption and the options in
+    ``NETWORK_OPTIONS`` are compared. Subnets that only the existing network has are no difference, and neither is
+    its encryption if the spec says nothing about that.
     """
 
     def subnets(network: Mapping[str, Any]) -> set[str]:

@@ -21,8 +21,10 @@ _MAX_NAMED = 5
 
 
 def back_up_before(client: Client, project: str, plan: ProjectPlan) -> tuple[str, ...]:
-    """Backs up the project's data if the plan of ``compose up`` gives a service a new image or runs a job (a
-    service that runs to completion), and returns the IDs of the backups. The result is empty if no backup is made.
+    """Backs up the project's data that has a backup schedule if the plan of ``compose up`` creates a service,
+    gives a service a new image, or runs a job (a service that runs to completion) that has no schedule of its own.
+
+    Returns the IDs of the backups. The result is empty if no backup is made.
     """
     specs = [change.request.spec for change in plan.services.values()]
     runs_job = any(is_job(mode_of(spec)) and not has_schedule(spec) for spec in specs)
@@ -34,11 +36,12 @@ def back_up_before(client: Client, project: str, plan: ProjectPlan) -> tuple[str
 
 
 def back_up_before_deployment(client: Client, project: str, *, until_stored: bool) -> tuple[str, ...]:
-    """Starts a backup of the project's data, and returns the IDs of the backups once the data is captured, so that
-    later writes no longer get into them.
+    """Starts a backup of the project's data that has a backup schedule, and returns the IDs of the backups once
+    the data is captured, so that later writes no longer get into them.
 
     The backups are written to the backup store in the background, unless ``until_stored`` says to wait for that.
-    If no backup can be made, this warns and returns no IDs: the deployment goes on, as it may be the repair.
+    If the backup is refused, fails or is not captured in time, this warns and returns no IDs: the deployment goes
+    on, as it may be the repair.
     """
     until_s = time.monotonic() + MAX_WAIT_S
     try:
@@ -99,8 +102,8 @@ def _wait_until_captured(client: Client, operation_ids: list[str], until_s: floa
 
 
 def _warn_not_made(reason: str, parts: list[Any], what: str = "backup") -> None:
-    """Warns that no backup is made before this deployment, and names the newest backup of each volume in
-    ``parts``.
+    """Warns that no backup is made before this deployment, and names the newest backups of the first few volumes
+    in ``parts``.
     """
     newest = f"; {abridged([newest_backup(part) for part in parts], _MAX_NAMED)}" if parts else ""
     warn(None, [escaped(f"no {what} is made before this deployment: {reason}{newest}")])

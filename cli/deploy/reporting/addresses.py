@@ -47,7 +47,8 @@ def addresses_of(service: Service, snapshot: ProjectSnapshot, swarm: str) -> lis
     """Returns the URLs and addresses at which the service is reached; none unless a task runs. A long list ends
     with "and N more".
 
-    Ports of the routing mesh are on every host, so they are shown at the address ``swarm``.
+    Ports of the routing mesh are on every host, so they are shown at the address ``swarm``, or at ``[::]`` if they
+    answer only over IPv6.
     """
     if not snapshot.running(service):
         return []
@@ -88,8 +89,8 @@ def _address(host: str, port: PortConfig) -> str:
 
 
 def _addr(node: Node) -> str:
-    """Returns the address to show for a node: a public IPv4 address, which every client reaches, or else the
-    node's address in the swarm or its hostname.
+    """Returns the address to show for a node: a public IPv4 address, or else the node's address in the swarm or
+    its hostname.
     """
     public = [addr for addr in node["Description"].get("PublicAddrs", ()) if ":" not in addr]
     return str(public[0] if public else node["Status"].get("Addr") or node["Description"]["Hostname"])

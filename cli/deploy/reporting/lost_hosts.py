@@ -9,8 +9,8 @@ from pyswarm.common.text import escaped
 
 
 def lost_host_warnings(client: Client, snapshot: ProjectSnapshot, names: Collection[str]) -> list[str]:
-    """Returns a warning for each host that is down and affects one of the services ``names``. The text is the
-    advice that ``pyswarm status`` gives for the host.
+    """Returns a warning for each host that is down and affects one of the services ``names``. The text has the
+    advice that ``pyswarm status`` gives for the host. The list is empty if the managers answer with an error.
     """
     if all(node["Status"]["State"] != "down" for node in snapshot.nodes.values()):
         return []

@@ -100,7 +100,8 @@ class StackDeployer:
         """Returns the steps that deploy the stack ``wanted`` with its secrets and configs (``files``), and remove
         the services ``gone``.
 
-        Changes nothing, and raises CliError for a part that the cluster would refuse.
+        Changes nothing, and raises CliError if it finds a part that the cluster would refuse. It does not find
+        every such part.
         """
         self._check_external(wanted.external_networks, wanted.external_files)
         missing = self._missing_files(files)
@@ -164,8 +165,11 @@ class StackDeployer:
 
     def _check_external(self, networks: list[str], files: list[tuple[str, str]]) -> None:
         """Raises CliError if an external network, secret or config is missing, or such a network does not have the
-        scope ``swarm``. ``files`` are the kinds and names of the external secrets and configs, whose ids it
-        remembers for the services' specs.
+        scope ``swarm``. Predefined networks such as ``host``, and the bridges that a takeover from Docker Compose
+        replaces, are not checked.
+
+        ``files`` are the kinds and names of the external secrets and configs, whose ids it remembers for the
+        services' specs.
         """
         from pyswarm.cli.composefile.convert.stack import PREDEFINED_NETWORKS
 
@@ -205,8 +209,8 @@ class StackDeployer:
         return [file for file in files if file.key not in self._files]
 
     def _missing_networks(self, networks: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        """Returns the networks that do not exist yet. Raises CliError for a network that is to be encrypted, and
-        exists without encryption.
+        """Returns those of the networks that the stack does not have in the swarm yet. Raises CliError for a
+        network that is to be encrypted, and that the stack has without encryption.
         """
         present = {network["Name"]: network for network in listed(self._client, "networks", self._stack)}
         for spec in networks:
@@ -221,10 +225,11 @@ class StackDeployer:
         files: list[StackFile],
         services: list[dict[str, Any]],
     ) -> None:
-        """Has the leader check the changes without making them, and raises CliError for a part that it would
-        refuse.
+        """Has the leader check the changes of services and networks without making them, and raises CliError for a
+        part that it would refuse. The new secrets and configs, ``files``, are not checked.
 
-        Daemons of an earlier release cannot check this, and refuse the part when it is created.
+        The check is skipped if the daemon has an earlier release, or rejects the request itself, for example as
+        too large. A part is then refused only when it is created.
         """
         made = {(kind, spec["Name"]): f"new-{kind}-{spec['Name']}" for kind, spec, _ in files}
         stack = {
@@ -246,8 +251,8 @@ class StackDeployer:
             raise CliError(f"failed to {step} {refused['Kind']} {refused['Name']}: {refused['Message']}")
 
     def _update_files(self, files: list[StackFile]) -> None:
-        """Updates existing secrets and configs. This comes before any other change, as managers of an earlier
-        pyswarm release refuse changed content, and nothing has changed then.
+        """Updates existing secrets and configs. ``apply`` does this before its other changes, as managers of an
+        earlier pyswarm release refuse changed content, and no service has changed then.
         """
         # The files of other stacks come first: they may be refused, and then nothing has changed yet.
         for file in sorted(files, key=self.owns):
@@ -339,9 +344,9 @@ class StackDeployer:
 def _check_domain_secrets(
     missing: list[StackFile], files: list[StackFile], services: list[dict[str, Any]]
 ) -> None:
-    """Raises CliError if a secret that a service's labels name as the TLS certificate or the password file of its
-    domain has invalid content. Certificates are checked only if they are ``missing`` from the swarm, and password
-    files always.
+    """Raises CliError if one of the secrets in ``files`` that a service's labels name as the TLS certificate or
+    the password file of its domain has invalid content. Certificates are checked only if they are ``missing`` from
+    the swarm, and password files even if they exist there.
 
     The leader's check of a deployment does not see the contents of secrets.
     """

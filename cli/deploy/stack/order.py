@@ -18,8 +18,9 @@ Spec = dict[str, Any]
 def in_order(specs: list[Spec], present: Mapping[str, Service]) -> list[Spec]:
     """Returns the specs in the order in which a deployment sends them: each service after its dependencies.
 
-    Unless that makes a cycle, a service also comes after the services whose ports or domains it takes over, and
-    after the service whose network namespace it uses. ``present`` are the stack's services by name.
+    A service also comes after the services whose ports or domains it takes over, and after the service whose
+    network namespace it uses. If that makes a cycle anywhere, only the dependencies count, for all services.
+    ``present`` are the stack's services by name.
     """
     by_name = {spec["Name"]: spec for spec in specs}
     dependencies = {

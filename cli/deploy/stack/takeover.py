@@ -10,8 +10,8 @@ class Takeover(NamedTuple):
     """The ports and networks that a deployment takes over from Docker Compose, with the function that frees them.
 
     ``vacate`` frees the ``ports``, each a protocol and a number, and the subnets of the bridges with the names
-    ``networks``. It also replaces the bridges ``external`` by overlay networks. It is called once nothing is left
-    to prepare.
+    ``networks``. It also replaces the bridges ``external`` by overlay networks. It is called after the checks and
+    the builds, just before the deployment's plan is carried out.
     """
 
     vacate: Callable[[], None]

@@ -61,9 +61,10 @@ def find_project(
     """Finds the project's containers of Docker Compose on the hosts, checks them against the Compose files, and
     returns what was found.
 
-    If an earlier takeover by the swarm has finished, or has no old containers left, returns its stored
-    ``MoveInRecord`` instead. ``live_spellings`` are the paths that ``--keep-live`` names, such as ``./certs``.
-    Raises CliError if the project cannot be taken over.
+    Returns the stored ``MoveInRecord`` of an earlier takeover by the swarm instead if that takeover has no old
+    containers left, or if it has finished and Docker Compose has made no new containers since. ``live_spellings``
+    are the paths that ``--keep-live`` names, such as ``./certs``. Raises CliError if the project cannot be taken
+    over.
     """
     swarm = swarm_if_admin(client)
     if swarm is None:
@@ -125,8 +126,8 @@ def _new_record(
     networks on the host ``server``, and the data locations and settings that the project keeps. ``inspected`` are
     all of the project's containers, by their ID.
 
-    ``interrupted`` is the record of an unfinished earlier attempt. That attempt has changed containers and removed
-    networks, so its record wins over what the host shows.
+    ``interrupted`` is the record of an unfinished earlier attempt. That attempt may have changed containers and
+    removed networks, so what its record says of containers, networks and DNS names wins over what the host shows.
     """
     earlier = interrupted or MoveInRecord(server.id, (), (), {}, {}, ())
     remembered = {container.id: container for container in earlier.containers}
@@ -277,8 +278,11 @@ def _require_same_files(
     *,
     is_resumed: bool,
 ) -> None:
-    """Raises CliError if the Compose files would give a service other environment variables, secrets, configs or
-    mounts than its container of Docker Compose has, or another value for a key that is written with ``${...}``.
+    """Raises CliError if the Compose files differ from a service's container of Docker Compose in environment
+    variables, in the content of a secret or config, or in one of the container's mounts. It also raises if a key
+    such as ``command`` or ``ports`` differs and is written with ``${...}``; ``variables.py`` has the keys that are
+    compared.
+
     The error names what differs, and never the values.
     """
     by_service: dict[str, str] = {}

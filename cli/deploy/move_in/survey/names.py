@@ -2,8 +2,8 @@
 Pure.
 
 These are the container's own name (``shop-db-1``, or ``shop_db_1`` with Docker Compose 1), the short names that a
-link adds (``db-1``, ``db_1``), and aliases from ``docker network connect``. The swarm's services keep them as
-aliases.
+link adds (``db-1``, ``db_1``), and aliases from ``docker network connect``. The swarm's services keep those that
+are valid aliases, either as aliases or as the host names of replicas.
 """
 
 from collections import defaultdict
@@ -21,8 +21,8 @@ Aliases = dict[str, dict[str, tuple[str, ...]]]
 
 def find_aliases(project: Project, containers: Sequence[ServiceContainer]) -> Aliases:
     """Returns the DNS names that Docker Compose's containers have and the Compose files do not give them, by
-    service and network. The swarm's services keep them as aliases, so names that are not valid aliases are left
-    out.
+    service and network. The swarm's services are to keep these names, usually as aliases, so names that are not
+    valid aliases are left out.
     """
     aliases: Aliases = {}
     for (service, network), names in sorted(_extra_names(project, containers).items()):

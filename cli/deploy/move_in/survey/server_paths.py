@@ -1,12 +1,13 @@
 """Decides for a project that is taken over from Docker Compose which relative paths, such as ``./data``, are still
 mounted from the server (the host on which Docker Compose ran it), and which become copies of the user's files.
 
-1. A path that a service writes to stays the server's path, and so does every path inside or around it.
-2. A path that is only read becomes a copy, which each ``up`` sends. Its services can then run on any host, and a
-   rollback brings back the earlier files.
-3. A path that is only read stays the server's path if ``--keep-live`` names it, if the user's checkout of the
-   project has other files there, or if it is too large to send. Such a *live path* is backed up like a written
-   one.
+1. A path that a service's container mounts writable stays the server's path, and so does every path inside or
+   around it.
+2. A path that is only read usually becomes a copy, which ``up`` sends. The path then no longer ties its services
+   to the server, and a rollback brings back the earlier files.
+3. A path that is only read stays the server's path in some cases, for example if ``--keep-live`` names it, if it
+   is written with ``$PWD``, if the user's checkout of the project has other files there, or if it is too large to
+   send. For backups, such a *live path* counts as data, like a written one.
 
 ``--keep-live`` also turns a copy into a live path later.
 """
@@ -123,7 +124,8 @@ def _paths_without_container(
 
 def _ask_server(client: Client, node_id: str, paths: list[str]) -> tuple[str, dict[str, str]]:
     """Returns the node's hostname, and ``data``, ``empty`` or ``missing`` for each of the ``paths`` on it. Raises
-    CliError if the node has left the swarm, does not answer, runs a release before 0.5, or takes no tasks.
+    CliError if the node has left the swarm, does not answer or takes no tasks, or if the node or a manager runs a
+    release before 0.5.
     """
     nodes: list[Mapping[str, Any]] = client.post("/pyswarm/stacks/hosts", {"Paths": paths})
     node = next((node for node in nodes if node["ID"] == node_id), None)

@@ -1,9 +1,10 @@
-"""Compares a service's environment variables and settings in the Compose files with those of its container of
-Docker Compose. Pure.
+"""Compares a service's environment variables, and its keys ``image``, ``command``, ``entrypoint``, ``user``,
+``labels`` and ``ports``, in the Compose files with those of its container of Docker Compose. Pure.
 
 A checkout of the project that lacks the server's ``.env`` would start the services with other passwords, or with
-none. So a difference that a variable may have caused stops ``compose up --move-in``. Any other difference is an
-edit, which that command lists in its plan and applies.
+none. So ``compose up --move-in`` stops if the environment variables differ, or if one of these keys differs and is
+written with ``${...}``. Any other difference in these keys is an edit, which that command lists in its plan and
+applies. Only an edited ``image`` waits for the next ``up``.
 """
 
 from collections.abc import Iterable, Mapping
@@ -26,7 +27,8 @@ def differing_variables(project: Project, container: ServiceContainer) -> list[s
     Docker Compose.
 
     It adds a phrase such as "those in its command" for each other compared key, such as ``command``, that differs
-    and is written with ``${...}``. Variables that differ only because the service gets another image are left out.
+    and is written with ``${...}``. If the container's image was deleted and the service gets another image, the
+    variables that this other image sets and the files do not are left out.
     """
     in_files = project.model["services"][container.service].get("environment", {})
     in_image = environment_of(container.image.get("Config"))
@@ -43,8 +45,8 @@ def differing_variables(project: Project, container: ServiceContainer) -> list[s
 
 def edited_keys(project: Project, container: ServiceContainer) -> list[str]:
     """Returns those of the keys ``image``, ``command``, ``entrypoint``, ``user``, ``labels`` and ``ports`` that
-    were edited in the Compose files since the container was made: they differ from the container, and use no
-    ``${...}``.
+    count as edited since the container was made: the Compose files have the key without any ``${...}``, and its
+    value differs from the container's.
     """
     keys = _differing_keys(project, container)
     return [key for key in keys if not _has_variables(project.position("services", container.service, key))]
@@ -77,6 +79,9 @@ def _changing_variables(project: Project, container: ServiceContainer) -> list[s
 def _differing_keys(project: Project, container: ServiceContainer) -> list[str]:
     """Returns those of the keys ``image``, ``command``, ``entrypoint``, ``user``, ``labels`` and ``ports`` that
     the Compose files give the service, and whose values differ from the container's.
+
+    Labels that only the container has do not count. Of the ports, only the addresses and numbers on the host are
+    compared.
     """
     service, config = project.model["services"][container.service], container.inspected["Config"]
     labels = config.get("Labels") or {}

@@ -53,8 +53,8 @@ def apply_renames(client: Client, renames: Sequence[Rename], before: ProjectSnap
 def _try_to_adopt(client: Client, volume: ImageVolume, service_name: str, deadline_s: float) -> bool:
     """Gives a volume to a service, and returns whether that has succeeded.
 
-    Returns False while the volume is still in use. After the deadline, and for any other error, raises
-    DaemonError.
+    Returns False if the managers answer with a conflict, as they do while the volume is still in use. For a
+    conflict after the deadline, and for any other error, raises DaemonError.
     """
     try:
         client.post(

@@ -3,19 +3,24 @@ it. Pure.
 
 The rules:
 
-1. A service is checked when it is created or gets another image. Services whose label declares the data disposable
-   (``cache``), and the jobs of ``compose run``, are not checked.
-2. Data is left behind if the new image no longer has a ``VOLUME`` at its path. That applies to the image's own
-   volumes, and to mounts of the Compose file that were at a ``VOLUME`` of the former image. The swarm records
-   those mounts, because that image cannot be read after ``down``, or by a user who is no admin.
-3. Data is also left behind if a new service would have had it under the name of a service that is gone from the
-   files. The new service then counts as renamed (``renames.py``).
+1. A service is checked when it is created or gets another image, and may be checked again after rule 6 has
+   applied. Services whose label declares the data disposable (``cache``), and the jobs of ``compose run``, are not
+   checked.
+2. Data in one of the image's own volumes is left behind if the new image no longer has a ``VOLUME`` at its path.
+   Data in a mount of the Compose file that was at a ``VOLUME`` of the former image is left behind only if the new
+   image also keeps its data elsewhere: at a new ``VOLUME`` that would start empty, or at a ``PGDATA`` outside all
+   mounts. The swarm records those mounts, because the former image may be unreadable after ``down``, or for a user
+   who is no admin.
+3. Data in an anonymous volume or a volume of the image is also left behind if a new service would have had it
+   under the name of a service that is gone from the files. The new service then counts as renamed
+   (``renames.py``).
 4. ``up`` is refused until the user has chosen ``--keep-data`` or ``--start-empty``. One option decides for all
-   services, so the refusal names all data. Neither option deletes anything.
+   services, so the refusal names all data. Neither option deletes data, but ``--keep-data`` removes the former
+   service of a renamed one.
 5. The choice for a path is a ``RemountedVolume``, which a label of the service's containers keeps
    (``moved_volumes.py``). The user is not asked again while it applies.
-6. If the manager cannot read the new image, the paths are marked as unchecked. The node that gets the image then
-   refuses to start the task if a ``VOLUME`` has moved.
+6. If the manager cannot read the new image, the paths are marked as unchecked, except with ``--start-empty``. The
+   node that gets the image then refuses to start the task if data would be left behind at such a path.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -261,7 +266,10 @@ def _former_image(service: ServiceFacts) -> ImagePaths | None:
 
 
 def _filled_mounts(project: ProjectFacts, service: ServiceFacts) -> dict[str, str]:
-    """Returns the sources of the Compose file's mounts to which the service has written before, by path."""
+    """Returns, by path, the sources of the Compose file's mounts that may have data of the service, because it is
+    known to have mounted them writable before. A writable, existing volume at PostgreSQL's former data path also
+    counts for a service that is not deployed.
+    """
     deployed = project.deployed.get(service.name)
     declared = declared_mounts(service.spec, project.volumes)
     sources = {}
@@ -284,8 +292,8 @@ def _filled_mounts(project: ProjectFacts, service: ServiceFacts) -> dict[str, st
 def _mounts_at_risk(project: ProjectFacts, service: ServiceFacts) -> dict[str, str]:
     """Returns, by path, the sources of the mounts with data that a new image may stop using.
 
-    These are the mounts at which the former image kept its data. If that image is unknown, they are all mounts to
-    which the service has written.
+    These are the mounts at which the former image kept its data. If that image is unknown, they are all mounts
+    that may have data of the service.
     """
     sources = _filled_mounts(project, service)
     former_image = _former_image(service)

@@ -63,8 +63,8 @@ class ProjectFacts(NamedTuple):
 
 
 class ServiceFacts(NamedTuple):
-    """The spec of a service that is created or gets another image, with the paths at which its running, new and
-    deployed image keep data.
+    """The spec of a service that might start without its data, usually because it is created or gets another
+    image, with the paths at which its running, new and deployed image keep data.
 
     Each ``*_image`` field is None if that image was not needed or cannot be read.
     """

@@ -63,8 +63,8 @@ def service_facts(
     request: ServiceRequest,
     earlier_moves: Sequence[RemountedVolume],
 ) -> ServiceFacts:
-    """Returns the spec of a service that is created or gets another image, with the paths at which its running,
-    new and deployed image keep data.
+    """Returns the spec of the service in ``request``, with the paths at which its running, new and deployed image
+    keep data.
 
     It reads only the images that are needed to decide whether the service would start without its data, which may
     pull them.

@@ -23,9 +23,10 @@ def guard_services(
     """Finds the data that the requested services would start without, and returns the decision on what becomes of
     it.
 
-    The services are those that are created or get another image. It may pull images and print warnings, and
-    changes nothing else. Raises CliError if the user has to choose ``--keep-data`` or ``--start-empty`` first, if
-    that choice cannot be carried out, or if it is unclear which service was renamed.
+    The services are those that are created or get another image, or whose image an earlier ``up`` could not read.
+    It may pull images and print warnings, and changes nothing else. Raises CliError if the user has to choose
+    ``--keep-data`` or ``--start-empty`` first, if that choice cannot be carried out, or if it is unclear which
+    service was renamed.
     """
     services = []
     for request in requests:

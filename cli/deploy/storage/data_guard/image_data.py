@@ -1,13 +1,15 @@
 """Refuses an ``up`` that would start a service without its data in an image's ``VOLUME``, or with older data.
 
-A service gets a volume for each ``VOLUME`` of its image at which the Compose file mounts nothing, and the swarm
-records that volume once it has data. The rules:
+A service usually gets a volume for each ``VOLUME`` of its image at which the Compose file mounts nothing, and the
+swarm records that volume once it has data. The rules:
 
-1. A new service is refused if such a volume was made for it, but the swarm has no record of the volume.
+1. A new service is refused if such a volume was made for it, but the swarm has no record of it or of another
+   volume in its place.
 2. A service is refused if it would go back to such a volume after it has run without it, as the data is older.
 3. A service is refused if a volume that does not exist yet would take the place of such a volume that is in use.
-4. Any other volume that a service stops using only gets a notice.
-5. A service that is labelled as a cache is never refused.
+   That is not checked if the new volume's name has a template.
+4. A service that stops using any other volume is not refused, but gets a notice if it could write to that volume.
+5. These rules never refuse a service that is labelled as a cache.
 """
 
 from __future__ import annotations
@@ -44,10 +46,11 @@ _POLL_S = 1.0
 def check_image_data(
     client: Client, specs: Sequence[Json], deployed: Mapping[str, Service]
 ) -> tuple[list[Volume], list[str]]:
-    """Raises CliError if a service would start without its data in an image's ``VOLUME``, or with older data.
+    """Raises CliError if a service would start without its data in an image's ``VOLUME``, or with older data, by
+    the rules of this module. Otherwise returns all volumes of the swarm, and notices about the volumes that the
+    services no longer use.
 
-    Otherwise returns all volumes of the swarm, and notices about the volumes that the services no longer use.
-    ``specs`` are the services that will be created or updated. Without any, both lists are empty.
+    ``specs`` are the services that may be created or updated. Without any, both lists are empty.
     """
     wanted = {spec["Name"]: spec for spec in specs}
     new = {name: spec for name, spec in wanted.items() if name not in deployed and not is_cache(spec)}
@@ -128,8 +131,9 @@ def _unrecorded_volumes(volumes: Sequence[Volume], new: Mapping[str, Json]) -> I
     """Yields each volume that was made for an image's ``VOLUME`` of one of the ``new`` services, but that the
     swarm does not track as that service's data. Each comes with its service, replica number and path.
 
-    That happens in a swarm that was restored from an earlier backup. A volume is left out if its replica has a
-    tracked volume at the same path, or if the new spec mounts something else there.
+    That happens to a volume that never got data, and in a swarm that was restored from an earlier backup. A volume
+    is left out if its replica has a tracked volume at the same path, or if the new spec mounts something else
+    there.
     """
 
     def place(volume: Volume, mount: ImageMount) -> tuple[ImageMount, str]:

@@ -1,7 +1,8 @@
 """Finds the data that a service would start without, as the ``VOLUME`` of its image has moved. Pure.
 
-A *move* (``RemountedVolume``) is the decision about one such path: its data is mounted at another path, or is left
-out. Moves are kept in a label of the service's containers, so that a rollback undoes them.
+A *move* (``RemountedVolume``) is the decision about one such path, for example that its data is mounted at another
+path, stays where it is, or is left out. Moves are kept in a label of the service's containers, so that a rollback
+undoes them.
 """
 
 from __future__ import annotations
@@ -75,8 +76,9 @@ def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]
 
 
 def with_moves(spec: dict[str, Any], moves: Sequence[RemountedVolume]) -> dict[str, Any]:
-    """Returns the spec with ``moves`` applied and stored in a container label. Each move says that the data at a
-    path is mounted at another path, is left out, or comes from the volume of a renamed service.
+    """Returns the spec with ``moves`` applied and stored in a container label. A move says at which path the data
+    of a former ``VOLUME`` is mounted, that it is left out, that it comes from the volume of a renamed service, or
+    that the node has yet to check the path.
 
     The Compose file's mounts are changed in the spec. The volumes of an image are not in the spec, so nodes
     remount those by the label. If PostgreSQL's data stays at its former path and the spec has no ``PGDATA``, that
@@ -173,8 +175,8 @@ def _has_data_in(mount: Json, volume: Volume) -> bool:
 def left_mounts(
     spec: Json, image: ImagePaths, former: ImagePaths | None, new: Collection[str], declared: Collection[str]
 ) -> Iterator[str]:
-    """Yields the paths of the Compose file's writable mounts at which the service's new ``image`` no longer keeps
-    its data.
+    """Yields the paths of the Compose file's writable mounts whose data the service's new ``image`` would leave
+    behind, as it keeps its data elsewhere: at one of the ``new`` paths, or at a ``PGDATA`` outside all mounts.
 
     ``new`` are the paths at which the image would get an empty volume, and ``declared`` are the mounts' paths that
     were a ``VOLUME`` of the image when the service last ran. If nothing is known of the ``former`` image, a mount

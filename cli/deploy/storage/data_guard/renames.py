@@ -40,7 +40,8 @@ def rename_by_image_volumes(
     project: ProjectFacts, service: ServiceFacts, other_renames: Sequence[Rename]
 ) -> Rename | None:
     """Recognizes a new service as a renamed one: returns a ``Rename`` if a service that is gone from the Compose
-    files has data where the new service's image has a ``VOLUME``.
+    files has a volume of its image at or below a ``VOLUME`` of the new service's image, at which the new service
+    mounts nothing.
 
     Returns None if there is no such service, and with ``--start-empty``. Raises CliError if it is unclear which
     service was renamed to which.
@@ -85,8 +86,8 @@ def unreadable_image_warnings(project: ProjectFacts, service: ServiceFacts) -> l
 def renames_by_anonymous_volumes(
     project: ProjectFacts, service: ServiceFacts, other_renames: Sequence[Rename]
 ) -> list[Rename]:
-    """Returns a ``Rename`` for each anonymous volume of a new service at whose path a service that is gone from
-    the Compose files had one. The result is empty with ``--start-empty``.
+    """Returns a ``Rename`` for each anonymous volume of a new service that does not exist yet, and at whose path a
+    service that is gone from the Compose files has left one. The result is empty with ``--start-empty``.
 
     The name of an anonymous volume is derived from its service's name, so it changes with a rename. Raises
     CliError if it is unclear which service was renamed to which.

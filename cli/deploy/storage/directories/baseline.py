@@ -4,18 +4,18 @@ for it. Pure.
 A *baseline* is the swarm's record of the files that ``up`` has put into the volume. It tells an edit on the client
 from a change that a container has made. The rules:
 
-1. A file that was changed or added on the client since the last ``up`` is sent.
+1. A file that was changed or added on the client since the last ``up`` is sent, unless a later rule forbids that.
 2. The volume becomes *data* once a container has changed or removed a file that ``up`` has put there, or has
-   written a SQLite journal beside a file that would be sent. A volume that started empty is data too. Nothing is
-   ever sent to such a volume again.
-3. A file that a container has created is never replaced, and nothing is sent into a directory that a container has
-   created or filled.
+   written a SQLite journal beside a file that would be sent. Removing a leftover (rule 5) does not count. A volume
+   that started empty is data too. No edit is ever sent to such a volume again.
+3. A file that a container has created is never replaced. Nothing is sent into a directory that a container has
+   created, or has filled before ``up`` sent any content there.
 4. If the client has a file that a container has created too, new files beside it are withheld, as they may be
    data.
 5. Nothing is deleted. A file that was removed on the client stays in the volume as a *leftover*, and no file
    replaces a directory.
-6. After a restore or a failover, an earlier version that ``up`` has sent does not count as a container's change.
-   Such an *outdated* file is replaced when it is edited again, or with ``resend``.
+6. After a restore or a failover, one of the last few versions that ``up`` has sent does not count as a container's
+   change. Such an *outdated* file is replaced when it is edited again, or with ``resend``.
 """
 
 import hashlib
@@ -39,7 +39,8 @@ STARTED_EMPTY = "it started empty"
 class DirectoryEntry(NamedTuple):
     """The digest and mode of a file, link or directory on the client.
 
-    ``mode`` has only the permission bits that are the same in all clones of a repository.
+    ``mode`` has only two permission bits of a regular file: whether its owner may execute it, and whether others
+    may read it. These usually do not differ between the clones of a repository.
     """
 
     digest: bytes = ABSENT
@@ -222,9 +223,9 @@ def decide(
     """Returns which of the client's edits in a project directory are sent to its volume, which are not, and the
     new baseline (the record of the files that were sent).
 
-    ``found`` has the volume's digests where they differ from those that ``to_compare`` expects. An ``epoch`` other
-    than the baseline's means that the volume was restored or has failed over. With ``resend``, files of which the
-    volume has an earlier version are sent too.
+    ``found`` has the volume's digests where they differ from those that ``to_compare`` expects. If ``epoch``
+    differs from the baseline's, as after a restore or a failover, the volume may have earlier versions of its
+    files. With ``resend``, files of which the volume has an earlier version are sent too.
     """
     is_restored = epoch != baseline.epoch
     volume_digests = {**to_compare(baseline, local, resend=resend), **found}

@@ -3,17 +3,18 @@ Pure.
 
 A live path is a ``./directory`` or file that services still mount from the host on which Docker Compose ran the
 project before the swarm took it over (the *move*). Other checkouts of the project may have it too, and theirs soon
-differs from the host's without any edit. So the swarm remembers, for each file, the versions that are *accepted*:
-those that a copy had at the move, or that were found on the host.
+differs from the host's without any edit. So the swarm remembers, for each file, the last few versions that were
+*accepted*: those that a copy had at the move, that a copy shared with the host, or that were sent there.
 
-1. A file that has its last accepted version is no edit, whatever the host has. The host is not even asked.
+1. A file that has its last accepted version is no edit, whatever the host has. The host need not be asked.
 2. A file that is the same on the host is no edit, and its version is accepted.
 3. An earlier accepted version is an edit only while the host has the last one, as after ``git revert``.
-4. Any other version is an edit, unless the file is unknown and this copy has had it since before the move.
+4. Any other version is an edit, unless the file is unknown and this copy has had it since before the move, or rule
+   5 applies.
 5. If no copy has been seen before, a file that was modified on the host since the move is taken for the
    application's, because nothing says what the file was like at the move.
-6. An edit is a conflict if it may replace the application's data: a version that was never accepted, or for an
-   unknown file one that was modified since the move.
+6. An edit is a conflict if it may replace the application's data: the host has none of the file's accepted
+   versions, or the file is unknown and was modified on the host since the move.
 """
 
 from collections.abc import Collection, Mapping

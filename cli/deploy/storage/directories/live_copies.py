@@ -34,7 +34,8 @@ class LiveCopy(NamedTuple):
     #: The path as the Compose file spells it, such as ``./conf``.
     portable: str
     local_path: str
-    #: The host that has the live path, and the path there. The name is ``HOST`` if any host may have it.
+    #: The host that has the live path, and the path there. The name is the placeholder ``HOST`` if the swarm does
+    #: not track the path, and ``up`` has not constrained its service to a host.
     hostname: str
     host_path: str
     #: The recorded path that is ``host_path`` or contains it. Empty if there is none.

@@ -71,7 +71,8 @@ def plan_live_edits(
     command: str,
 ) -> list[LiveEdits]:
     """Compares this machine's ``copies`` of project paths, such as ``./conf``, with the paths that the services
-    mount from their hosts. Returns the warnings about edits, and the files to send.
+    mount from their hosts. Returns the warnings about edits, and the files to send. Some copies are skipped, for
+    example one that has no files, or is itself the path that the services mount.
 
     It changes nothing. ``requested`` are the local paths that ``--send`` names, ``hostnames`` are those of all
     nodes, and ``command`` is ``up`` as the user has typed it. Raises CliError if a requested path cannot be sent.
@@ -118,7 +119,7 @@ def store_first_states(client: Client, copies: Iterable[LiveCopy]) -> None:
     """Stores the present versions of the files in this machine's ``copies`` of project paths, so that they do not
     count as edits later. Does so only for the paths on hosts that this ``up`` has begun to track.
 
-    If this machine is that host itself, only the time at which the tracking began is stored.
+    If a copy is itself the path that the services mount, only the time at which the tracking began is stored.
     """
     for copy in copies:
         if not copy.is_new:
@@ -154,8 +155,8 @@ def _plan(
     warnings, the ``requested`` files to send, and the file versions that do not count as edits, if they must be
     stored.
 
-    ``is_outdated_copy`` says that the services used to mount this very copy, before their data moved to another
-    host.
+    ``is_outdated_copy`` says that this machine is another node, and has the copy at the same path as the host. The
+    services are then taken to have mounted this very copy, before their data moved.
     """
     info = _baseline_info(client, copy)
     stored = _baseline_of(info).paths.get(copy.portable)

@@ -15,7 +15,8 @@ from pyswarm.common.volumes.file_digests import MAX_BYTES, MAX_FILES, digest_of
 
 #: The directory that is not compared. It differs between clones, and changes with commands that edit nothing.
 _REPOSITORY = ".git"
-#: The permission bits that are compared. The other bits depend on the umask with which a clone was made.
+#: The permission bits that are compared. Others, such as the group's right to write, often differ with the umask
+#: with which a clone was made.
 _MODE_BITS = stat.S_IXUSR | stat.S_IROTH
 
 
@@ -23,8 +24,8 @@ class Scan(NamedTuple):
     """The files, links and directories in a project directory on the client: their digests in ``entries``, and
     their paths and ``stat`` results in ``found``.
 
-    Both are by relative name. They leave out the directory itself, ``.git``, and the subdirectories that have
-    volumes of their own.
+    Both are by relative name. They leave out the directory itself, a ``.git`` directly in it, and the
+    subdirectories that have volumes of their own.
     """
 
     entries: dict[bytes, DirectoryEntry]

@@ -6,14 +6,15 @@ A *record* is the managers' entry for a volume, or for a host path that they tra
    path on a network file system keeps no services together (``groups.py``).
 2. The managers usually choose the host of a group that has only volumes. The client then names each service's
    partners (the services that it must be placed with), so that the first task gets a host that suits them all.
-3. The client chooses the host of any other group, and chooses the host that has the group's data: the host from
-   which the project is being taken over from Docker Compose, or the host with the records of its paths
-   (``required_host.py``), or else the host with its volumes and files (``host_choice.py``).
-4. ``up`` is refused if that host is in doubt, is ruled out by constraints, or has only a copy from before a move
-   or a failover. No service starts empty while its data may exist.
+3. For any other group, the client chooses the host that has the group's data: the host from which the project is
+   being taken over from Docker Compose, or the host with the records of its paths (``required_host.py``), or else
+   the host with its volumes and files (``host_choice.py``).
+4. ``up`` is refused if constraints allow no host with that data, or only one with a copy from before a move or a
+   failover. It is usually also refused if the host is in doubt. But if several hosts have data at a written path
+   and nothing else decides, one of them is taken, with a notice.
 5. A written directory of the client becomes a volume on the group's host. The volume is filled only once.
-6. A written path of the host is recorded as a volume, and a label of the service names it (``path_records.py``).
-   The managers then keep the service with the path, and can move both.
+6. A written path of the host is usually recorded as a volume, and a label of the service names it
+   (``path_records.py``). The managers then keep the service with the path, and can move both.
 7. A group is pinned to its host by a constraint only for data that the managers cannot follow (``pins.py``,
    ``_must_be_pinned``). That is a path without a record that is written, that other hosts lack, or that contains a
    path which is to be recorded. If several tasks share the group's data or network, it is also a tmpfs volume, or
@@ -21,8 +22,9 @@ A *record* is the managers' entry for a volume, or for a host path that they tra
    While a manager of release 0.3 may lead, every such sharing group is pinned, and so is a group that joins a
    volume of other services. An existing pin for a path without a record also stays while such a manager may lead,
    or a candidate host does not answer.
-8. A service that was taken over from Docker Compose stays on its old host if its ports answer only there, as on
-   127.0.0.1. A label says so (``port_hosts.py``), and new data of the service is put on that host.
+8. A service with a single task that was taken over from Docker Compose stays on its old host if it has ports that
+   answer only there, as on 127.0.0.1. A label says so (``port_hosts.py``), and new data of the service is put on
+   that host if its constraints and other data allow that.
 9. The same files and the same swarm give the same specs, because a changed constraint restarts a service.
 """
 

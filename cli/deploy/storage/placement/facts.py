@@ -83,7 +83,7 @@ class WantedService(NamedTuple):
     mount_sources: frozenset[str]
     #: The service in whose network namespace it runs. Empty if it has its own.
     network_owner: str
-    #: False if this ``up`` neither creates nor updates the service, as with ``--no-deps``.
+    #: False if this ``up`` leaves the service as it is even if the files have changed, as with ``--no-deps``.
     is_sent: bool
     #: True for the job of ``compose run``.
     is_one_off: bool
@@ -93,8 +93,8 @@ class WantedService(NamedTuple):
     @property
     def claims_data(self) -> bool:
         """Whether this ``up`` registers the service as a user of its host paths, which keeps it with them. It does
-        not for a service that it neither creates nor updates, or for the job of ``compose run``, which only visits
-        other services' data.
+        not for a service that it skips, as with ``--no-deps``, or for the job of ``compose run``, which only
+        visits other services' data.
         """
         return self.is_sent and not self.is_one_off
 
@@ -120,19 +120,23 @@ class PlacementFacts(NamedTuple):
     storage: ProjectStorage
     wanted: Mapping[str, WantedService]
     deployed: Mapping[str, DeployedService]
-    #: The copies of all volumes and recorded paths in the swarm, by the volume's name or the path.
+    #: The copies of the swarm's volumes and recorded paths, by the volume's name or the path. A volume whose
+    #: restore is running or has failed is left out. May be empty if the project mounts no volumes or paths.
     copies: Mapping[str, Sequence[VolumeOnNode]]
     #: The ID of the node from which the project has moved in, or is moving in. Empty for any other project.
     server_id: str = ""
     #: All nodes by their IDs, if the project has moved in and a service has ports on its host. Empty otherwise.
     members: Mapping[str, PortHostCandidate] = {}
-    #: All nodes, the oldest first. Empty if no group needs a host, or if the managers are too old to list them.
+    #: All nodes, the oldest first. Empty if no group's placement depends on what the hosts have, or if the
+    #: managers are too old to list them.
     hosts: Sequence[PlacementHost] = ()
-    #: The IDs of the nodes that meet a service's own constraints, by the service's name.
+    #: The IDs of the nodes that meet a service's own constraints, by the service's name. Only the services whose
+    #: placement depends on what the hosts have are listed.
     allowed_node_ids: Mapping[str, frozenset[str]] = {}
     #: The IDs of the nodes that have no room for a group with new data, by the group's ``services``.
     full_node_ids: Mapping[tuple[str, ...], frozenset[str]] = {}
-    #: Whether all managers keep services that share a volume on one host. Those of release 0.3 do not.
+    #: Whether all managers are known to keep services that share a volume on one host. Those of release 0.3 do
+    #: not. It is also False while ``hosts`` is empty.
     managers_keep_groups: bool = False
 
     def name_of(self, key: str) -> str:
