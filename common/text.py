@@ -60,7 +60,7 @@ def is_number(text: str) -> bool:
 
 
 def is_hostname(text: str) -> bool:
-    """Returns whether a host may have this name, which consists of letters, digits, ``-``, ``_`` and ``.``, as on
-    Linux.
+    """Returns whether a host may have this name: at most 253 ASCII letters, digits, ``-``, ``_`` and ``.``, which
+    begin with neither ``-`` nor ``.``, and do not end with ``-``.
     """
     return len(text) <= MAX_HOSTNAME_CHARS and _HOSTNAME.fullmatch(text) is not None

@@ -1,7 +1,8 @@
-"""Runs the garbage collector on a timer, because pyswarm's processes tell Python to hardly ever run it by itself.
+"""Runs the garbage collector on a timer, because pyswarm's long-running processes tell Python to seldom run a full
+collection by itself.
 
-A failed call leaves a reference cycle of its exception and frames. That cycle keeps the call's connection open
-and, after a change of leader, everything that the former leader's loops had.
+A failed call can leave a reference cycle of its exception and frames. That cycle can keep the call's connection
+open and, after a change of leader, everything that the former leader's loops had.
 """
 
 import asyncio

@@ -19,7 +19,8 @@ class HttpLimits(NamedTuple):
     max_open: int
     #: The time from a connection's start to the end of its first request's header.
     request_timeout_s: float
-    #: The time from a response to the next request. aiohttp itself waits for an hour at most.
+    #: The time from a response to the next request; aiohttp itself waits for about an hour at most. Without
+    #: ``has_streams``, this time also limits each request, from the end of its header.
     idle_timeout_s: float
     #: Whether a request may take any time. Otherwise its connection counts as idle from the header on, so that
     #: a stranger who sends or reads slowly holds no place.

@@ -27,7 +27,7 @@ class _LossyStream:
 
 
 def configure_logging(component: str, level: str = "info") -> None:
-    """Sets up the logs of this process. Every line names ``component``."""
+    """Sets up the logs of this process. Every line of pyswarm's own loggers names ``component``."""
 
     # A context variable would not do: it reaches neither other threads, nor the callbacks that start there.
     def name_component(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:

@@ -32,7 +32,8 @@ class LoopCalls:
 
     def soon(self, callback: Callable[..., None], *args: Any) -> bool:
         """Schedules a callback for the event loop's next turn, in the order of each thread's calls. Returns False
-        if the callback is dropped, because no loop is bound or the loop is closed.
+        if the callback is dropped, because no loop is bound, or because a call from another thread finds the loop
+        closed.
         """
         loop = self._loop
         if loop is None:

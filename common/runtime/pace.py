@@ -6,9 +6,10 @@ class Pace:
     takes a limited share of the time while there is much.
 
     Each second of work adds a debt of ``busy_factor`` seconds of rest, which passing time reduces. Up to
-    ``credit_s`` of debt causes no pause, so that a change after a quiet moment is not delayed by the work before.
-    The loop waits for the debt beyond that, at most for ``max_pause_s``. In the long run, work takes one part in
-    ``1 + busy_factor`` of the time.
+    ``credit_s`` of debt causes no pause beyond ``debounce_s``, so that a change after a quiet moment is not
+    delayed by the work before. The loop waits for the debt beyond that, at most for ``max_pause_s``. So in the
+    long run, work takes at most one part in ``1 + busy_factor`` of the time, unless single batches need a longer
+    rest than ``max_pause_s``.
     """
 
     def __init__(self, *, debounce_s: float, busy_factor: float, credit_s: float, max_pause_s: float) -> None:

@@ -29,7 +29,7 @@ async def call_child(module: str, request: object, reply_type: type[Reply], *, t
     program must call ``serve``.
 
     Raises Unavailable if the process fails, or is killed after ``timeout_s``. The message has nothing of the
-    request.
+    request. Raises ProgramMissing if ``setpriv``, which starts the process, is not installed.
     """
     env = {name: value for name, value in os.environ.items() if name.upper() in _INHERITED}
     argv = (sys.executable, "-I", "-m", module)

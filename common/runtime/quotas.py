@@ -1,8 +1,8 @@
 """Limits how many API requests and streams may be open at once, in all and for each user (the holder of a client
-certificate for the API over TCP).
+certificate that the swarm has issued for the API over TCP).
 
-All users together get three quarters of each limit. The rest is reserved for local callers on a host's unix
-socket, so that root can always find and remove a user who takes too much.
+All users together get three quarters of each limit. The rest is reserved for the other callers, such as those on a
+host's unix socket, so that root can still find and remove a user who takes too much.
 """
 
 from collections import Counter
@@ -24,15 +24,16 @@ class QuotaLimit(NamedTuple):
 
     @property
     def all_users(self) -> int:
-        """The part of the limit that all users of the API over TCP may have together, which is three quarters. The
-        rest is reserved for local callers on a host's unix socket.
+        """The part of the limit that all users with a client certificate from the swarm may have together, which
+        is three quarters. The rest is reserved for the other callers, such as those on a host's unix socket.
         """
         return users_share(self.total)
 
 
 def users_share(total: int) -> int:
-    """Returns the part of a limit, such as that of open requests, that all users of the API over TCP may have
-    together, which is three quarters. The rest is reserved for local callers on a host's unix socket.
+    """Returns the part of a limit, such as that of open requests, that all users with a client certificate from
+    the swarm may have together, which is three quarters. The rest is reserved for the other callers, such as those
+    on a host's unix socket.
     """
     return total * 3 // 4
 

@@ -52,20 +52,21 @@ def importing(deferred: Iterable[str] = ()) -> Iterator[None]:
 
 
 def allow_many_open_files() -> None:
-    """Raises the soft limit of open files of this process and its children to 65,536, as far as the hard limit
-    allows.
+    """Raises the soft limit of open files of this process and its later children to 65,536, as far as the hard
+    limit allows.
 
-    Outside the systemd unit the limit is 1024, which is too low for pyswarm's limits of connections and streams.
+    Outside the systemd unit the limit is usually 1024, which is too low for pyswarm's limits of connections and
+    streams.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, _MAX_OPEN_FILES)), hard))
 
 
 def share_one_arena() -> None:
-    """Makes all threads of the process allocate from one glibc heap, to save memory.
+    """Makes the threads of the process allocate from one glibc heap, to save memory.
 
-    By default each thread has its own heap, which keeps what the thread once needed. That pays only for threads
-    that allocate at the same time, and Python runs one thread at a time.
+    By default threads get heaps of their own, each of which keeps what its thread once needed. That pays only for
+    threads that allocate at the same time, and Python runs one thread at a time.
     """
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):  # musl has neither arenas nor this function
         mallopt(_M_ARENA_MAX, 1)

@@ -21,8 +21,8 @@ _SHA_CRYPT = re.compile(
 def read_htpasswd(data: bytes) -> dict[str, str]:
     """Parses an htpasswd file, and returns the password hash of each user.
 
-    Raises InvalidArgument for an invalid file. The message is meant to follow the secret's name, and quotes none
-    of its users or hashes.
+    Raises InvalidArgument if the file is invalid or not supported, for example because a hash is neither bcrypt
+    nor SHA-crypt. The message is meant to follow the secret's name, and quotes none of its users or hashes.
     """
     users: dict[str, str] = {}
     for number, line in enumerate(_text(data).splitlines(), 1):

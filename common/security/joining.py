@@ -1,9 +1,9 @@
 """The messages with which a node that has no certificate, or only one that is no longer accepted, gets a
 certificate from a manager.
 
-They are JSON bodies of HTTPS requests to the port after the managers' gRPC port, which is 2378 by default.
-Python's gRPC can neither connect to a server whose certificate is not known yet, nor serve callers with and
-without a certificate on one port (ADR 0003).
+They are JSON bodies of HTTPS requests and responses on the port after the managers' gRPC port, and so by default
+on port 2378. Python's gRPC can neither connect to a server whose certificate is not known yet, nor serve callers
+with and without a certificate on one port (ADR 0003).
 """
 
 import msgspec
@@ -51,7 +51,7 @@ class CertificateRequest(msgspec.Struct, frozen=True, kw_only=True):
     reads: int = 1
     #: Empty if the packets of containers use ``addr``.
     data_path_addr: str = ""
-    #: All addresses of the host. A request that arrives from another address has passed NAT.
+    #: All IPv4 addresses of the host. A request that arrives from another IPv4 address has passed NAT.
     local_addrs: tuple[str, ...] = ()
 
     def __repr__(self) -> str:
@@ -59,7 +59,7 @@ class CertificateRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ManagerAddress(msgspec.Struct, frozen=True):
-    """A manager's node ID and its address ``ip:2377``."""
+    """A manager's node ID and its gRPC address ``ip:port``, where the port is 2377 by default."""
 
     node_id: str
     addr: str
@@ -108,7 +108,8 @@ def return_proof_text(cluster_id: str, csr_pem: str) -> bytes:
 
 class ErrorReply(msgspec.Struct, frozen=True):
     """A manager's refusal of a request for a certificate, by a node that joins or whose old certificate is no
-    longer accepted. With the code ``not_leader``, ``leader`` is the ``ip:port`` to ask instead.
+    longer accepted. With the code ``not_leader``, ``leader`` is the gRPC address ``ip:port`` of the manager to ask
+    instead, or is empty if no leader is known.
     """
 
     code: str

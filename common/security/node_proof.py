@@ -42,7 +42,7 @@ class NodeProof(Object, frozen=True):
 
 def sign_proof(identity: TLSIdentity, left_at: datetime) -> NodeProof:
     """Signs and returns the proof with which a host that leaves can later show that it was this node. Raises
-    FailedPrecondition for a kind of key that pyswarm does not make.
+    FailedPrecondition if the node's key is not an elliptic-curve key, as pyswarm's keys are.
     """
     key = load_pem_private_key(identity.key_pem, password=None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):

@@ -41,8 +41,9 @@ class OwnCertificate(NamedTuple):
 def read_own_certificate(data: bytes, names: Iterable[str]) -> OwnCertificate:
     """Parses a secret with a user's own certificate chain and private key, and returns them.
 
-    Raises InvalidArgument unless the proxy can serve the certificate for all ``names``. The message is meant to
-    follow the words "the secret", and has nothing of the key.
+    Raises InvalidArgument if the chain or the key is unreadable or unsuitable for the proxy, or if the certificate
+    does not cover all ``names``. An expired certificate is accepted. The message is meant to follow the words "the
+    secret", and has nothing of the key.
     """
     # PEM is ASCII, so without its zero bytes UTF-16 reads the same.
     text = data.replace(b"\0", b"").decode("ascii", errors="ignore")
@@ -101,11 +102,11 @@ def _chain(blocks: list[bytes], key: str) -> tuple[x509.Certificate, ...]:
 
 
 def _check(certificate: x509.Certificate) -> None:
-    """Raises InvalidArgument if haproxy would not load a chain with this certificate, for example because of a
-    weak key or signature.
+    """Raises InvalidArgument if a certificate of a chain is never valid, or has a key or signature that is too
+    weak for haproxy to load the chain.
 
-    The library parses names and dates only when they are read. So this also raises for malformed names and dates,
-    before other code meets them.
+    The library parses the subject, the issuer and the dates only when they are read. So this function also raises
+    the library's errors, such as ValueError, if those are malformed, before other code meets them.
     """
     which = f'"{excerpt(certificate.subject.rfc4514_string())}"'
     if certificate.not_valid_after_utc < certificate.not_valid_before_utc:

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 T = TypeVar("T", bound=x509.ExtensionType)
 
 #: How long before its creation a root certificate becomes valid. A root that is made while the clock is ahead has
-#: to be valid after the correction, as nothing can replace it.
+#: to be valid after the clock is corrected, or no certificate from that root would be accepted.
 ROOT_BACKDATE = timedelta(days=365)
 #: Enough of a SHA-256 that nobody finds a second key with the same id.
 _ID_CHARS = 40
@@ -81,8 +81,8 @@ def succeeds(
 ) -> bool:
     """Returns whether ``root`` is one of the ``trusted`` roots, or has provably replaced one of them.
 
-    Each time a root is replaced, the old root's key signs a certificate for the new root's key. ``successors`` are
-    these certificates, the oldest first.
+    When a root is replaced, the old root's key signs a certificate for the new root's key, provided that the
+    managers have the old key. ``successors`` are these certificates, the oldest first.
     """
     known = list(trusted)
     for successor in successors:

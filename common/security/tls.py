@@ -1,8 +1,9 @@
 """The identity of a process: certificates of the swarm's CA, and the channels and servers that use them.
 
-A certificate's CN is the node ID, OU the role, and O the cluster ID. Clients check only the server's subject
-alternative names (SANs), so these carry the role (``swarm-manager.<cluster>``) and the node
-(``<node>.<cluster>``). Each channel says which of the two it expects; otherwise a worker could pose as a manager.
+A certificate's CN is the node ID (with the prefix ``locked.`` for the host of a locked manager), OU the role, and
+O the cluster ID. To identify a server, clients check only its subject alternative names (SANs), so these carry the
+role (``swarm-manager.<cluster>``) and the node (``<node>.<cluster>``). Each channel says which of the two it
+expects; otherwise a worker could pose as a manager.
 """
 
 import os
@@ -197,8 +198,8 @@ class TLSIdentity:
         return TLSIdentity(ca, certificate, begin + key)
 
     def save(self, folder: str | os.PathLike[str]) -> None:
-        """Writes the certificate, key and trusted roots to a folder, readable for their owner only. Raises
-        OSError, and then the old files still work.
+        """Writes the trusted roots, and then the certificate and key, to a folder, readable for their owner only.
+        Raises OSError, and then each file has either its old or its new content.
 
         ``node.crt`` holds the key too, as of two files one could be replaced without the other. ``node.key`` is a
         link to it, for programs that need both names. ``node.crt`` may itself be a link, which stays.

@@ -1,7 +1,8 @@
-"""The labels ``pyswarm.*`` that have an effect, and how mistakes in their names are recognized. Pure.
+"""The labels ``pyswarm.*`` with which users configure the swarm's objects, and how mistakes in their names are
+recognized. Pure.
 
-A mistake gets only a warning, as the label may be the user's own. A mistake is refused only if it would leave
-data, a domain or a port unprotected.
+Most mistakes get only a warning, as the label may be the user's own. Some are refused, for example a misspelling
+that would leave a domain or a port unprotected.
 """
 
 import re
@@ -32,7 +33,8 @@ from pyswarm.common.types import PREFER_LOCAL_LABEL
 from pyswarm.common.volumes.settings import SETTINGS
 
 _OF_CONTAINERS = (*DOMAIN_LABELS, PORTS_ALLOW_LABEL, IMAGE_VOLUMES_LABEL, KEEP_LABEL)
-#: The labels that have an effect, by the kind of object.
+#: The labels that have an effect, by the kind of object. Labels that pyswarm sets itself, and the
+#: ``pyswarm.path.*`` labels of Compose files, are not listed.
 KNOWN_LABELS: Final[dict[str, tuple[str, ...]]] = {
     "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, PREFER_LOCAL_LABEL),
     "container": _OF_CONTAINERS,
@@ -82,7 +84,9 @@ def has_our_prefix(key: str) -> bool:
 
 
 def similar_label(key: str, known: Iterable[str]) -> str:
-    """Returns the label among ``known`` that equals ``key`` or is spelled nearly like it, or ""."""
+    """Returns the label among ``known`` that equals ``key`` or is spelled nearly like it. Returns "" if there is
+    none, or if ``key`` does not begin with "py".
+    """
     if not key.lower().startswith("py"):
         return ""
     matches = get_close_matches(key.lower(), known, 1, _MISSPELT_RATIO)

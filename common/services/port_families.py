@@ -3,7 +3,8 @@
 The rules:
 
 - Without the swarm's setting ``--ipv6-ports``, every port answers over IPv4 alone.
-- With the setting, a port answers over both versions, unless a label of its service names the port.
+- With the setting, a port answers over both versions, unless a label of its service names the port. A host serves
+  at most ``MAX_IPV6_PORTS`` ports over IPv6.
 - ``compose up`` writes these labels for ``0.0.0.0:8080:80`` and ``[::]:8080:80``. Unlike a field of the port, a
   label outlasts an update by Docker's client, is accepted by earlier managers, and restarts no task.
 - A rollback keeps a port's one IP version, and so does an update by Docker's client that lacks the label.

@@ -109,8 +109,8 @@ def _labels_of(task: Task) -> dict[str, str]:
 
 
 def open_databases(endpoint: Endpoint) -> Iterator[tuple[PortConfig, str]]:
-    """Yields each published port that everybody may reach and whose target is the default port of a database
-    server, with the name of that server.
+    """Yields each published TCP port that everybody may reach and whose target is the default port of a well-known
+    database server, with the name of that server.
     """
     if endpoint.ports_allow:
         return

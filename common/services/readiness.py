@@ -12,8 +12,8 @@ The callers differ on purpose:
 - ``compose up`` is strict: it also waits until outdated and surplus tasks are gone, and until every serving task
   is stable.
 - The leader, which marks a Compose project's deployments as healthy in its history, needs only enough slots with a
-  stable task. It waits longer than ``compose up``, so that the verdict of a waiting client comes first. For a job
-  it asks instead whether a service that depends on the job's completion could start.
+  stable task. When it judges unasked, it waits longer than ``compose up``, so that the verdict of a waiting client
+  comes first. For a job it asks instead whether a service that depends on the job's completion could start.
 - ``service create`` and ``service update`` take only ``CLIENT_STABLE_S`` from here. As Docker does, they time the
   service as a whole instead of each task, and prefer the monitor period of the service's update settings.
 """

@@ -22,7 +22,7 @@ from pyswarm.common.text import excerpt
 
 #: The longest cron expression, which is enough to list every value of every field.
 MAX_EXPRESSION_CHARS = 500
-#: The nicknames of crontab(5), with their expressions.
+#: The nicknames of crontab(5) other than ``@reboot``, with their expressions.
 _NICKNAMES = {
     "@hourly": "0 * * * *", "@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@weekly": "0 0 * * 0",
     "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *",

@@ -10,7 +10,8 @@ HELD = "waiting for the "
 AWAITS_NETWORK: Final = "it needs the network of task "
 #: The reason of a task that leaves its node because its sidecars cannot run there.
 SIDECAR_UNFIT: Final = "a sidecar cannot run on its node"
-#: The reason of a task that has to be on one node with a proxy.
+#: The reason of a task that leaves its node, because a Traefik proxy and the services behind it must share another
+#: node.
 GROUP_ELSEWHERE: Final = "its group is on another node"
 #: The reason of a sidecar's task that is replaced together with its owner's.
 NETWORK_ENDED: Final = "the task whose network it used has ended"

@@ -1,4 +1,4 @@
-"""Detects that the peer of a connection has closed its socket, as opposed to a half-close."""
+"""Detects that the peer of a unix socket has closed its end, as opposed to a half-close."""
 
 import asyncio
 import select
@@ -7,7 +7,8 @@ from collections.abc import Callable
 
 
 class Hangup:
-    """Calls ``on_closed`` when the peer of a connection has closed its socket.
+    """Calls ``on_closed`` when the peer of a unix socket has closed its end, and again on each turn of the event
+    loop until ``stop``.
 
     It is for a connection on which the event loop neither reads nor writes, and so would not notice the close.
     Raises OSError if the socket is already closed on this side.

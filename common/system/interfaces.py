@@ -23,7 +23,8 @@ def links() -> list[dict[str, Any]]:
 
 
 def source_towards(addr: str) -> str:
-    """Returns the address from which this host would send to ``addr``, or an empty text without a route.
+    """Returns the address from which this host would send to the IPv4 address ``addr``, or an empty text without a
+    route.
 
     The kernel only looks at its routes; nothing is sent.
     """

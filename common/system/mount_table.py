@@ -28,7 +28,7 @@ class MountEntry(NamedTuple):
 
     @property
     def is_network(self) -> bool:
-        """Whether the mount is a network file system, such as NFS."""
+        """Whether the mount has one of the known types of network file systems, such as NFS."""
         return self.type in _NETWORK_TYPES
 
 

@@ -1,7 +1,8 @@
-"""Runs the external programs that volumes and backups need. A host without them can still do everything else.
+"""Runs external programs, mostly those that volumes and backups need. A missing program fails only the work that
+needs it.
 
-A program is killed when its caller is cancelled or the daemon ends, so that it never works beside the program that
-the next daemon starts.
+A program is killed when its caller is cancelled or the daemon ends, so that it does not work beside the program
+that the next daemon starts.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.system.priority import without_priority
 from pyswarm.common.text import one_line
 
-#: The Debian package of each program that every host should have.
+#: The Debian package of each program that every host should have for volumes and backups.
 VOLUME_PACKAGES = {
     "btrfs": "btrfs-progs",
     "mkfs.btrfs": "btrfs-progs",
@@ -33,7 +34,7 @@ VOLUME_PACKAGES = {
     "setpriv": "util-linux",
     "sync": "coreutils",
 }
-#: The package of every program, including the programs that only synchronous volumes need.
+#: The same packages, and those of the programs that only synchronous volumes need.
 PACKAGES = VOLUME_PACKAGES | {
     "drbdadm": "drbd-utils",
     "drbdmeta": "drbd-utils",

@@ -96,8 +96,8 @@ class Backup(Object, frozen=True):
 
     #: Whether the swarm's default schedule made the backup.
     is_default: Annotated[bool, Since(4)] = False
-    #: The ``Survey.fingerprint`` of the volume before the backup. Only default backups and those of a set have
-    #: one.
+    #: The ``Survey.fingerprint`` of the volume before the backup. Empty unless the volume was surveyed first, as
+    #: it is for a backup by the default schedule.
     fingerprint: Annotated[str, Since(4)] = ""
     #: When the volume was last found to still have that fingerprint, and so to need no new backup.
     unchanged_at: Annotated[datetime | None, Since(4)] = None
@@ -116,8 +116,8 @@ class Backup(Object, frozen=True):
     #: Whether ``is_removed`` means only that this copy is deleted. The backup then either lives on in other
     #: copies, or the record of another copy stands for its removal.
     is_dropped: Annotated[bool, Since(5)] = False
-    #: Whether the backup was made before a deployment. It expires once no project's history names it, unless it is
-    #: its volume's newest backup.
+    #: Whether the backup was made before a deployment. It expires once no project's history names it, with
+    #: exceptions such as its volume's newest backup (``manager.volume_data.backups.retention``).
     is_for_deployment: Annotated[bool, Since(5)] = False
 
     @property
@@ -158,7 +158,8 @@ class Survey(Object, frozen=True):
     """
 
     size_bytes: _Bytes = 0
-    #: A hash that changes with any of the files; empty if the files could not be listed.
+    #: A hash of the files' metadata. Empty if not all files were listed, for example because the node stopped at a
+    #: size limit.
     fingerprint: Annotated[str, msgspec.Meta(max_length=64)] = ""
 
 
@@ -210,7 +211,8 @@ class BackupSetOrder(Object, frozen=True):
 class BackupSetResult(Object, frozen=True):
     """A node's result of a ``BackupSetOrder``: for each volume, by name, a new backup, no change, or an error."""
 
-    #: If the pause was too short for one volume, no other volume is listed here.
+    #: If the pause was too short, no backup is made, and only the volumes that get that error are listed here,
+    #: without a snapshot.
     made: dict[str, BackupResult] = {}
     unchanged: tuple[str, ...] = ()
     errors: dict[str, str] = {}

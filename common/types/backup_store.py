@@ -10,7 +10,7 @@ from pyswarm.common.types.base import EPOCH, Object, Since
 
 
 class S3Credentials(Object, frozen=True):
-    """The access key and secret key of an S3 store. Only managers have them."""
+    """The access key and secret key of an S3 store. Workers never get them."""
 
     access_key: str = ""
     secret_key: str = ""
@@ -64,7 +64,8 @@ class Repository(Object, frozen=True):
     #: The name of the S3 store; empty if the repository is on the disk of ``node_id``.
     store: str = ""
     node_id: str = ""
-    #: The volume's ``uid``, which it keeps when it moves to another node.
+    #: The volume's ``uid``, which it keeps when it moves to another node. In a ``RepositoryGrant`` this field has
+    #: the whole ``directory``, and ``generation`` is 0.
     volume_id: str = ""
     #: How many earlier repositories of the volume in this store were given up as damaged.
     generation: Annotated[int, Since(4)] = 0

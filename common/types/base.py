@@ -50,8 +50,8 @@ class Since(msgspec.Struct, frozen=True):
 
 
 class Version(Object, frozen=True):
-    """The version of a stored object: the Raft index at which the object last changed. An update must name the
-    version that it is based on.
+    """The version of a stored object: the Raft index at which the object last changed. A client that updates an
+    object, such as a service, names the version that its update is based on.
     """
 
     index: int = 0

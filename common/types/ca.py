@@ -11,14 +11,15 @@ class ExternalCA(Object, frozen=True):
     protocol: str = ""
     url: str = ""
     options: dict[str, str] = {}
-    #: The root certificate whose key the server has. Empty means the root that the swarm had when this was set.
+    #: The root certificate whose key the server has. If a user leaves it empty, the managers fill in the swarm's
+    #: present root.
     ca_cert: str = ""
 
 
 class CASettings(Object, frozen=True):
     """The settings of the swarm's certificate authority that users can change."""
 
-    #: A counter. The root certificate is replaced whenever it changes.
+    #: A counter. An update that gives it a new value other than 0 asks for a new root certificate.
     force_rotate: int = 0
     external_cas: tuple[ExternalCA, ...] = ()
 

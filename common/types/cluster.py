@@ -46,18 +46,20 @@ class ClusterExtras(Object, frozen=True):
 
     policy: Policy = Policy()
     https: Annotated[HttpsSettings, Since(3)] = HttpsSettings()
-    #: The backup interval of volumes that have no setting of their own; 0 for none.
+    #: The interval of the default backup schedule, which is for volumes that have no setting of their own; 0 for
+    #: none.
     volume_backup_every_s: Annotated[int, Since(4)] = 0
-    #: Whether the routing mesh's ports answer over IPv6. On in a new swarm, and left off by an upgrade.
+    #: Whether the routing mesh's ports answer over IPv6. On by default in a new swarm, and left off by an upgrade.
     ipv6_ports: Annotated[bool, Since(6)] = False
 
 
 class RaftSettings(Object, frozen=True):
     """Docker's settings for the managers' Raft log, with Docker's defaults.
 
-    A snapshot is taken every ``snapshot_interval`` entries, and ``log_entries_for_slow_followers`` entries before
-    it are kept. The other fields are only stored for clients: pyswarm keeps one snapshot, and does not count
-    Raft's times in ticks.
+    A snapshot is taken every ``snapshot_interval`` entries, or sooner if the entries are large.
+    ``log_entries_for_slow_followers`` entries before the snapshot are kept, within a limit for their size; a value
+    below 1,000 counts as 1,000. The other fields are only stored for clients: pyswarm keeps one snapshot, and does
+    not count Raft's times in ticks.
     """
 
     snapshot_interval: int = 10_000
@@ -118,7 +120,8 @@ class Cluster(Object, frozen=True):
     subnet_size: int = 24
     #: The UDP port of VXLAN.
     data_path_port: int = 4789
-    #: When each removed node was removed, by its ID. The node's certificate is refused from then on.
+    #: When nodes were removed, by their IDs. Their certificates are refused from then on. An entry may be dropped
+    #: once the node's certificate must have expired.
     removed_nodes: dict[str, datetime] = {}
     #: The longest lifetime that certificates had under earlier settings. It decides how long a removed node must
     #: be remembered.
@@ -136,9 +139,9 @@ class Cluster(Object, frozen=True):
     encrypts_disks: Annotated[bool, Since(2)] = False
     #: None unless the root certificate is being replaced.
     root_rotation: Annotated[RootRotation | None, Since(2)] = None
-    #: The chain from the swarm's first root to its present root: the first root, and then for each replacement a
-    #: certificate of the new root that the old root's key has signed. A node that was away verifies the present
-    #: root with this chain. Empty if the root was never replaced.
+    #: The chain that leads to the swarm's newest root: the first root, and then for each replacement a certificate
+    #: of the new root that the old root's key has signed, if the managers had that key. Only the last 16 are kept.
+    #: A node that was away verifies the present root with this chain. Empty if no replacement has ever begun.
     successors: Annotated[tuple[bytes, ...], Since(2)] = ()
     #: The registries that the swarm is logged in to, by name.
     registries: Annotated[tuple[RegistryLogin, ...], Since(2)] = ()

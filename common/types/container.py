@@ -85,7 +85,9 @@ class Mount(Object, frozen=True):
 
 
 class HealthConfig(Object, frozen=True):
-    """How the engine checks whether the container is healthy. 0 and empty values are taken from the image."""
+    """How the engine checks whether the container is healthy. 0 and empty values are taken from the image, or else
+    from the engine's defaults.
+    """
 
     test: tuple[str, ...] = ()
     interval_ns: int = 0
@@ -203,8 +205,8 @@ class Bandwidth(Object, frozen=True):
 class HostOptions(Object, frozen=True):
     """The options of a task that Docker's services do not have, such as access to the host and finer limits.
 
-    The swarm's policy decides which of them a service may use. In the API's JSON they are under ``Pyswarm`` in the
-    task template. 0 and empty values mean the engine's defaults.
+    Many of them, such as ``privileged``, need a permission of the swarm's policy. In the API's JSON they are under
+    ``Pyswarm`` in the task template. 0 and empty values mean the engine's defaults.
     """
 
     devices: tuple[DeviceMapping, ...] = ()

@@ -34,7 +34,7 @@ class VolumeConversion(Object, frozen=True):
 
 class VolumeUpdated(Object, frozen=True):
     """The reply to an update of a volume's settings. ``operation`` is set if the update has started background
-    work, such as giving an ordinary volume a fixed size. The settings then take effect when that work has
+    work, such as giving an ordinary volume a fixed size. The update is then complete only when that work has
     completed.
     """
 

@@ -87,8 +87,9 @@ class Deployment(Object, frozen=True):
 
 
 class DeploymentFile(Object, frozen=True):
-    """A copy of one version of a project's secret or config, which outlasts ``compose down``. It never leaves the
-    managers."""
+    """A copy of one version of a project's secret or config, which the managers keep for rollbacks, and which
+    outlasts ``compose down``.
+    """
 
     id: str
     version: Version = Version()

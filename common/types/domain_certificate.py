@@ -8,7 +8,8 @@ from pyswarm.common.types.base import EPOCH, Object, Since, Version
 
 
 class HttpsKeys(Object, frozen=True):
-    """The keys of the swarm's own CA for domains and of its ACME account, in PEM. They never leave the managers.
+    """The certificate and key of the swarm's own CA for domains, and the key of its ACME account, in PEM. Workers
+    never get the private keys.
 
     This CA is not the CA of the nodes, so trusting it in a browser says nothing about nodes.
     """
@@ -51,8 +52,8 @@ class AcmeOrder(Object, frozen=True):
     url: str = ""
     key: bytes = b""
     created_at: datetime = EPOCH
-    #: The answer to the order's DNS-01 challenge. The name's zone has this TXT record for as long as the order is
-    #: stored.
+    #: The answer to the order's DNS-01 challenge. The managers keep this TXT record in the name's zone while the
+    #: order is stored and a service has the name.
     txt_value: Annotated[str, Since(5)] = ""
 
     def __repr__(self) -> str:
@@ -86,9 +87,10 @@ class AcmeFailure(Object, frozen=True):
     retry_at: datetime = EPOCH
     #: The end of the CA's ``Retry-After``, which holds even if a user asks for a renewal.
     blocked_until: datetime = EPOCH
-    #: How many attempts in a row have failed.
+    #: How many attempts in a row have failed. The count starts again when an attempt gets past a failed step
+    #: ``PROXY``.
     attempts: int = 0
-    #: How many of those attempts the CA has refused.
+    #: How many attempts the CA has refused since the failures began.
     refusals: int = 0
     #: A digest of the ACME settings of the attempt. With other settings the failure is forgotten.
     settings_digest: str = ""
@@ -109,7 +111,7 @@ class DomainCertificate(Object, frozen=True):
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
     name: Annotated[str, Since(3)] = ""
-    #: False once no service has the name. A certificate from a CA is kept, in case the name comes back.
+    #: False once no service has the name. A certificate from a CA is kept for a time, in case the name comes back.
     is_used: bool = True
     #: The certificate from an ACME CA, or from the swarm's own CA.
     issued: CertifiedKey | None = None

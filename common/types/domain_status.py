@@ -16,7 +16,7 @@ class DomainState(StrEnum):
     PENDING = "pending"
     #: There is no valid certificate from the intended issuer.
     FAILED = "failed"
-    #: No proxy or no task takes the requests.
+    #: Requests are not served, for example because no proxy or no task takes them.
     UNAVAILABLE = "unavailable"
     #: A protected path has no service any more, and every request is refused.
     CLOSED = "closed"

@@ -49,8 +49,8 @@ class Secret(Object, frozen=True):
     deployed_with: Annotated[str, Since(2)] = ""
     #: The services that went back from this version. They are not updated to it again automatically.
     left: Annotated[tuple[LeftBy, ...], Since(2)] = ()
-    #: The digest of the older version that a stack last deployed, once that version is removed. It never leaves
-    #: the managers.
+    #: The digest of the older version that a stack last deployed, once that version is removed. It is cleared
+    #: before a secret is sent to a client or a node.
     deployed_digest: Annotated[bytes, Since(3)] = b""
 
 

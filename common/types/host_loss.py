@@ -39,7 +39,8 @@ class VolumePlan(Object, frozen=True, omit_defaults=False):
     #: no copy can be used.
     source: str = ""
     backup_id: str = ""
-    #: The copy has all that was written before this time. None for a copy that lacks nothing.
+    #: The copy has all that was written before this time. None for a copy that lacks nothing, for a cache, and if
+    #: no copy can be used.
     copied_at: datetime | None = None
     #: How many seconds of writes are lost: from ``copied_at`` until the host was last seen, or until now if it is
     #: up.

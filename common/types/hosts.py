@@ -10,7 +10,9 @@ NO_ANSWER = "does not answer"
 
 
 class PathState(enum.Enum):
-    """What a host has at a path: nothing, an empty directory, or anything else (``DATA``)."""
+    """What a host has at a path: nothing, an empty directory or file, or anything else (``DATA``). A path that
+    cannot be read counts as ``DATA``.
+    """
 
     MISSING = "missing"
     EMPTY = "empty"
@@ -26,7 +28,8 @@ class PathInfo(Object, frozen=True):
     mount_point: str = ""
     #: The source of that file system, if it is a network file system.
     share: str = ""
-    #: Why the swarm cannot keep the path like a volume, as a phrase that follows "it"; empty if it can.
+    #: Why the swarm cannot keep the path like a volume, as a phrase that follows "it"; empty if no reason is
+    #: known.
     left_out: str = ""
     #: Why no recovery or move may write to the path, even if the path is missing or empty.
     refusal: str = ""
@@ -49,7 +52,8 @@ class PathDetails(Object, frozen=True):
     outside_of: tuple[str, ...] = ()
     #: The recorded path that is this path or contains it; empty if there is none.
     record: str = ""
-    #: The services that keep data in that recorded path.
+    #: The services that keep data in that recorded path, or in a recorded path below this path, as far as the
+    #: caller may see them.
     services: tuple[str, ...] = ()
     #: Whether the data at the path is from before a move or a failover.
     is_outdated: bool = False
@@ -98,7 +102,7 @@ class HostAnswer(Object, frozen=True):
     paths: tuple[PathState, ...] = ()
     #: Why ``paths`` is not known.
     error: str = ""
-    #: For each group, whether the scheduler would place it on the node.
+    #: For each group, whether the node could take the group's tasks.
     has_room: tuple[bool, ...] = ()
     #: Whether all managers keep services that share a volume together. The same for every node.
     keeps_groups: bool = False

@@ -146,7 +146,8 @@ class ImagesPruned(Object, frozen=True):
 class RemovalCheck(Object, frozen=True):
     """A node's verdict on whether an image may be removed from its host."""
 
-    #: The service for which the image is the last copy; empty if the image may be removed.
+    #: A service that needs this host's copy of the image, usually because it is the last copy; empty if the image
+    #: may be removed.
     needed_by: str = ""
     #: Whether a service needs one of the image's nameless parents, which the engine would remove with the image.
     keeps_parents: bool = False
