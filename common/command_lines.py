@@ -5,11 +5,13 @@
 
 The rules:
 
-- The first argument has the fixed words of the command, or is a result of ``command_line`` to continue.
-  A value is never put into it in any other way. It is empty if the program itself is a value.
+- The first argument has the fixed words of the command, or is a result of ``command_line`` to continue. Callers
+  must not put a value into it in any other way. It is empty if the program itself is a value.
 - Every further text is one operand, whatever characters it has. An option after the fixed words is an ``option``.
-- If an operand begins with a dash, ``--`` is put before it, and later options move before the ``--``.
-- Inside a sentence, a command stands in a kind of quotes that the command itself does not contain.
+- If an operand other than ``-`` begins with a dash, ``--`` is put before it, and later options move before the
+  ``--``.
+- Inside a sentence, a command stands in the first of ``'``, ``"`` and the backtick that the command itself does
+  not contain, or else in curly quotes.
 """
 
 import re
@@ -19,7 +21,7 @@ from dataclasses import dataclass
 
 #: The characters that a shell interprets between double quotes.
 _SPECIAL_IN_DOUBLE_QUOTES = re.compile(r'["$`\\!]')
-#: Finds a result of ``in_quotes`` in a message.
+#: Finds in a message a result of ``in_quotes`` whose program is ``pyswarm`` or ``docker``.
 QUOTED_COMMAND = re.compile(r"""(['"`])(?:pyswarm|docker) .*?\1|\u201c(?:pyswarm|docker) .*?\u201d""")
 
 
@@ -59,8 +61,8 @@ def quoted_command(start: str, *arguments: str | Option) -> str:
 
 
 def in_quotes(line: str) -> str:
-    """Returns a command line enclosed in a kind of quotes that the line itself does not contain, so that a reader
-    cannot mistake them for those of an argument.
+    """Returns a command line enclosed in quotes that a reader cannot mistake for those of an argument: the first
+    of ``'``, ``"`` and the backtick that the line does not contain, or else curly quotes.
     """
     for mark in ("'", '"', "`"):
         if mark not in line:
@@ -69,8 +71,9 @@ def in_quotes(line: str) -> str:
 
 
 def _spelled(start: str, arguments: Iterable[str | Option], quote: Callable[[str], str]) -> str:
-    """Returns a command line made of the words in ``start`` and the ``arguments``, each quoted with ``quote``. If
-    an operand begins with a dash, ``--`` is put before it, and later options move before the ``--``.
+    """Returns a command line made of the words in ``start`` and the ``arguments``. The words, operands and values
+    of options are quoted with ``quote``. If an operand other than ``-`` begins with a dash, ``--`` is put before
+    it, and later options move before the ``--``.
     """
     words = [quote(word) for word in shlex.split(start)]
     last_operands: list[str] = []

@@ -1,8 +1,8 @@
-"""The errors of pyswarm: a base class, and one subclass for each way in which callers can react.
+"""The general errors of pyswarm: a base class, and subclasses for the ways in which callers can react.
 
-The message of each is one line for the person who typed the command: what was wrong and what is allowed.
-``http_status`` is what Docker's API answers in the same situation; ``code`` is sent in gRPC trailers, so that CLI,
-API and forwarded calls report the same error.
+The message of an error should be one line for the person who typed the command: what was wrong and what is
+allowed. ``http_status`` is the status with which the API answers, and follows Docker's where Docker has the same
+error. ``code`` is sent in gRPC trailers, so that the receiver can rebuild most of these errors with their class.
 """
 
 from typing import ClassVar
@@ -12,7 +12,7 @@ ERROR_HEADER = "Pyswarm-Error"
 
 
 class PyswarmError(Exception):
-    """Base of every error that may be shown to a user. ``str(error)`` is the whole text."""
+    """The base class of errors whose text is meant for users. ``str(error)`` is the whole text."""
 
     http_status: ClassVar[int] = 500
     code: ClassVar[str] = "internal"
@@ -20,7 +20,9 @@ class PyswarmError(Exception):
 
 
 class InvalidArgument(PyswarmError):
-    """The request itself is wrong; sending it again cannot help."""
+    """Raised if a request or other input, such as a file, is itself invalid, so that sending it again cannot
+    help.
+    """
 
     http_status = 400
     code = "invalid_argument"
@@ -45,7 +47,7 @@ class AlreadyExists(PyswarmError):
 
 
 class FailedPrecondition(PyswarmError):
-    """The request is well formed, but the cluster's present state forbids it."""
+    """Raised if a request is well formed, but the present state of the cluster or of a host does not allow it."""
 
     http_status = 400
     code = "failed_precondition"
@@ -60,8 +62,8 @@ class LeftBehind(FailedPrecondition):
 
 
 class ManagerUnreachable(FailedPrecondition):
-    """The leader cannot connect to a manager that wants to join. A retry succeeds once that manager's firewall is
-    opened.
+    """The leader cannot connect to a manager that wants to join. A retry may succeed, for example after that
+    manager's firewall was opened.
     """
 
     code = "manager_unreachable"
@@ -91,7 +93,7 @@ class NewerRelease(PyswarmError):
 
 
 class InUse(PyswarmError):
-    """The object cannot be removed while something refers to it."""
+    """Raised if an object cannot be removed, or used as requested, while something else refers to it."""
 
     http_status = 400
     code = "in_use"
@@ -185,7 +187,7 @@ class Unavailable(PyswarmError):
 
 
 class Leaderless(Unavailable):
-    """There is no leader, so nothing can be decided. Managers still answer with what they last knew."""
+    """Raised if a manager cannot find a leader, so that a request which needs the leader cannot be served."""
 
     code = "leaderless"
 
@@ -208,7 +210,9 @@ class OutcomeUnknown(PyswarmError):
 
 
 class NotLeader(PyswarmError):
-    """This manager does not lead; ``leader_addr`` is the leader's address, or empty while there is none."""
+    """Raised if the manager that was asked does not lead. ``leader_addr`` is the leader's address, or empty if
+    that is not known.
+    """
 
     http_status = 503
     code = "not_leader"

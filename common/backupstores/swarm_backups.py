@@ -1,12 +1,13 @@
-"""Saves and loads the backups of the swarm's own state in a backup store, such as an S3 bucket. They are the files
-of ``pyswarm swarm backup``, encrypted with the recovery key, which is the secret that opens all backups of a
-swarm.
+"""Saves and loads the backups of the swarm's own state in a backup store, such as an S3 bucket. They have the
+format of the files of ``pyswarm swarm backup``, and are encrypted with the recovery key, which is the secret that
+opens the backups that a swarm saves by itself.
 
 The rules:
 
 - A file is named after its time. The newest file is the last by name, even if a clock was ahead.
 - The five newest backups are kept, and the last backup of each of the latest 30 days that have any.
-- A restore takes the newest backup that is not damaged. A file that is not encrypted counts as damaged.
+- A restore takes the newest backup that is not damaged. A file also counts as damaged if it is not encrypted, or
+  if its file format is too new for this release.
 
 The functions with a ``store`` argument do blocking I/O.
 """
@@ -47,8 +48,8 @@ def saved_times(store: ObjectStore, recovery_key: str) -> list[datetime]:
 
 
 def outdated(times: Sequence[datetime]) -> list[datetime]:
-    """Returns the times of the swarm's backups that are to be deleted: all but the five newest, and the last of
-    each of the latest 30 days that have any. ``times`` has all backups, the oldest first.
+    """Returns the times of the swarm's backups that are to be deleted. ``times`` has all backups, the oldest
+    first. The five newest backups are kept, and so is the last backup of each of the latest 30 days that have any.
     """
     last_of_days = list({time.date(): time for time in times}.values())
     kept = {*times[-KEEP_NEWEST:], *last_of_days[-KEEP_DAYS:]}

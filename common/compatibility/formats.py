@@ -3,9 +3,11 @@
 A format is a version number for what is stored and sent. Managers of an earlier release would drop the fields that
 they do not know, so they must not get objects that use such fields. The rules:
 
-- A field that is marked with ``Since(N)`` needs format N, unless it has its default value.
+- A field that is marked with ``Since(N)`` needs format N, unless it has its default value. With ``Since(N,
+  when=...)``, only the values for which ``when`` returns True need format N.
 - An object needs the highest format that any of its fields or nested objects needs, and at least format 1.
-- A service's spec also needs the format of a label that an earlier release would ignore to the user's harm.
+- When a service's spec is encoded, it also needs the format of certain labels that an earlier release would ignore
+  to the user's harm, such as a login for its domains.
 - An encoded spec above format 1 begins with a mark and its format. A manager refuses a spec whose format it does
   not read.
 
@@ -47,8 +49,8 @@ def _format_finder(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
     """Returns a function that finds the format of an object of this type, which is the lowest version of the data
     schema that has all the fields that the object uses. Returns None if all such objects have format 1.
 
-    The function is called for every change of a task, so it looks only at the fields that were added after format
-    1.
+    The returned function is called often, so it looks only at the fields that are marked with ``Since``, and at
+    the nested objects that can have such fields.
     """
     marked: list[tuple[str, Since, Any]] = []
     single: list[tuple[str, Callable[[Any], int]]] = []
@@ -97,9 +99,10 @@ def _structs_in(hint: Any) -> list[type[msgspec.Struct]]:
 def encode_spec(spec: Object) -> bytes:
     """Encodes a spec, such as a service's, as MessagePack to send to a manager.
 
-    If the spec uses fields or labels that the first release lacks, the result begins with a marker byte and the
-    version number of the data schema that the spec needs. A manager that is too old then refuses the whole spec
-    instead of ignoring those parts.
+    If the spec uses fields that the first release lacks, the result begins with a marker byte and the version
+    number of the data schema that the spec needs. The same holds for a service whose labels restrict access to its
+    domains or ports, or give it a schedule. A manager that is too old then refuses the whole spec instead of
+    ignoring those parts.
     """
     number = format_of(spec)
     # Earlier releases would store these labels, and serve the domains and ports to everybody.

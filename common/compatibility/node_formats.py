@@ -56,9 +56,11 @@ def require_format(nodes: Iterable[Node], number: int, feature: str) -> None:
 
 def format_for(spec: TaskSpec, templated: Container[FileKey]) -> int:
     """Returns the lowest format (version of pyswarm's data schema) that a node's agent must understand to run
-    tasks of ``spec``. Fields that only managers use do not count.
+    tasks of ``spec``. The parts that count are the container's spec, the resource limits, the host options and the
+    networks, but not, for example, the reservations.
 
-    ``templated`` has the kind and ID of each secret and config that contains templates.
+    ``templated`` has the kind and ID of each secret and config that contains templates. Using one of these also
+    needs a later format than the first.
     """
     fills_in = templated and any(key in templated for key in file_keys(spec.container_spec))
     acted_on = (spec.container_spec, spec.resources.limits, spec.pyswarm, *spec.networks)

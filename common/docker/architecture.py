@@ -1,6 +1,6 @@
 """Names of processor architectures."""
 
-#: Docker's name for each of the kernel's names of architectures.
+#: Docker's names for the kernel's names of common architectures.
 _OF_KERNEL = {
     "x86_64": "amd64",
     "aarch64": "arm64",
@@ -12,7 +12,7 @@ _OF_KERNEL = {
 
 
 def architecture(name: str) -> str:
-    """Returns Docker's name for a CPU architecture, given either that or the kernel's name: ``amd64`` for
-    ``x86_64``.
+    """Returns Docker's name for a common CPU architecture, given either that or the kernel's name: ``amd64`` for
+    ``x86_64``. A name that is not known here is returned in lower case.
     """
     return _OF_KERNEL.get(name.lower(), name.lower())

@@ -21,13 +21,16 @@ _PER_REPLICA = re.compile(r"\{\{[^}]*\.Task\.")
 
 
 def database_at(path: str) -> str:
-    """Returns the name of the database server whose default data directory is this path of a container, or ""."""
+    """Returns the name of the database server whose default data directory is this path of a container, or "".
+    Only the directories of the usual images of PostgreSQL, MySQL, MariaDB and MongoDB are known.
+    """
     return next((name for name, paths in _DATA_DIRECTORIES.items() if paths.fullmatch(clean_path(path))), "")
 
 
 def database_mounts(container: ContainerSpec) -> Iterator[tuple[Mount, str]]:
-    """Yields each writable volume or bind mount of a container that holds a database's data directory, with the
-    name of that database server.
+    """Yields the writable volumes and bind mounts of a container that hold a database's data, each with the name
+    of that database server. Such a mount has a known default data directory as its target, or is the innermost
+    mount that contains PostgreSQL's ``PGDATA`` or ``POSTGRES_INITDB_WALDIR``.
     """
     named = [_mount_at(container, _variable(container, name)) for name in ("PGDATA", "POSTGRES_INITDB_WALDIR")]
     for mount in container.mounts:
@@ -43,8 +46,9 @@ def _mount_at(container: ContainerSpec, path: str) -> Mount | None:
 
 
 def shared_database_warnings(spec: ServiceSpec, before: ServiceSpec | None) -> Iterator[str]:
-    """Yields a warning for each volume or bind mount with a database's data that several replicas of the service
-    may write to, unless they already shared it in the service's previous spec, ``before``.
+    """Yields a warning for each volume or bind mount with the data of a known database server that several
+    replicas of the service may write to, unless they already shared it in the service's previous spec, ``before``.
+    A job gets no warnings.
     """
     known = {mount.source for mount, _ in _shared_by_replicas(before)} if before is not None else set()
     for mount, database in _shared_by_replicas(spec):
@@ -57,8 +61,8 @@ def shared_database_warnings(spec: ServiceSpec, before: ServiceSpec | None) -> I
 
 
 def _shared_by_replicas(spec: ServiceSpec) -> Iterator[tuple[Mount, str]]:
-    """Yields each mount with a database's data that several replicas of the service may share, with the name of
-    the database server.
+    """Yields each mount with the data of a known database server that several replicas of the service may share,
+    with the name of that server. Yields nothing for a job.
     """
     template, mode = spec.task_template, spec.mode
     container = template.container_spec

@@ -3,14 +3,14 @@
 from collections.abc import Mapping
 from typing import Any
 
-#: Every engine has these among its insecure registries.
+#: An engine has these among its insecure registries by default.
 _LOOPBACK = ("127.0.0.0/8", "::1/128")
 
 
 def engine_settings(info: Mapping[str, Any]) -> dict[str, list[str]]:
     """Returns a Docker Engine's log driver, registry mirrors, insecure registries and live restore from its
     ``/info``, by their titles in ``docker info``, as in ``{"Logging Driver": ["json-file"]}``. Settings without a
-    value are left out.
+    value are left out, and so are the loopback networks among the insecure registries.
     """
     found = {"Logging Driver": [info["LoggingDriver"]] if info.get("LoggingDriver") else []}
     registries = info.get("RegistryConfig") or {}

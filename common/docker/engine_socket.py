@@ -2,7 +2,8 @@
 
 With Docker, one daemon is both engine and swarm, so public stack files of Traefik, Portainer and the like mount
 its socket to manage the swarm. Here the engine does not know the swarm, so a service that mounts the engine's
-socket gets the one on which pyswarm answers, for the swarm and for the engine behind it.
+socket gets the one on which pyswarm answers, for the swarm and for the engine behind it. The label
+``pyswarm.engine-socket=true`` turns that off.
 """
 
 from collections.abc import Mapping
@@ -15,6 +16,7 @@ KEEP_LABEL = "pyswarm.engine-socket"
 
 def leads_to_swarm(kind: str, source: str, *labels: Mapping[str, str]) -> bool:
     """Returns whether a mount gets pyswarm's API socket in place of the engine's. That holds for a bind mount of
-    Docker's socket, unless one of the sets of ``labels`` opts out with ``KEEP_LABEL``.
+    ``/var/run/docker.sock`` or ``/run/docker.sock``, unless one of the sets of ``labels`` opts out with
+    ``KEEP_LABEL``.
     """
     return kind == "bind" and source in ENGINE_SOCKETS and all(found.get(KEEP_LABEL) != "true" for found in labels)

@@ -1,4 +1,4 @@
-"""The containers and networks of a host that pyswarm did not make, such as those of Docker Compose. Pure."""
+"""The containers and networks of a host that are not the swarm's own, such as those of Docker Compose. Pure."""
 
 import posixpath
 from collections.abc import Mapping, Sequence
@@ -74,11 +74,14 @@ class ForeignNetwork(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class ForeignHost(msgspec.Struct, frozen=True, rename="pascal"):
-    """Lists the containers, networks and listening ports of one node that do not belong to the swarm."""
+    """Lists the containers, networks and listening ports of one node that do not belong to the swarm. In the
+    answer to a ``ForeignQuery``, it has only the selected containers, and only an admin gets the networks and
+    ports.
+    """
 
     id: str
     hostname: str
-    #: Why they are not known.
+    #: Why the node's containers and networks could not be listed; empty if they were.
     error: str = ""
     containers: tuple[ForeignContainer, ...] = ()
     networks: tuple[ForeignNetwork, ...] = ()
@@ -87,8 +90,9 @@ class ForeignHost(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class ForeignQuery(msgspec.Struct, frozen=True, rename="pascal"):
-    """Selects containers outside the swarm: those of a Compose ``project``, and running containers that can write
-    to its ``volumes`` or ``paths``. Without a project, it selects all.
+    """Selects containers outside the swarm: those of a Compose ``project``, and running containers that have a
+    writable mount whose source is among the ``volumes`` or the host's ``paths``. Without a project, it selects
+    all.
     """
 
     project: str = ""

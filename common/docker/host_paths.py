@@ -1,10 +1,11 @@
 """Decides which paths of a host the swarm may back up and restore like volumes. Pure.
 
-A restore writes as root what another node has sent. So whatever a host runs or trusts is left out, or a worker's
-backup would be a way into a manager. A path is left out if it:
+A restore writes as root what another node has sent. So the usual places of what a host runs or trusts are left
+out, or a worker's backup would be a way into a manager. This module leaves a path out if it:
 
-- is not absolute and normalized, has control characters, or is a template or a socket;
-- lies in or contains a directory of the system, of Docker Engine or of pyswarm;
+- is not absolute and normalized, has control characters, is a template, or is named like a socket (``*.sock`` or
+  ``*.socket``);
+- is, lies in or contains a known directory of the system, of Docker Engine or of pyswarm;
 - is or contains a home directory;
 - is or lies in a hidden entry, or ``bin``, at the top of a home directory.
 """
@@ -34,8 +35,8 @@ _PARENTS_OF_HOMES = ("/home", "/var/home")
 
 
 def why_left_out(source: str, own: Iterable[str] = (), homes: Iterable[str] = ()) -> str:
-    """Returns why the swarm refuses to back up and restore a host's path like a volume, as a phrase that follows
-    "it", such as "is a socket". Returns "" if the path is allowed.
+    """Returns why a host's path, judged by its name alone, must not be backed up and restored like a volume. The
+    reason is a phrase that follows "it", such as "belongs to the system". Returns "" if the name is allowed.
 
     A caller on the host itself adds what only the host knows: ``own`` are the directories of its Docker Engine and
     of pyswarm, and ``homes`` are the home directories of its users.
@@ -65,8 +66,9 @@ def why_left_out(source: str, own: Iterable[str] = (), homes: Iterable[str] = ()
 
 
 def may_hold_data(source: str) -> bool:
-    """Returns whether a host's path may have a user's data, whether or not the swarm can back it up. Paths that
-    end in ``.sock`` or ``.socket``, and system paths such as ``/proc`` or ``/etc/localtime``, have none.
+    """Returns whether a host's path may have a user's data, whether or not the swarm can back it up. The result is
+    False only for paths that end in ``.sock`` or ``.socket``, and for those in a short list of system paths, such
+    as ``/proc`` and ``/etc/localtime``, or below these.
     """
     path = PurePosixPath(source)
     return path.suffix not in _SOCKET_SUFFIXES and not any(map(path.is_relative_to, _WITHOUT_DATA))

@@ -75,14 +75,16 @@ def source_tags_in(tags: Iterable[str]) -> tuple[str, ...]:
 
 
 def is_swarm_tag(tag: str) -> bool:
-    """Returns whether an image's tag has one of the forms that pyswarm generates: ``NAME:TAG-source-DIGEST`` or
-    ``NAME:from-swarm-DIGEST``.
+    """Returns whether an image's tag has one of two forms that pyswarm generates: ``NAME:TAG-source-DIGEST`` or
+    ``NAME:from-swarm-DIGEST``. The tags that a move-in from Docker Compose creates do not count.
     """
     return bool(built_name(tag) or _FROM_SWARM_TAG.fullmatch(tag))
 
 
 def registry_of(image: str) -> str:
-    """Returns the host of the registry in an image's name, or ``docker.io`` if the name has none."""
+    """Returns the host of the registry in an image's name. Returns ``docker.io`` if the name has no host, or has
+    ``index.docker.io``.
+    """
     first, separator, _ = image.partition("/")
     # Paths within Docker Hub have no capital letters, so a first part with a capital letter is a host.
     named = separator and ("." in first or ":" in first or first == "localhost" or first != first.lower())

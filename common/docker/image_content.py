@@ -1,8 +1,8 @@
 """Compares images by content, regardless of the IDs that their engines give them. Pure.
 
-An image's ID does not identify its content: importing the same files on two hosts gives two IDs, and engines with
-containerd's image store have yet other IDs. What counts are the layers, by the digests of their uncompressed
-archives, and the configuration.
+The same content can have different IDs: importing the same files on two hosts gives two IDs, and engines with
+containerd's image store have yet other IDs. What counts are the platform, the layers, by the digests of their
+uncompressed archives, and the configuration.
 """
 
 import hashlib
@@ -29,9 +29,9 @@ _DIGEST_CHARS = len("sha256:") + 64
 
 
 class ImageContent(msgspec.Struct, frozen=True):
-    """Identifies the content of a container image, which is its platform, configuration and layers, in the same
-    way on every Docker Engine. ``key`` is a SHA-256 of that content, so two images with the same ``key`` are
-    interchangeable.
+    """Identifies the content of a container image, which is its platform, configuration and layers, independently
+    of the ID that a Docker Engine gives to the image. ``key`` is a SHA-256 of that content, and two images with
+    the same ``key`` count as the same image.
     """
 
     #: The canonical JSON of the image's platform, configuration and layers.
@@ -99,11 +99,11 @@ class _Configuration(msgspec.Struct, omit_defaults=True):
 
 def configuration_for(content: ImageContent, given: bytes) -> bytes:
     """Builds an image's JSON configuration file with the platform, container settings and layers in ``content``.
-    Raises ValueError if ``given`` is no configuration file of an image.
+    Raises ValueError if ``given`` is no JSON object, or a known field in it has an invalid value.
 
-    Only the fields that do not matter to containers, such as the history, are taken from the untrusted file
-    ``given``. That file is not passed on as it is, because Docker Engine would find further settings in it, under
-    keys that are written in capitals or twice.
+    Only the history, the author, the time of creation and the CPU variant are taken from the untrusted
+    configuration file ``given``. That file is not passed on as it is, because Docker Engine would find further
+    settings in it, under keys that are written in capitals or twice.
     """
     made = _read(given, _Configuration)
     made.architecture, made.os, made.config, layers = json.loads(content.text)

@@ -1,8 +1,8 @@
 """Names and mounts the volumes that a Compose project's tasks get for each ``VOLUME`` of their image. Pure.
 
-Only a task's node knows which volumes the image declares. The node gives each a name, and reports the volumes that
-were written to. The managers remember these, and add their mounts to the later tasks of the same replica. A
-service's own spec never has such a mount.
+A task's node reads from the image which volumes it declares. The node gives each a name, and reports the volumes
+that were written to. The managers remember these, and add their mounts to the later tasks of the same replica. The
+mounts are added only to the specs of tasks, and not to the service's own spec.
 """
 
 import hashlib
@@ -36,20 +36,24 @@ UNCHECKED = "?"
 
 
 class RemountedVolume(NamedTuple):
-    """Says what becomes of a service's data at a ``path`` that its image no longer declares as a ``VOLUME``."""
+    """Says what becomes of a service's data at a ``path`` in its container, for example because its image no
+    longer declares the path as a ``VOLUME``, or because the service was renamed and keeps the volume of its former
+    name.
+    """
 
     path: str
     #: The source of the Compose file's mount at the path; empty for a volume of the image.
     source: str
-    #: Where the data is mounted now; empty if it is left out.
+    #: Where the data is mounted now; empty if it is left out, and ``UNCHECKED`` if the image could not be read.
     target: str
     #: Takes the place of ``source`` if the volume has the name of a service that was renamed.
     former_source: str = ""
 
 
 def moved_volumes(container_labels: Mapping[str, str]) -> list[RemountedVolume]:
-    """Parses a container's ``MOVED_VOLUMES_LABEL``, which says for each path that the image no longer declares as
-    a ``VOLUME`` where its data is mounted now. Returns an empty list if the label is missing or invalid.
+    """Parses a container's ``MOVED_VOLUMES_LABEL``, which says what has become of the service's data at certain
+    paths, for example at a path that the image no longer declares as a ``VOLUME``. Returns an empty list if the
+    label is missing or invalid.
     """
     try:
         return msgspec.json.decode(container_labels.get(MOVED_VOLUMES_LABEL, "[]"), type=list[RemountedVolume])
@@ -58,8 +62,8 @@ def moved_volumes(container_labels: Mapping[str, str]) -> list[RemountedVolume]:
 
 
 def moves_label(moves: Iterable[RemountedVolume]) -> str:
-    """Returns the JSON value of the container label ``MOVED_VOLUMES_LABEL``, which says for each path that the
-    image no longer declares as a ``VOLUME`` where its data is mounted now.
+    """Returns the JSON value of the container label ``MOVED_VOLUMES_LABEL``, which says what has become of the
+    service's data at certain paths, for example at a path that the image no longer declares as a ``VOLUME``.
     """
     return msgspec.json.encode(sorted(moves)).decode()
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-#: On everything that belongs to a stack, with the stack's name.
+#: On the objects of a stack, such as its services and networks, with the stack's name.
 STACK_LABEL = "com.docker.stack.namespace"
 #: On a service of a Compose project: the constraint that ``compose up`` has added for its data.
 HOST_LABEL = "pyswarm.compose.host"
@@ -16,14 +16,15 @@ IPV6_ONLY_LABEL = "pyswarm.compose.ipv6-only"
 IMAGE_VOLUMES_LABEL = "pyswarm.image-volumes"
 #: On a volume that was made for a ``VOLUME`` of an image, and on its mount in a task: its path.
 IMAGE_VOLUME_LABEL = "pyswarm.compose.image-volume"
-#: On a container of a Compose project: what has become of the data at paths that its image no longer uses.
+#: On a container of a Compose project: what has become of the data at certain paths, such as those that its image
+#: no longer uses.
 MOVED_VOLUMES_LABEL = "pyswarm.compose.moved-volumes"
-#: On each volume that pyswarm has created on an engine.
+#: On the named volumes that pyswarm has created on an engine.
 VOLUME_LABEL = "com.pyswarm.volume"
 #: On each service that ``compose up`` has made, with the project's name.
 PROJECT_LABEL = "pyswarm.compose.project"
-#: With the name of a project that has moved in from Docker Compose: on the config that records how, and on the
-#: services that a client has made by that record.
+#: With the name of a project that has moved in from Docker Compose: on the config that records how, on the
+#: services that a client has made by that record, and on networks that the move has created.
 MOVED_IN_LABEL = "pyswarm.compose.moved-in"
 #: On a service of a project, with the value ``AUTO``: its Compose file has an ``update_config`` or a
 #: ``rollback_config``, but no ``order`` in it.
@@ -34,7 +35,8 @@ AUTO = "auto"
 EXPOSE_LABEL = "pyswarm.compose.expose"
 #: On a service of a project whose network namespace others use.
 HAS_SIDECARS_LABEL = "pyswarm.compose.has-sidecars"
-#: On the services of ``compose run``, with the key of the service that they are made from.
+#: On the services of ``compose run``, with the key of the service that they are made from. The copies of secrets
+#: and configs that such a run makes have this label too.
 ONE_OFF_LABEL = "pyswarm.compose.oneoff"
 #: On a job: the cron expression of its runs, and the time zone of that.
 SCHEDULE_LABEL = "pyswarm.schedule"

@@ -2,11 +2,11 @@
 
 A frame has the engine's format: the stream (1 byte, 3 of padding), the length (4 bytes), the text. Between nodes
 each text begins with the line's time, 30 characters of UTC that compare as text, and a space; with details, those
-and another space follow. Frames are passed on unchanged, so that no node on the way has to parse lines.
+and another space follow. So the nodes on the way can sort lines by time, and pass their frames on unchanged.
 
-A position in a log is the time of a line, which only grows within one stream of one container, and the number of
-lines with that same time. Stdout and stderr have separate positions, as the order of times is not kept between
-them.
+A position in a log is the time of a line, and the number of lines with that same time. Within one stream of one
+container, times normally do not go back. Stdout and stderr have separate positions, as the order of times is not
+kept between them.
 """
 
 import struct

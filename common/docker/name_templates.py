@@ -44,7 +44,8 @@ _Prepared = RenderResult | list[TemplateBlock] | None
 @lru_cache(maxsize=1024)
 def expand_names(texts: tuple[str, ...], values: TemplateValues) -> tuple[RenderResult | None, ...]:
     """Fills in the Go templates in a task's hostname and volume names. Returns for each text the expanded text
-    with the fields that it has read, or None if its template is invalid or takes too many evaluation steps.
+    with the fields that it has read, or None if that fails, for example because its template is invalid or takes
+    too many evaluation steps.
 
     Steps are limited here too, because the check of a new service's spec does not see the work in a branch that
     only some tasks take.
@@ -67,8 +68,8 @@ def exceeded_limit(texts: tuple[str, ...], values: TemplateValues) -> int | None
 
 
 def _with_placeholders(values: TemplateValues) -> TemplateValues:
-    """Returns the template values with a placeholder for each value that differs between tasks. An empty value
-    stays empty, because ``if`` can test for that without a function.
+    """Returns the template values with a placeholder for each value except the service's name and labels. An empty
+    value stays empty, because ``if`` can test for that without a function.
     """
     return replace(values, **{field: text for field, text in _PLACEHOLDERS.items() if getattr(values, field)})
 

@@ -1,7 +1,7 @@
 """Decides whose containers and networks an engine has: the swarm's, Docker Compose's, or somebody else's. Pure.
 
-The swarm is a guest on its hosts. It removes, renames or stops only what is its own, what a user's command asks
-for, or what a confirmed plan has listed. These rules say what belongs to whom:
+The swarm is a guest on its hosts. It may remove, rename or stop only what is its own, what a user's command asks
+for, what a confirmed plan has listed, or what rule 5 allows. These rules say what belongs to whom:
 
 1. A label alone proves nothing about a container, because a container inherits the labels of its image. Docker
    Compose labels the images that it builds, and ``docker commit`` copies all labels of a task's container.
@@ -13,8 +13,8 @@ for, or what a confirmed plan has listed. These rules say what belongs to whom:
    connected to it. A stopped container counts: the engine would remove the network, and the container could never
    start again.
 
-Volumes belong to the swarm while the managers have a record of them (``manager/resources/volume_records/``), and
-images if the host has noted that the swarm brought them (``agent/images/owned.py``).
+For volumes, the managers keep records (``manager/resources/volume_records/``). For images, each host notes which
+of them the swarm has brought (``agent/images/owned.py``).
 """
 
 from collections.abc import Mapping
@@ -25,7 +25,8 @@ from pyswarm.common.types.volume import is_anonymous
 COMPOSE_PROJECT_LABEL = "com.docker.compose.project"
 COMPOSE_ONE_OFF_LABEL = "com.docker.compose.oneoff"
 _COMPOSE_CONFIG_HASH_LABEL = "com.docker.compose.config-hash"
-#: On a volume that was external when a project first mounted it, and that is therefore not the project's.
+#: On a volume that is named after a project, but was external when the project first mounted it, and that is
+#: therefore not the project's.
 EXTERNAL_VOLUME_LABEL = "pyswarm.compose.external"
 
 

@@ -1,6 +1,6 @@
-"""The label ``pyswarm.path.TARGET`` of a service in a Compose file. It says whether the swarm backs up and
-recovers the host's path that is mounted at TARGET (``include``), leaves it alone (``exclude``), or treats its data
-as disposable (``cache=true``). Pure.
+"""The label ``pyswarm.path.TARGET`` of a service in a Compose file. It says how the swarm treats the host's path
+that is mounted at TARGET: for example, the swarm backs up and recovers the path (``include``), leaves it alone
+(``exclude``), or treats its data as disposable (``cache=true``). Pure.
 """
 
 #: The mount's target follows this prefix. The source would not do: most sources have a variable, and Compose fills

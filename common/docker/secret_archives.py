@@ -37,8 +37,8 @@ class FileInMemory:
     """A file, directory or symbolic link with its content, as an entry of a tar archive that is stored in secrets,
     or as a file to be mounted into a task's container.
 
-    ``mode`` includes the file type, as ``st_mode`` does; without a type it is a regular file. A link has its
-    target in ``data``.
+    ``mode`` includes the file type, as ``st_mode`` does. A regular file that is only to be mounted may lack the
+    type, but an entry of an archive needs it. A link has its target in ``data``.
     """
 
     path: str
@@ -56,9 +56,9 @@ def part_target(path: str, number: int) -> str:
 
 
 def archive_of(target: str) -> str | None:
-    """Returns ``PATH`` for a secret's target of the form ``PATH/.archive-001``, or None for the target of an
-    ordinary secret. A secret with such a target holds a part of a tar archive that is mounted unpacked at
-    ``PATH``.
+    """Returns ``PATH`` for a secret's target of the form ``PATH/.archive-001``, or None for any other target. If
+    the task lists ``PATH`` in its ``secret_archives``, the secret holds a part of a tar archive that is mounted
+    unpacked at ``PATH``.
     """
     return match[1] if (match := _PART.fullmatch(target)) else None
 

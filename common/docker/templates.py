@@ -1,6 +1,7 @@
-"""Docker's templates in service specs, such as ``{{.Node.Hostname}}``, with all that Go's templates can do. Pure.
+"""Docker's templates in service specs, such as ``{{.Node.Hostname}}``, in Go's template language without named
+templates. Pure.
 
-A template that cannot be filled in is an error, so that no container ever sees the braces.
+A template that cannot be filled in is an error, and is not passed on to the container as it is.
 """
 
 from collections.abc import Callable
@@ -146,7 +147,9 @@ def expander(values: TemplateValues) -> Callable[[str, str], str]:
 
 
 def try_expand(text: str, values: TemplateValues, budget: StepBudget) -> RenderResult | None:
-    """Fills in the templates in ``text``. Returns None if a template is invalid or exceeds the budget."""
+    """Fills in the templates in ``text``. Returns None if that fails, for example because a template is invalid or
+    exceeds the budget.
+    """
     try:
         return _render(text, values, budget)
     except TemplateError:

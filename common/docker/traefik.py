@@ -20,8 +20,8 @@ def traefik_labels(labels: Mapping[str, str]) -> dict[str, str]:
 
 
 def is_routed(labels: Mapping[str, str]) -> bool:
-    """Returns whether Traefik acts on a container with these labels: it has a ``traefik.`` label, and
-    ``traefik.enable`` is not false.
+    """Returns whether a container's labels ask Traefik to act on it: it has a ``traefik.`` label, and
+    ``traefik.enable`` is not false. Traefik's own configuration is not considered.
     """
     found = traefik_labels(labels)
     return bool(found) and found.get("traefik.enable", "").lower() not in _FALSE

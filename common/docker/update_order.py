@@ -52,8 +52,9 @@ def _order(spec: ServiceSpec, config: UpdateConfig | None, label: str) -> str:
 
 
 def why_exclusive(task: Task) -> str:
-    """Returns why this task cannot run at the same time as the task that replaces it, or that it replaces, such as
-    "a host port" or "a writable mount". Returns "" if both can run at once.
+    """Returns what the task has that may keep it from running at the same time as the task that replaces it, or
+    that it replaces: "a writable mount", "a host port", "a device" or "a shared network namespace". Returns "" if
+    it has none of these. A tmpfs does not count as a writable mount, and the host's network counts as a host port.
     """
     spec, traits = task.spec, task.status.traits
     # An empty volume counts too, because a program may write to it only when it stops, as Redis does.
@@ -95,12 +96,13 @@ def declared_ports(published: Iterable[PortConfig], labels: Mapping[str, str]) -
 
 
 def awaited_ports(task: Task) -> set[Port]:
-    """Returns the ports, as protocol and number, on which a task without a health check must listen before it
-    takes over from another task.
+    """Returns the published and exposed container ports, as protocol and number, on which a task without a health
+    check must listen before it takes over from another task. The ports of the service's domains are awaited
+    separately.
 
-    The result is empty unless the task can run beside the old task, and comes from an update of a Compose project
-    or from a move that evens out the load of the nodes. Other tasks do not wait: no task serves meanwhile, and the
-    ports may be unused.
+    The result is empty unless the task comes from an update of a Compose project or from a move that evens out the
+    load of the nodes, and has nothing, such as a writable mount, that keeps it from running beside the old task.
+    Other tasks do not wait for these ports, which may be unused.
     """
     is_update = PROJECT_LABEL in task.service_labels and (task.reason == MADE_BY_UPDATE or bool(task.replaces))
     if not (is_update or task.reason == MADE_BY_REBALANCE) or why_exclusive(task):

@@ -13,14 +13,17 @@ _NOT_OF_A_HOST = frozenset(
 
 
 def is_off_host_disk(driver: "Driver | None") -> bool:
-    """Returns whether a volume's data is not on the disks of the task's host, but on a server, in memory, or
-    wherever a driver other than ``local`` puts it.
+    """Returns whether a volume's data counts as not being on the disks of the task's host: the volume has a driver
+    other than ``local``, or its option ``type`` is ``tmpfs`` or a known network file system such as ``nfs``.
     """
     return driver is not None and not uses_host_disk(driver.name, driver.options)
 
 
 def uses_host_disk(driver: str, options: Mapping[str, str]) -> bool:
-    """Returns whether the driver of this name keeps a volume with these options on a disk of the host."""
+    """Returns whether a volume with this driver and these options counts as being on a disk of the host. That
+    holds for the default driver ``local``, unless the option ``type`` is ``tmpfs`` or a known network file system
+    such as ``nfs``.
+    """
     return driver in ("", "local") and options.get("type", "").lower() not in _NOT_OF_A_HOST
 
 

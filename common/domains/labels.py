@@ -1,7 +1,8 @@
 """Reads the labels that give a service its domains. Pure, and shared by the client and the managers.
 
-Every function that parses raises InvalidArgument for invalid text. Except for the star of a wildcard, the results
-have no character with a special meaning in haproxy's configuration, maps and runtime API, or in a file name.
+Every function that parses raises InvalidArgument for invalid text. Except for the star of a wildcard, a parsed
+domain name has only letters, digits, hyphens and dots, so it is safe in haproxy's configuration, maps and runtime
+API, and in a file name. A parsed path may also have ``/``, ``_`` and ``~``.
 """
 
 import re
@@ -227,15 +228,15 @@ def wildcard_of(name: str) -> str:
 
 
 def is_private_name(name: str) -> bool:
-    """Returns whether a domain name cannot be in the public DNS, like ``db.internal``, so that no public CA signs
-    it.
+    """Returns whether a domain name has no dot, or ends in a known suffix that is not in the public DNS, like
+    ``db.internal``. No public CA signs such a name.
     """
     return "." not in name or f".{name}".endswith(_PRIVATE_SUFFIXES)
 
 
 def may_run_proxy(node: Node) -> bool:
-    """Returns whether the node runs the HTTPS proxy when a service has a domain. It does unless its label
-    ``pyswarm.proxy`` is ``false``.
+    """Returns whether the node's labels allow it to run the HTTPS proxy. They do unless ``pyswarm.proxy`` is
+    ``false``. Nothing else is checked, such as whether the node is up or its release has the proxy.
     """
     return node.spec.labels.get(PROXY_LABEL) != "false"
 

@@ -96,7 +96,7 @@ def parse_ignores_errors(text: str) -> bool:
 
 def empty_protection(label: str) -> str:
     """Returns the error message for a label that restricts access, such as ``pyswarm.domain.auth``, but has an
-    empty value. That happens when a variable in a Compose file was not set.
+    empty value. That happens, for example, when a variable in a Compose file was not set.
     """
     return f"the label {label} is empty, which protects nothing: give it a value, or remove it"
 

@@ -3,7 +3,7 @@ and the managers.
 
 A domain is protected if it has ``auth`` or ``allow``. The proxy sends a request to the longest matching path of
 its exact name, and otherwise to that of the wildcard. So when a protected path loses its service, another service
-might get its requests. Such a path is closed, and answers 403.
+might get its requests. Such a path is closed, and answers 403, unless that other service has the same protection.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -74,8 +74,9 @@ def closed_warnings(domains: Sequence[Domain]) -> Iterator[str]:
 
 def shadowed_paths(wildcard: Site, sites: Collection[Site]) -> Iterator[str]:
     """Yields warnings for the paths of a wildcard domain, such as ``*.example.org/admin``, whose login or list of
-    allowed networks is bypassed. That happens if one of ``sites`` (the domains of each service) serves an exact
-    name such as ``www.example.org`` without that protection, because an exact name wins over a wildcard.
+    allowed networks is bypassed. That happens if one of ``sites`` (the domains of each service) serves the path
+    under an exact name such as ``www.example.org`` without any such login or list, because an exact name wins over
+    a wildcard.
     """
     covered = []
     for name in names_of(_routes(sites)):
@@ -87,9 +88,10 @@ def shadowed_paths(wildcard: Site, sites: Collection[Site]) -> Iterator[str]:
 
 
 def exposed_paths(absent: Site, sites: Collection[Site]) -> Iterator[str]:
-    """Yields warnings for the domains of one service, ``absent``, whose requests go to another service that lacks
-    its login or its list of allowed networks. ``sites`` has the domains and options of each service that the proxy
-    serves.
+    """Yields warnings for the domains of one service, ``absent``, whose requests go to another service with less
+    protection: ``absent`` has a login or a list of allowed networks, and the other service has no such setting at
+    all. A service that only redirects these requests causes no warning. ``sites`` has the domains and options of
+    each service that the proxy serves.
     """
     if not absent.options.is_protected:
         return

@@ -23,7 +23,9 @@ async def find_drbd() -> DrbdSupport:
 
 
 async def module_version(kernel_release: str) -> str:
-    """Returns the version of the module that is installed for a kernel; empty if there is none."""
+    """Returns the version of DRBD's module that is installed for a kernel. The result is empty if there is none,
+    or if ``modinfo`` is missing or fails.
+    """
     try:
         return _version_in(await run_program("modinfo", "-k", kernel_release, "--field=version", "drbd"))
     except (ProgramFailed, ProgramMissing):
@@ -31,7 +33,9 @@ async def module_version(kernel_release: str) -> str:
 
 
 async def load_drbd() -> None:
-    """Loads DRBD's kernel module unless it is loaded. Raises FailedPrecondition if this host cannot use DRBD."""
+    """Loads DRBD's kernel module unless it is loaded. Raises FailedPrecondition if this host lacks a supported
+    module or DRBD's tools, or if the module cannot be loaded.
+    """
     if error := (await find_drbd()).error:
         raise FailedPrecondition(f"this host cannot use DRBD, as {error}")
     # The daemon's unit may not load modules. systemd has a unit for that purpose.

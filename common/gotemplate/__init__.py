@@ -1,6 +1,6 @@
 """Go's ``text/template`` for a single text without named templates, which is how Swarm uses it.
 
-``parse`` reads a text into blocks, ``execute`` fills them in, ``functions`` and ``printf`` have what Go
+``parse`` reads a text into blocks, ``execute`` fills them in, ``functions`` and ``printf`` have most of what Go
 predefines, and ``budget`` limits the work.
 """
 

@@ -1,5 +1,5 @@
 """Limits the work that parsing and executing Go templates may take. The work is counted in steps, such as the
-evaluation of one operand, which all take about the same time.
+evaluation of one operand, which are meant to take about the same time.
 """
 
 from pyswarm.common.gotemplate.lex import TemplateError

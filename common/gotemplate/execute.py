@@ -51,8 +51,9 @@ def execute(
     """Executes a parsed template with ``data``, and returns its text and the fields that it has read. Raises
     TemplateError.
 
-    ``functions`` are available in addition to Go's. A key that a map does not have is an error, unless
-    ``missing_allowed`` is set: then it has no value.
+    ``functions`` are available in addition to Go's. Reading a key that a map does not have, as in
+    ``.Labels.name``, is an error, unless ``missing_allowed`` is set: then it has no value. The function ``index``
+    gives "" for such a key in either case.
     """
     run = _Run(data, {**FUNCTIONS, **functions}, max_chars, budget or StepBudget(), missing_allowed)
     run.all(blocks, data)

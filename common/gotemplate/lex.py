@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 
 class TemplateError(Exception):
-    """A template cannot be read or filled in. The message says why, in Go's words where Go has the same error.
+    """A template cannot be read or filled in. The message says why, often in the words of Go's own error.
 
-    It may quote the template, but never a value or a part of one, which may come from a secret.
+    It may quote the template, but must never quote a value or a part of one, which may come from a secret.
     """
 
 
@@ -41,7 +41,9 @@ _BLANKS = " \t\r\n"
 
 
 def pieces(text: str) -> Iterator[str | list[Token]]:
-    """Yields literal text, trimmed where ``{{-`` or ``-}}`` asks for that, and the tokens of each action."""
+    """Yields literal text, trimmed where ``{{-`` or ``-}}`` asks for that, and the tokens of each action. Comments
+    are skipped.
+    """
     position, trims = 0, False
     while True:
         start = text.find("{{", position)

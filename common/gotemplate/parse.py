@@ -151,7 +151,8 @@ class _TemplateParser:
 
     def _names(self, words: list[Token], context: str, *, declares: bool) -> list[str]:
         """Returns the names of the variables before an assignment's sign: ``$a`` or, in a range, ``$a, $b``.
-        Raises TemplateError for anything else.
+        Raises TemplateError, for example, for other tokens, or if ``declares`` is False and a variable was not
+        declared before.
         """
         names = [word.text for word in words if word.kind == "variable"]
         shape = [word.text for word in words if word.kind != "variable"]

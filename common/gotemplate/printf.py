@@ -16,8 +16,8 @@ _FLOATS = "eEfFgG"
 
 
 def float_text(value: float, longest: int = 21) -> str:
-    """Formats a float as Go's ``%v`` does. Scientific notation is used if the exponent is below -4, or at least
-    ``longest``.
+    """Formats a float with the fewest digits that identify it, and with Go's spellings, such as ``+Inf`` and
+    ``1e-05``. Scientific notation is used if the exponent is below -4, or at least ``longest``.
     """
     if not math.isfinite(value):
         if math.isnan(value):
@@ -33,7 +33,7 @@ def float_text(value: float, longest: int = 21) -> str:
 
 
 def text_of(value: Any) -> str:
-    """Formats any template value as Go's ``%v`` does."""
+    """Formats any template value in the style of Go's ``%v``, such as ``<nil>``, ``true`` or ``map[a:1]``."""
     if value is None:
         return "<nil>"
     if isinstance(value, bool):
@@ -65,8 +65,9 @@ def sprint(values: tuple[Any, ...]) -> str:
 
 
 def sprintf(form: str, values: tuple[Any, ...]) -> str:
-    """Formats values as Go's ``Sprintf`` does. Raises TemplateError for a format that is not supported, rather
-    than writing something that Go would not.
+    """Formats values like Go's ``Sprintf``, for the common verbs and flags. Raises TemplateError for ``*`` or
+    ``[`` in a verb, and for a width or precision above ``MAX_WIDTH``. A verb that is unknown or does not fit its
+    value gives an error text in the result, such as ``%!d(string=a)``.
     """
     parts: list[str] = []
     left = list(values)
@@ -88,7 +89,9 @@ def sprintf(form: str, values: tuple[Any, ...]) -> str:
 
 
 def type_name(value: Any) -> str:
-    """Returns the name of the Go type that a template value stands for."""
+    """Returns the name of the Go type that a template value stands for, for error messages. Every map is called
+    ``map[string]string``, and a list or any other compound value is called ``struct``.
+    """
     if value is None:
         return "nil"
     if isinstance(value, Mapping):

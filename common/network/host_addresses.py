@@ -25,7 +25,8 @@ class HostAddress(msgspec.Struct, frozen=True):
 
 def candidates(links: Sequence[dict[str, Any]]) -> tuple[HostAddress, ...]:
     """Returns the IPv4 addresses at which other hosts may reach this host, from the output of ``ip -j addr`` and
-    in its order.
+    in its order. Loopback and link-local addresses are left out, and so are those on interfaces that are named
+    like the interfaces for containers or virtual machines.
     """
     return tuple(
         HostAddress(interface, info["local"])
@@ -46,8 +47,8 @@ def public_candidates(links: Sequence[dict[str, Any]]) -> tuple[str, ...]:
 
 
 def is_local_interface(name: str) -> bool:
-    """Returns whether an interface's name shows that it leads only to containers or virtual machines of its
-    host.
+    """Returns whether an interface is named like those for containers, virtual machines or overlay networks, for
+    example ``docker0``, ``br-*`` or ``veth*``.
     """
     return name.startswith(_LOCAL_PREFIXES)
 
@@ -72,7 +73,7 @@ def is_public(addr: str) -> bool:
 
 def _outward_addresses(links: Sequence[dict[str, Any]]) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yields each address entry in the output of ``ip -j addr`` with the name of its interface, except for
-    interfaces that lead only to containers or virtual machines.
+    interfaces that are named like those for containers, virtual machines or overlay networks.
     """
     for link in links:
         if link.get("ifname") and not is_local_interface(link["ifname"]):

@@ -11,7 +11,9 @@ from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 
 
 class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """The local node's identity and its membership in a swarm, as ``docker info`` shows them."""
+    """The local node's identity and its membership in a swarm, from which, for example, the swarm's part of
+    ``docker info`` is made.
+    """
 
     #: Docker's LocalNodeState: inactive, pending, active, locked or error.
     local_state: str = "inactive"
@@ -121,8 +123,8 @@ class NodeControl(Protocol):
 
     async def init(self, options: InitOptions) -> str:
         """Starts a new cluster with this node as its first manager, and returns the node's ID. With
-        ``options.force_new_cluster``, it instead makes this node the only manager of the existing swarm whose data
-        this host has.
+        ``options.force_new_cluster``, if this host has a manager's data of an existing swarm, it instead makes
+        this node the only manager of that swarm.
         """
         ...
 
@@ -134,8 +136,9 @@ class NodeControl(Protocol):
         ...
 
     async def join(self, options: JoinOptions) -> NodeInfo:
-        """Joins the cluster to which the token belongs. Returns once the node has its certificate and has
-        started.
+        """Joins the cluster to which the token belongs. Returns once the node has its certificate and has started.
+        A node that is already in that cluster, but has lost its managers, only looks for them at the given
+        addresses.
         """
         ...
 
@@ -164,8 +167,8 @@ class NodeControl(Protocol):
         ...
 
     async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
-        """Prunes this host's images, except for those that services need. If services need no image, does nothing
-        and returns None.
+        """Prunes this host's images, except for those that services need. If services need no image of this host,
+        or the node is in no swarm, it does nothing and returns None.
         """
         ...
 
@@ -179,12 +182,13 @@ class NodeControl(Protocol):
         """Reserves an address on an overlay network for a standalone container on this host, and returns the
         settings that the container needs. The network is ready on the host when this returns.
 
-        The address is released when no such container appears soon, or when the container is removed.
+        The address is released when no such container appears soon, or when the container is removed or
+        disconnected from the network.
         """
         ...
 
     async def detach(self, place_id: str) -> None:
         """Releases the address on an overlay network that ``attach`` has reserved under ``place_id``, when no
-        container was created for it. Does nothing if the ID is unknown.
+        container was created for it. Does nothing if the ID is unknown, or a container has used the address.
         """
         ...

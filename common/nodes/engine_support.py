@@ -1,7 +1,7 @@
 """Says which options of a task Docker Engine refuses or ignores on a host, and what to do about it. Pure.
 
 A node reports what its host lacks as extra entries in its list of engine plugins, which managers of every release
-store. Nodes of earlier releases report nothing: they reject such a task themselves.
+store. Nodes of earlier releases report no such entries.
 """
 
 import re

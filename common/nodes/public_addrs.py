@@ -74,7 +74,9 @@ def public_addrs(node: Node) -> list[str]:
 
 
 def known_addrs(node: Node) -> set[str]:
-    """Returns all addresses by which a DNS record may name the node."""
+    """Returns the addresses that the swarm knows for the node, and by which a DNS record may therefore name it:
+    the address in its status, its addresses for the traffic of containers, and its public addresses.
+    """
     return {node.status.addr, node.underlay_addr, node.data_path_addr, *public_addrs(node)} - {""}
 
 

@@ -31,7 +31,7 @@ def is_rebooting(node: Node) -> bool:
 
 
 def is_retiring(node: Node) -> bool:
-    """Returns whether the node is drained for another reason than ``node reboot``, and so may never return. A node
-    that is only rebooted keeps its copies of data.
+    """Returns whether the node is drained while no ``node reboot`` is under way for it, and so may never return. A
+    node that is only rebooted keeps its copies of data.
     """
     return node.spec.availability is NodeAvailability.DRAIN and not is_rebooting(node)

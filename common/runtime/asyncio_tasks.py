@@ -1,4 +1,6 @@
-"""Owned, named asyncio tasks: none runs unsupervised, and all can be stopped."""
+"""Helpers for asyncio tasks: an owner that names, supervises and stops the background tasks of a component, and
+ways to wait for the first of several events.
+"""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -47,8 +49,8 @@ class TaskGroupOwner:
     """Holds the background asyncio tasks of one component.
 
     ``on_failure`` is called for each task that ends with an exception. Without it, the failure is logged with its
-    traceback, unless ``stop()`` was called. ``stop()`` cancels all tasks, waits for them, and logs the names of
-    those that do not end.
+    traceback, unless ``stop()`` was called. ``stop()`` cancels all tasks except the one that calls it, waits a
+    limited time for them, and logs the names of those that do not end.
     """
 
     def __init__(self, name: str, on_failure: Callable[[str, BaseException], None] | None = None) -> None:

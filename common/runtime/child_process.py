@@ -14,7 +14,7 @@ log = get_logger("children")
 
 
 def write_pid_file(path: Path, pid: int) -> None:
-    """Writes a pid file. A failure is only logged, as only people and scripts need the file."""
+    """Writes a pid file. A failure is only logged, as the process can run without the file."""
     try:
         path.write_text(f"{pid}\n")
     except OSError as exc:
