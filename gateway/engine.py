@@ -31,8 +31,8 @@ _CONNECT_TIMEOUT_S = 5.0
 _ASK_TIMEOUT_S = 10.0
 _MAX_LINE_BYTES = 4 * 1024 * 1024
 _MAX_ERROR_CHARS = 1000
-#: How long an engine's API versions are cached. An engine may be upgraded at any time, and clients that ask for
-#: its version get the new version after at most this time.
+#: How long an engine's cached API versions count as current. An engine may be upgraded at any time, so after this
+#: time it is asked again when a client negotiates its version.
 _VERSIONS_KNOWN_FOR_S = 10.0
 #: How long to wait for an engine that hangs: when its versions were known before, and when they were not.
 _VERSIONS_TIMEOUT_S, _FIRST_VERSIONS_TIMEOUT_S = 0.5, 2.0
@@ -52,8 +52,8 @@ class EngineErrorResponse(PyswarmError):
 class EngineProxy:
     """Forwards clients' requests, and sends the gateway's own requests, to Docker Engines.
 
-    Each method takes the engine's ``unix://`` URL. That is the socket of this host's engine, or a socket that the
-    manager relays to another node's engine.
+    The methods' parameter ``engine`` is the engine's ``unix://`` URL. That is the socket of this host's engine, or
+    a socket that the manager relays to another node's engine.
     """
 
     def __init__(self, clock: Clock | None = None) -> None:
@@ -204,7 +204,8 @@ class EngineProxy:
     ) -> web.StreamResponse:
         """Forwards a client's request to an engine, and streams the response back.
 
-        The request's API version is changed only if the engine does not support it. Raises Unavailable if the
+        The API version in the request's path is changed only if the engine does not support it. A path without a
+        version gets the newest version that both the engine and the gateway support. Raises Unavailable if the
         engine does not answer.
 
         - ``body`` is the request's body, if it was already read.
@@ -213,6 +214,8 @@ class EngineProxy:
         - With ``try_other_nodes``, a 404 is raised as EngineErrorResponse, so that the caller can look for the
           object elsewhere.
         - ``rewrite`` transforms the whole body of a response with status 200.
+
+        ``body``, ``limit`` and ``rewrite`` are ignored for raw streams, such as those of attach and exec.
         """
         asked, request_path = versions.split(request.raw_path)
         versioned_path = await self._prefix(engine, asked or versions.NEWEST_API) + (path or request_path)

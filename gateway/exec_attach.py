@@ -243,7 +243,8 @@ async def forward(request: web.Request, socket_path: str, path: str) -> web.Stre
     """Forwards a request for a raw stream to the engine at ``socket_path``.
 
     If the engine hijacks the connection, relays bytes in both directions until both have ended. Otherwise returns
-    the engine's ordinary response. Raises OSError or TimeoutError when the engine cannot be reached.
+    the engine's ordinary response. Raises OSError or TimeoutError when the engine cannot be reached, and
+    Unavailable if its response is incomplete, malformed or too long.
     """
     body = await request.read()
     closed = asyncio.Event()

@@ -26,9 +26,11 @@ _REFUSAL = raw_error(
 
 class HeaderLimitConnection(LimitedConnection):
     """An HTTP server connection that answers with status 431 when a request's header exceeds ``MAX_HEADER_BYTES``.
+    If a request on the connection is still being handled at that moment, the connection is closed without that
+    answer.
 
-    It counts the received bytes that have yielded neither a request nor a part of a body. Such bytes are a header,
-    or the trailer of a chunked body.
+    The connection counts the received bytes that have yielded neither a request nor a part of a body. Such bytes
+    are a header, or the trailer of a chunked body.
     """
 
     def __init__(self, server: LimitedServer, **options: Any) -> None:

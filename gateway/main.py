@@ -1,4 +1,6 @@
-"""The gateway's process, which the daemon starts. It ends with the daemon, or when nobody uses it."""
+"""The gateway's process, which the daemon starts. It ends with the daemon, and may end earlier when nobody uses
+it.
+"""
 
 import argparse
 import asyncio
@@ -43,8 +45,12 @@ async def serve(
     parent_pipe: int,
     tcp: Sequence[str],
 ) -> int:
-    """Serves the API until a signal arrives, the daemon is gone, or the gateway is idle. Returns the process's
-    exit code.
+    """Serves the API until SIGTERM or SIGINT arrives, the daemon is gone, or the gateway is idle. Returns the
+    process's exit code.
+
+    The gateway is idle after ``idle_s`` without a connection; on a manager, ``manager_idle_s`` must have passed
+    too. It is never idle if it listens on a TCP port, or while an exec instance that it created on another node
+    may still exist.
     """
     stop = asyncio.Event()
     collect_regularly()

@@ -63,7 +63,9 @@ class NodeClient:
         )
 
     async def init(self, options: InitOptions) -> str:
-        """Starts a new cluster; returns the node's id."""
+        """Starts a new cluster, and returns the node's ID. With ``options.force_new_cluster``, it instead makes
+        this node the only manager of the existing swarm whose data this host has.
+        """
         request = node_pb2.InitRequest(
             advertise_addr=options.advertise_addr,
             listen_addr=options.listen_addr,
@@ -156,7 +158,8 @@ class NodeClient:
 
     async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
         """Prunes this host's images, but spares the images that services need. Returns None and prunes nothing if
-        services need none, so that the caller leaves the pruning to the engine.
+        services need none, or if this node is not working in a swarm, so that the caller leaves the pruning to the
+        engine.
         """
         request = node_pb2.PruneHostImagesRequest(filter=msgspec.msgpack.encode(wanted))
         try:

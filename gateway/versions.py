@@ -4,7 +4,7 @@ engine. Pure.
 - Clients may use any version from ``OLDEST_API`` up to the newest version of this host's engine, but at most
   ``NEWEST_API``.
 - A request in a version that is too old for the engine is passed on in the engine's oldest version.
-- A path without a version means the newest version.
+- A path without a version means the newest version that clients may use.
 """
 
 import re
@@ -16,8 +16,8 @@ Api = tuple[int, int]
 OLDEST_API: Api = (1, 24)
 #: The newest version whose changes were taken into account here. Later ones may change the meaning of a request.
 NEWEST_API: Api = (1, 55)
-#: The version for the gateway's own requests. Engines support it from 20.10 on, and the requests mean the same in
-#: later versions.
+#: The default version for the gateway's own requests. It is the version of Docker Engine 20.10, and the requests
+#: mean the same in later versions.
 COMMON_API: Api = (1, 41)
 
 _VERSIONED = re.compile(r"^/v([0-9]{1,9})\.([0-9]{1,9})(?=/)")

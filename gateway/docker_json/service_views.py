@@ -102,8 +102,8 @@ def _port(port: PortConfig) -> Json:
 
 
 def service_spec(spec: ServiceSpec, defaults: bool = False) -> Json:
-    """Returns a service spec as Docker's JSON. With ``defaults``, fields that were left out show the values that
-    apply.
+    """Returns a service spec as Docker's JSON. With ``defaults``, some fields that were left out, such as the
+    update config and the stop grace period, show their default values.
     """
     view: Json = {
         "Name": spec.name,

@@ -1,5 +1,5 @@
-"""Converts networks, secrets, configs, nodes and the cluster to Docker's JSON, with every field that Docker's
-clients read, even if its value is the default.
+"""Converts networks, secrets, configs, nodes and the cluster to Docker's JSON. Many fields are included even if
+their value is the default, because Docker's clients read them.
 
 If a client sends a spec back unchanged, nothing changes. ``specs.py`` parses such specs.
 """

@@ -1,1 +1,1 @@
-"""The endpoints of the API, one file for each kind of object."""
+"""The endpoints of the API, grouped into files by subject."""

@@ -90,7 +90,7 @@ async def recovery_key(request: web.Request) -> web.Response:
 
 
 async def restore_from_store(request: web.Request) -> web.Response:
-    """Restores a swarm on this node from the swarm's newest backup in an S3 store."""
+    """Restores a swarm on this node from the swarm's newest undamaged backup in an S3 store."""
     source = convert(decode_json(await request.read()), _Source, "store")
     backup = await asyncio.to_thread(_load, source)
     node_id = await restore_swarm(request, backup.content, hosts_lost=True)

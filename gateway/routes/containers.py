@@ -1,9 +1,12 @@
-"""The endpoints for ``docker exec``, ``inspect``, ``logs``, ``cp`` and the like, which also reach the containers
-of services on other hosts.
+"""The endpoints for ``docker exec``, ``inspect``, ``logs``, ``cp`` and the like, which on a manager also reach the
+containers of services on other hosts.
 
 This host's engine is asked first. If it has no such container, a task of the cluster may have it. The request then
 goes to the engine of that node, by way of the manager. Requests to start, stop or remove a container stay on this
-host, as the cluster does that itself. Viewers and operators are served by ``user_containers`` instead.
+host, as the cluster starts, stops and removes its tasks' containers itself.
+
+For viewers and operators, ``user_containers`` serves inspect and stats instead, and for operators also exec. Their
+other requests for a container's engine are refused.
 """
 
 import signal
@@ -80,8 +83,8 @@ async def enter(request: web.Request) -> web.StreamResponse:
 async def start(request: web.Request) -> web.StreamResponse:
     """Forwards a request to start or restart a container to this host's engine.
 
-    Refuses the stopped container of a task: beside that task's replacement, it would be a second writer of their
-    volumes.
+    While this node is in a swarm, refuses the stopped container of a task: beside that task's replacement, it
+    would be a second writer of their volumes.
     """
     backend, ref = request.app[BACKEND], request.match_info["ref"]
     info = await backend.node.info()

@@ -14,8 +14,8 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 async def why(request: web.Request) -> web.Response:
-    """Explains why tasks of a service do not run. The query's ``task`` selects one task by its replica's number
-    or, for a global service, by its node.
+    """Explains why tasks of a service do not run. The query's ``task`` selects one replica by its number or, for a
+    global service, by its node.
     """
     control = await request.app[BACKEND].control()
     return json_response(await control.why(request.match_info["ref"], request.query.get("task", "")))
@@ -44,7 +44,9 @@ async def network_map(request: web.Request) -> web.Response:
 
 
 async def readmit(request: web.Request) -> web.Response:
-    """Readmits a node whose certificate the managers no longer accept, so that it can get a new certificate."""
+    """Readmits a node that is down and whose certificate the managers no longer accept, so that it can get a new
+    certificate within the next hour.
+    """
     control = await request.app[BACKEND].control()
     await control.readmit_node(request.match_info["ref"])
     return web.Response()
@@ -89,7 +91,7 @@ async def renew_domain(request: web.Request) -> web.Response:
 
 async def release_domain(request: web.Request) -> web.Response:
     """Releases a closed URL path of a domain. A path is closed if it was protected, for example by a login, and
-    its service no longer serves it. The HTTPS proxy answers 403 there until the path is released.
+    its service no longer serves it. The HTTPS proxy answers 403 there while the path is closed.
     """
     control = await request.app[BACKEND].control()
     await control.call(calls.RELEASE_DOMAIN, pb.ReleaseDomainRequest(name=request.query.get("name", "")))

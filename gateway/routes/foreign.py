@@ -1,8 +1,7 @@
 """The endpoints that ``compose up --move-in`` needs in order to take a project over from Docker Compose: a list of
 the hosts' containers and networks that pyswarm did not create, and an admin's access to any node's engine.
 
-Both use the connections that the manager relays to the engines, so they work with nodes of every release of
-pyswarm.
+Both reach the engines of other nodes over the connections that the manager relays, as ``docker exec`` does.
 """
 
 import asyncio

@@ -21,7 +21,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 async def listing(request: web.Request) -> web.Response:
-    """Lists the images of all nodes, or only of the node in the query's ``node``."""
+    """Lists the images of all nodes, or only of the node in the query's ``node``. With ``stale`` in the query,
+    lists only the images of this node.
+    """
     control = await request.app[BACKEND].control()
     wanted = filters.parse(request.query.get("filters"), filters.IMAGES)
     if flag(request, "stale"):

@@ -2,8 +2,9 @@
 connect``.
 
 The engine would choose an address that may be in use on another host. So the cluster is first asked to reserve an
-address, and the engine is told to use it; the engine still owns the container. If no container is created for a
-reservation, the gateway releases it at once, and the agent releases it in any case.
+address, and the engine is told to use it; the engine still owns the container. If the engine fails to create or
+connect the container, the gateway releases the reservation at once. The agent also releases a reservation for
+which no container appears soon.
 """
 
 from contextlib import suppress

@@ -1,10 +1,12 @@
 """The endpoints ``/networks``, which present the networks of the cluster and of this host's engine together.
 
-On each host a cluster network is also a bridge of the local engine, with a label that names the cluster network.
-Those bridges are hidden, so that each cluster network appears once.
+On a host that uses a cluster network, that network is also a bridge of the local engine, with a label that names
+the cluster network. A manager hides those bridges, so that each cluster network appears once. Where the cluster
+cannot be asked, as on a worker, a list shows each bridge as its cluster network.
 
 Without a leader, the engine's own networks can still be used, as on any Docker host. This manager's own copy of
-the state then tells whether a network is the cluster's. Any work on a cluster network has to wait for a leader.
+the state then tells whether a network is the cluster's. Creating, inspecting or removing a cluster network on a
+manager needs a leader.
 """
 
 from collections.abc import Iterable, Sequence
@@ -70,7 +72,8 @@ def _as_cluster(local: dict[str, Any]) -> dict[str, Any]:
 async def listing(request: web.Request) -> web.Response:
     """Lists the networks of the cluster and, if the caller may use the engine, of this host. A worker lists only
     this host's networks. So does a manager without a leader, unless the query has ``whole``, which makes that an
-    error, or ``stale``, which reads the manager's own copy of the state.
+    error, or ``stale``, which reads the manager's own copy of the state. With the filter ``dangling``, a manager
+    lists no networks of the cluster.
     """
     backend = request.app[BACKEND]
     text = request.query.get("filters")
@@ -304,7 +307,9 @@ def _peers(tasks: Sequence[Task], nodes: Sequence[Node]) -> list[dict[str, Any]]
 
 
 async def remove(request: web.Request) -> web.StreamResponse:
-    """Removes a network of the cluster, or else forwards the request to this host's engine."""
+    """Removes a network of the cluster, or else forwards the request to this host's engine if the caller may use
+    it. Refuses to remove only the local bridge that stands for a cluster network.
+    """
     backend = request.app[BACKEND]
     control = await control_if_any(backend)
     network = await find_network(backend, request.match_info["ref"], control)

@@ -27,7 +27,7 @@ async def inspect(request: web.Request) -> web.Response:
 
 
 async def update(request: web.Request) -> web.Response:
-    """Changes a node's availability, labels or role."""
+    """Changes a node's spec, such as its availability, labels or role."""
     control = await request.app[BACKEND].control()
     ref, version = request.match_info["ref"], version_of(request)
     raw = decode_json(await request.read())

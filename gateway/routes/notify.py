@@ -55,7 +55,9 @@ async def remove(request: web.Request) -> web.Response:
 
 
 async def test(request: web.Request) -> web.Response:
-    """Makes the leader send a test message to a notification target."""
+    """Makes the leader send a test message to a notification target, or call the URL of a target that only gets
+    heartbeats.
+    """
     control = await request.app[BACKEND].control()
     await control.call(calls.TEST_NOTIFIER, pb.NotifierRequest(name=check_name(request.match_info["name"])))
     return web.Response(status=204)
@@ -63,7 +65,8 @@ async def test(request: web.Request) -> web.Response:
 
 async def silence(request: web.Request) -> web.Response:
     """Silences notifications for the body's ``Seconds``, or changes or ends a silence. With a node's ID in the
-    query's ``reboot``, the silence covers only what that node's reboot causes.
+    query's ``reboot``, the silence covers only what that node's reboot causes, unless a manager still runs release
+    0.5.
     """
     given = convert(decode_json(await request.read()), _Silence, "silence")
     control = await request.app[BACKEND].control()

@@ -93,8 +93,8 @@ async def drain_node(request: web.Request) -> web.Response:
 
 async def fail_over_node(request: web.Request) -> web.Response:
     """Starts an operation that fails a lost node's services and volumes over to other nodes, and returns it. The
-    query's ``token`` identifies the failover plan that the user has confirmed; the request is refused if that plan
-    has changed.
+    query's ``token``, if given, identifies the failover plan that the user has confirmed; no failover is started
+    if that plan has changed.
     """
     control = await request.app[BACKEND].control()
     wanted = pb.FailoverRequest(

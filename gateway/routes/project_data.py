@@ -34,7 +34,9 @@ async def _answer(
 
 
 async def back_up(request: web.Request) -> web.Response:
-    """Starts backups of all data of a Compose project."""
+    """Starts backups of the volumes and paths of a Compose project, with the options in the request's body. The
+    response says what was started and what was left out.
+    """
     return await _answer(request, calls.BACKUP_PROJECT, await _options(request, ProjectBackupRequest))
 
 
@@ -54,8 +56,9 @@ async def restore(request: web.Request) -> web.Response:
 
 
 async def restore_unsent(request: web.Request) -> web.Response:
-    """Starts to restore the writes that a volume's failover has left behind on the former host, because they had
-    not reached the replica that took over. With ``plan`` in the query, only returns what would be restored.
+    """Starts to replace the data of volumes with backups of the copies that a failover has left behind on the
+    former host. Those copies have writes that had not reached the replica that took over. With ``plan`` in the
+    query, only returns what would be restored.
     """
     call = calls.PLAN_UNSENT_RESTORE if flag(request, "plan") else calls.RESTORE_UNSENT
     return await _answer(request, call, await _options(request, UnsentRestoreRequest))

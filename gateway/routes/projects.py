@@ -66,7 +66,8 @@ def _in_full(obj: Object) -> dict[str, object]:
 
 async def begin(request: web.Request) -> web.Response:
     """Adds a deployment, a run of ``compose up`` or a rollback, to a Compose project's history. The body has the
-    client's description of the deployment (``Note``), and the ``Backups`` that were taken before it.
+    client's description of the deployment (``Note``), and the ``Backups`` that were taken before it. Nothing is
+    recorded if a manager's release is too old for that, or if the project is too large.
     """
     (name, token), new = (
         _name_and_token(request),
@@ -78,8 +79,8 @@ async def begin(request: web.Request) -> web.Response:
 
 
 async def finish(request: web.Request) -> web.Response:
-    """Completes a project's current deployment in the history: records the project as the deployment has left it,
-    and the query's ``state`` as its outcome.
+    """Records the query's ``state``, such as ``starting``, ``healthy`` or ``failed``, for a project's current
+    deployment in the history. The first such request also records the project as the deployment has left it.
     """
     name, token = _name_and_token(request)
     asked = pb.DeploymentRequest(name=name, token=token, state=request.query.get("state", ""))

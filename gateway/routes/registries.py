@@ -18,8 +18,8 @@ from pyswarm.gateway.engine import EngineErrorResponse
 #: The timeout for a registry's check of credentials. An engine tries several ways to reach a registry, and waits
 #: 15 s for each.
 ANSWER_LIMIT_S = 30.0
-#: The timeout for fetching the swarm's credentials from the manager. Clients wait only 5 s for the lookup of an
-#: image.
+#: The timeout for fetching the swarm's credentials from the manager. When pyswarm's client creates a service, it
+#: waits only 5 s for the lookup of the image.
 _LOGIN_LIMIT_S = 2.0
 
 
@@ -91,7 +91,8 @@ async def logout(request: web.Request) -> web.Response:
 
 async def distribution(request: web.Request) -> web.StreamResponse:
     """Has the engine look up an image in its registry, such as the digest of a tag. If the request has no
-    credentials, the swarm's stored credentials are added.
+    credentials, the swarm's stored credentials for that registry are added, provided that this host's manager
+    supplies some.
     """
     backend = request.app[BACKEND]
     note_lookup(request, request.match_info["image"])

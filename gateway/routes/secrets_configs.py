@@ -1,5 +1,5 @@
-"""The endpoints ``/secrets`` and ``/configs``. They cannot show the content of a secret, as the managers never
-send it to the gateway.
+"""The endpoints ``/secrets`` and ``/configs``. They cannot show the content of a secret, as the managers leave it
+out of their replies to these endpoints.
 """
 
 from aiohttp import web

@@ -1,5 +1,5 @@
 """The endpoints that act on a service without changing its spec, which Docker's API does not have: stop, start,
-signal, pull, and the move of a task.
+signal, pull, and the move of a task. One more endpoint plans a rebalancing of the swarm's tasks.
 """
 
 import msgspec
@@ -18,7 +18,7 @@ _MAX_DIGITS = 9
 
 async def stop(request: web.Request) -> web.Response:
     """Stops a service, and does not wait for its tasks to end. The query's ``t`` overrides the grace period, in
-    seconds; 0 kills the tasks.
+    seconds, unless the service is stopped already; 0 kills the tasks in either case.
     """
     timeout_s = _number(request, "t") if "t" in request.query else None
     control = await request.app[BACKEND].control()
@@ -41,8 +41,8 @@ async def send_signal(request: web.Request) -> web.Response:
 
 
 async def pull(request: web.Request) -> web.Response:
-    """Records the query's ``image``, the service's image pinned to a digest, as the image that the next ``compose
-    up`` deploys.
+    """Records the query's ``image``, the service's image pinned to a digest, so that a later ``compose up`` can
+    deploy that digest. The service's tasks are not changed.
     """
     asked = pb.PullServiceRequest(ref=request.match_info["ref"], image=request.query.get("image", ""))
     await (await request.app[BACKEND].control()).call(calls.PULL_SERVICE, asked)

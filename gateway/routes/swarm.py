@@ -37,7 +37,9 @@ async def inspect(request: web.Request) -> web.Response:
 
 
 async def init(request: web.Request) -> web.Response:
-    """Starts a cluster on this node."""
+    """Starts a cluster on this node. With ``ForceNewCluster`` in the body, it instead makes this node the only
+    manager of its existing cluster.
+    """
     backend = request.app[BACKEND]
     raw = decode_json(await request.read())
     given = convert(raw, SwarmInitRequest, "swarm init request")

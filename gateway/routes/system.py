@@ -19,7 +19,8 @@ from pyswarm.gateway.docker_json import views
 from pyswarm.gateway.docker_json.certificates import ShownCertificates
 from pyswarm.gateway.versions import Api
 
-#: How long ``/info`` waits for the cluster. It is short, because people look at ``/info`` when something hangs.
+#: How long ``/info`` waits for each attempt to read the cluster; a second attempt reads this manager's own copy of
+#: the state. The time is short, because people look at ``/info`` when something hangs.
 _CLUSTER_TIMEOUT_S = 3.0
 _TWO_MANAGERS = (
     "WARNING: with two managers nothing can be changed while either is down: use one manager, or add a third"

@@ -129,8 +129,8 @@ async def _stream(request: web.Request, operation: Operation) -> AbstractAsyncCo
 
 
 async def get_archive(request: web.Request) -> web.StreamResponse:
-    """Streams the tar archive of a download operation to the client. If that fails, the connection is closed, and
-    the operation has the reason.
+    """Streams the tar archive of a download operation to the client. If the transfer fails, the connection is
+    closed without an error message, and the client has to look for the reason in the operation.
     """
     operation = await _operation(request)
     response = web.StreamResponse(headers={"Content-Type": "application/x-tar"})

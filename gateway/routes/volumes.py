@@ -1,10 +1,11 @@
 """The endpoints for volumes: ``/volumes`` for this host's volumes, and ``/pyswarm/volumes`` for the volumes of all
 hosts.
 
-- A manager asks the cluster even for ``/volumes``, because the cluster knows the volumes in which services keep
-  data. Such volumes are neither dangling nor pruned.
-- While the cluster cannot answer, the engine does, except where that could remove such data.
-- In ``/volumes``, a volume of another host can be named as ``HOST/NAME``, or selected with the filter ``node``.
+- A manager asks the cluster even to list, inspect, remove or prune in ``/volumes``, because the cluster knows the
+  volumes in which services keep data. On a manager, such volumes are neither dangling nor pruned.
+- While there is no leader, the engine answers for this host's volumes, except where that could remove such data.
+- In ``/volumes`` on a manager, a volume of another host can be named as ``HOST/NAME``, or selected with the filter
+  ``node``.
 """
 
 import contextlib
@@ -309,7 +310,9 @@ def _cluster_details(volume: VolumeInfo) -> dict[str, Any]:
 
 
 async def cluster_listing(request: web.Request) -> web.Response:
-    """Lists the volumes of all nodes. The query's ``node`` and ``name`` narrow the list."""
+    """Lists the volumes of all nodes. The query's ``node`` and ``name`` narrow the list. With ``stale`` in the
+    query, only the volumes in which services keep data are listed, and the list cannot be narrowed.
+    """
     control = await request.app[BACKEND].reader(request)
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES)
     if flag(request, "stale"):
@@ -405,8 +408,10 @@ async def record_paths(request: web.Request) -> web.Response:
 
 
 async def cluster_prune(request: web.Request) -> web.Response:
-    """Removes the volumes, on all hosts or on ``node``, that no container uses and in which no service keeps
-    data."""
+    """Removes the volumes, on all hosts or on ``node``, that match the query's ``filters``, that no container uses
+    and in which no service keeps data. Volumes that may still be needed stay too, such as those that are being
+    moved.
+    """
     control = await request.app[BACKEND].control()
     wanted = filters.parse(request.query.get("filters"), filters.VOLUMES_PRUNE)
     warnings: list[str] = []
@@ -431,8 +436,8 @@ async def plan_failover(request: web.Request) -> web.Response:
 
 async def fail_over(request: web.Request) -> web.Response:
     """Starts a failover of the named volume to its standby, the copy on another node, and returns the background
-    operation. The query's ``token`` identifies the plan that the user has confirmed; the request is refused if the
-    volume or its standby has moved since.
+    operation. The query's ``token``, if given, identifies the plan that the user has confirmed; the request is
+    refused if that plan no longer holds, for example because the volume or its standby has moved since.
     """
     control = await request.app[BACKEND].control()
     return operation_response(await control.call(calls.FAILOVER_VOLUME, _failover_request(request)))

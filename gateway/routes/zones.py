@@ -25,7 +25,9 @@ async def listing(request: web.Request) -> web.Response:
 
 
 async def add(request: web.Request) -> web.Response:
-    """Adds a DNS zone once its provider has answered, and does not wait until its records are written."""
+    """Adds a DNS zone, or changes the settings of an existing zone, once its provider has answered. It does not
+    wait until the zone's records are written.
+    """
     zone = convert(decode_json(await request.read()), _NewZone, "zone")
     control = await request.app[BACKEND].control()
     await control.call(

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from pyswarm.common.docker.labels import has_label
 from pyswarm.common.types import ClusterEvent
 
-#: The kinds of objects of which the cluster has events. Networks are also the engine's.
+#: The kinds of objects, other than tasks, of which the cluster has events. Networks are also the engine's.
 _CLUSTER_KINDS = ("backup", "config", "network", "node", "operation", "secret", "service", "standby")
 _ENGINE_KINDS = ("container", "daemon", "image", "plugin", "volume")
 KNOWN = frozenset({*_CLUSTER_KINDS, *_ENGINE_KINDS, "event", "label", "name", "scope", "type"})

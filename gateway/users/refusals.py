@@ -1,4 +1,6 @@
-"""Puts requests that the gateway refuses into the audit trail, as they never reach a manager."""
+"""Puts requests that the gateway itself refuses for a user's lack of rights into the audit trail, as no manager
+records them otherwise.
+"""
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -49,7 +51,9 @@ def described(method: str, path: str) -> ClusterEvent:
 
 
 async def audit_refusal(request: web.Request, result: str = PermissionDenied.code) -> None:
-    """Has the leader add a refused request to the audit trail, even if the client disconnects meanwhile."""
+    """Has the leader add a refused request to the audit trail, even if the client disconnects meanwhile. If that
+    fails, as without a leader, only a warning is logged.
+    """
     backend = request.app[BACKEND]
     event = described(request.method, versions.split(request.rel_url.raw_path)[1])
     event = replace(event, attributes={**event.attributes, "result": result})

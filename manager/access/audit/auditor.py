@@ -1,4 +1,4 @@
-"""Authorises requests for changes, and records each request with its result in the audit trail."""
+"""Authorises requests for changes, and records them with their results in the audit trail."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
