@@ -1,5 +1,5 @@
-"""The follower's side of replication: checks every message of a leader against the log before the Raft library
-PySyncObj sees it.
+"""The follower's side of replication: checks a leader's entries, heartbeats and snapshots against the log before
+the Raft library PySyncObj sees them.
 
 Left alone, PySyncObj removes whatever follows ``prevLogIdx``, even if it matches what is being sent. It also
 trusts the commit index of a snapshot message, and acknowledges without a term. So this module drops entries that
@@ -63,10 +63,10 @@ class Follower:
             self._chunk(sender, message)
 
     def _append(self, sender: str, m: Append) -> None:
-        """Appends the message's new entries to the log and acknowledges them, or rejects a message that does not
-        fit the log.
+        """Appends the message's new entries to the log and, unless the message is ``quiet``, acknowledges the
+        message. Rejects a message that does not fit the log.
 
-        Raises RaftInvariantError if the leader contradicts a committed entry.
+        Raises RaftInvariantError if the leader contradicts a committed entry that is still in the log.
         """
         engine, journal = self._engine, self._engine.journal
         last, base = journal.last_index, journal.base_index
@@ -109,7 +109,8 @@ class Follower:
 
     def _chunk(self, sender: str, m: SnapshotChunk) -> None:
         """Stores and acknowledges one chunk of a snapshot, and installs the snapshot once it is complete and
-        intact.
+        intact. If this node has already committed everything in the snapshot, it only tells the leader that the
+        snapshot is not needed.
         """
         engine = self._engine
         engine.follow(sender, m.term, engine.journal.last_index, [], 0)

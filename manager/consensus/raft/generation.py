@@ -14,11 +14,11 @@ import msgspec
 
 
 class RaftGeneration(msgspec.Struct, frozen=True):
-    """Identifies one history of the Raft group. Each ``--force-new-cluster``, which makes one manager the only
-    member, starts a new generation.
+    """Identifies one history of the Raft group. Each ``--force-new-cluster`` or ``swarm restore``, which makes one
+    manager the only member, starts a new generation.
 
-    ``number`` counts how often that has happened. ``id`` tells apart two groups with the same number that
-    different managers have started.
+    ``number`` counts how often that has happened in this history. ``id`` tells apart two groups with the same
+    number that different managers have started.
     """
 
     number: int = 0
@@ -30,7 +30,7 @@ class RaftGeneration(msgspec.Struct, frozen=True):
     @property
     def encoded(self) -> str:
         """This ID of the Raft group's history as the text ``NUMBER.ID``, as managers send it to each other. It is
-        empty for a swarm that never used ``--force-new-cluster``.
+        empty for a swarm that never went through ``--force-new-cluster`` or ``swarm restore``.
         """
         return str(self) if self.number else ""
 

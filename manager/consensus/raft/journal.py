@@ -25,7 +25,7 @@ from pyswarm.manager.consensus.raft.types import Member, RaftInvariantError, Raf
 
 log = get_logger("raft")
 
-#: The entry that every log begins with; it is never written.
+#: The entry that a new log begins with. No record with its content is ever written.
 GENESIS_INDEX, GENESIS_TERM = 1, 0
 _NAME = re.compile(r"^journal-(\d{10})\.log$")
 #: A record to be written: kind, index, term, payload.
@@ -38,7 +38,7 @@ class _Segment:
     def __init__(self, number: int, path: Path, key_id: bytes) -> None:
         self.number = number
         self.path = path
-        #: The data key; empty for a segment of the first release, which is not encrypted.
+        #: The ID of the data key; empty for a segment in the format of the first release, which is not encrypted.
         self.key_id = key_id
         self.max_index = 0
 
@@ -91,7 +91,8 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
         """Reads the log from its segment files, cuts off an unfinished last write, and keeps the entries that fit
         ``snapshot``.
 
-        Raises RaftStorageError if a segment is missing or damaged.
+        Raises RaftStorageError if there is no segment, if a segment is damaged, or if there is a gap between the
+        segments or after the snapshot. The loss of only the newest segments is not detected here.
         """
         files = self.segment_files(self._folder, self._disk)
         if not files:
@@ -202,7 +203,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:
         """Removes the entries from list position ``entryFrom`` on. Raises RaftInvariantError if one of them is
-        committed.
+        known to be committed.
         """
         index = self.base_index + entryFrom
         if index > self.last_index:
@@ -235,7 +236,7 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
 
     def getRaftCommitIndex(self) -> int:
         """Returns the index of the newest entry known to be committed. After a start, that is the snapshot's last
-        entry.
+        entry, or ``GENESIS_INDEX`` without a snapshot.
         """
         return self._commit_floor
 
@@ -302,7 +303,9 @@ class RaftJournal(pysyncobj.journal.Journal):  # type: ignore[misc]  # untyped b
     @property
     def config(self) -> tuple[int, tuple[Member, ...]]:
         """The index of the newest membership entry in the log, committed or not, and the members that it lists.
-        Without such an entry, the pair holds the membership at the start of the log.
+
+        If no such entry follows the snapshot that was last loaded or installed, the pair holds that snapshot's
+        index and members. With neither an entry nor a snapshot, it holds the initial membership.
         """
         return self._configs[-1]
 

@@ -1,8 +1,9 @@
-"""The keys with which a manager encrypts what it writes, in the file ``keys`` of its data directory.
+"""The keys with which a manager encrypts what it writes, in the file ``keys`` of its Raft data folder.
 
-Journal and snapshots are encrypted with a *data key*. The file with the data keys is itself encrypted, with the
-*unlock key*. Without autolock, the unlock key is stored in the same file, so that a manager starts unattended.
-With autolock it is on no disk, and an operator enters it after each start.
+Journal and snapshots are encrypted with a *data key*, unless the folder still has the unencrypted format of
+pyswarm's first release. The file with the data keys is itself encrypted, with the *unlock key*. Without autolock,
+the unlock key is stored in the same file, so that a manager starts unattended. With autolock the file lacks the
+unlock key, and an operator enters the key after each start of the daemon.
 """
 
 import os
@@ -152,7 +153,7 @@ class Keyring:
 
     @property
     def unlock_key(self) -> bytes:
-        """The key that an operator has to give after each start; empty if none is needed."""
+        """The key that an operator has to give after each start of the daemon; empty if none is needed."""
         return self._unlock_key if self._locks else b""
 
     @property
@@ -162,14 +163,15 @@ class Keyring:
 
     def protect(self, unlock_key: bytes, as_of: int) -> bool:
         """Encrypts the file with the data keys, which in turn encrypt the Raft log and snapshots, with
-        ``unlock_key``, which is not stored. An empty key turns autolock off: a random unlock key is then stored in
-        the file.
+        ``unlock_key``, which this method keeps only in memory. An empty key turns autolock off: a random unlock
+        key is then stored in the file.
 
         ``as_of`` is the version of the cluster object that holds this autolock setting. Older versions are
         ignored, because a manager that starts replays them.
 
-        Turning autolock on adds a new data key, because whoever read the disk before has the old data key. Returns
-        True if a data key was added, in which case all files have to be encrypted again.
+        A new data key is added if there is none yet, or if autolock is being turned on, because whoever read the
+        disk before has the old data key. Returns True if a data key was added, in which case all files have to be
+        encrypted again.
         """
         with self._changing:
             if as_of < self._as_of or (as_of == self._as_of and unlock_key == self.unlock_key and self._keys):

@@ -25,8 +25,8 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
     prev_term: int
     commit: int
     entries: list[tuple[int, bytes]]
-    #: Whether the member should answer only to refuse. It is set when the member has all entries and answered
-    #: recently.
+    #: Whether the member should answer only to refuse. It is set only for a heartbeat to a member that has all
+    #: entries and has answered recently.
     quiet: bool = False
 
 
@@ -34,7 +34,8 @@ class AppendAck(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
     """A member's answer to ``Append``.
 
     If ``ok`` is set, the member's log equals the leader's up to ``match``. Otherwise the member's log ends at
-    ``match``, and the leader resends from ``hint``.
+    ``match``, and the member asks for the entries from ``hint`` on. The answer to an ``Append`` or
+    ``SnapshotChunk`` of an outdated term only tells the newer ``term``, and its other numbers are 0.
     """
 
     term: int

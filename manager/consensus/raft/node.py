@@ -91,7 +91,8 @@ class RaftNode:
         self._outstanding = 0
         self._replay_until_index = 0
         self._timeouts: set[asyncio.Timeout] = set()
-        #: Why this node cannot write its log at the moment (the disk is full or hangs), or an empty string.
+        #: Why this node cannot write its log at the moment (the disk is full or hangs), or an empty string. Only a
+        #: leader with other members detects a disk that hangs.
         self.trouble = ""
         self.failure: Exception | None = None
         #: The Raft group that this node belongs to; valid once started.
@@ -102,9 +103,9 @@ class RaftNode:
     async def start(self) -> None:
         """Opens the data folder, restores the state machine from the snapshot, and starts to take part in Raft.
 
-        Raises RaftStorageError if the data is damaged, missing, in use or another node's, SwarmLocked if the
-        unlock key is needed, and Unavailable if the disk is full. Errors of the state machine in restoring the
-        snapshot are passed on.
+        Raises RaftStorageError if the data cannot be used, for example because it is damaged, missing, in use or
+        another node's, and SwarmLocked if the unlock key is needed. A write that fails for lack of space usually
+        raises Unavailable. Errors of the state machine in restoring the snapshot are passed on.
         """
         self._calls.bind()
         try:
@@ -168,10 +169,12 @@ class RaftNode:
 
     async def protect(self, unlock_key: bytes, as_of: int) -> None:
         """Protects the keys that encrypt this node's Raft data with ``unlock_key``, which an operator then has to
-        enter after a restart. An empty key turns that (autolock) off, so that the node starts unattended.
+        enter after a restart of the daemon. An empty key turns that (autolock) off, so that the node starts
+        unattended.
 
-        ``as_of`` is the version of the cluster object that holds this setting. If files may still be encrypted
-        with an old key, a snapshot is requested, which rewrites them.
+        ``as_of`` is the version of the cluster object that holds this setting; a setting older than the one on
+        disk is ignored. If files may still be encrypted with an old key, a snapshot is requested, which rewrites
+        them.
         """
         is_new = await asyncio.to_thread(self._keys.protect, unlock_key, as_of)
         if (is_new or self._keys.has_old) and self._applier is not None:
@@ -211,7 +214,7 @@ class RaftNode:
             try:
                 core.finish()
             except StorageFullError as exc:
-                # Nothing was sent; the others elect a new leader if this one led.
+                # Nothing more is sent until there is space; the others elect a new leader if this one led.
                 self._metrics.storage_full.set(1)
                 no_space = (
                     f"no space left on this manager for the raft log in {self._config.data_dir}: "
@@ -267,8 +270,8 @@ class RaftNode:
         self._calls.soon(self._shorten_timeouts)
 
     def _shorten_timeouts(self) -> None:
-        """Shortens the timeouts of all waiting callers to ``_DISK_TIMEOUT_S``, because the disk accepts no
-        writes.
+        """Shortens the timeouts of all waiting callers to at most ``_DISK_TIMEOUT_S`` from now, because the disk
+        accepts no writes.
         """
         soon = asyncio.get_running_loop().time() + _DISK_TIMEOUT_S
         for limit in self._timeouts:
@@ -366,8 +369,11 @@ class RaftNode:
         return await self._change(member, True, timeout_s)
 
     async def remove_member(self, node_id: str, timeout_s: float) -> tuple[Member, ...]:
-        """Removes a member and returns the new membership. A leader that is asked to remove itself raises
-        NotLeader, after transferring the leadership if there is another member.
+        """Removes a member and returns the new membership.
+
+        A leader never removes itself. If there is another member, the leader first transfers the leadership, and
+        raises Unavailable if no member takes over in time. After the transfer, or without another member, it
+        raises NotLeader.
         """
         if node_id == self._config.node_id and len(self.members) > 1 and self.is_leader:
             await self.transfer_leadership(timeout_s)
@@ -448,7 +454,9 @@ class RaftNode:
 
     @property
     def is_leader(self) -> bool:
-        """Whether this node leads and has applied all entries of earlier leaders."""
+        """Whether this node leads and has applied all entries of earlier leaders. It is also False while the
+        leadership is reported as lost because the disk is full or hangs.
+        """
         return self._applier is not None and self._applier.leads_in is not None
 
     @property
@@ -500,7 +508,8 @@ class RaftNode:
         """Registers ``callback(leads, term)``, which runs on the event loop when this node gains or loses the
         leadership.
 
-        A gain is reported only once all entries of earlier leaders are applied.
+        A gain is reported only once all entries of earlier leaders are applied. A loss is also reported when the
+        leader stops acting as such because its disk is full or hangs.
         """
         self._callbacks.append(callback)
         if self._applier is not None:

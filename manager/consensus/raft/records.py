@@ -7,12 +7,13 @@
 A block holds what one write made durable, or a part of it. ``crc32`` covers the rest of the block. ``durable`` is
 how many bytes of the segment were known to be on disk when the block was written.
 
-``durable`` tells an unfinished write from damage. The pieces of one write may reach the disk in any order, so an
-unreadable block is an unfinished write even if readable blocks follow, and is cut off. But if a later block says
-that the unreadable offset was already durable, the segment is damaged and the node stops.
+``durable`` tells an unfinished write from damage. The pieces of one write may reach the disk in any order, so a
+block with a wrong header or checksum in the last segment counts as an unfinished write even if readable blocks
+follow, and is cut off. But if a later block says that the unreadable offset was already durable, or if the segment
+is not the last, the segment is damaged and the node does not start.
 
-In format 1, that of pyswarm's first release, blocks are single records that are not encrypted. Format 1 is written
-as long as a manager may be downgraded to that release.
+In format 1, that of pyswarm's first release, blocks are single records that are not encrypted. A folder that the
+first release has set up keeps format 1 as long as the manager may be downgraded to that release.
 """
 
 import struct

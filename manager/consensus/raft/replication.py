@@ -1,11 +1,12 @@
 """The leader's side of replication: what each member has, what is in flight, and what to send next.
 
-Every ``Append`` carries a sequence number, which the answer repeats. That has two uses:
+Every ``Append`` carries a sequence number, which the answer repeats unless the message's term is outdated. That
+has two uses:
 
 - A rejection of a message that was sent before the leader last corrected its position is recognized as stale.
   Several batches in flight are all rejected, and the last rejection must not undo the correction made for the
   first.
-- An answer proves that this node was the leader when it sent the message.
+- Answers from a majority prove that this node was still the leader when it sent the message.
 
 Most heartbeats of an idle cluster are quiet: they ask for no answer. To the leader, that is the same as a lost
 answer.

@@ -50,7 +50,8 @@ def encode_snapshot(snapshot: SnapshotInfo, data: bytes) -> bytes:
 
 def decode_snapshot(content: bytes, path: Path) -> tuple[SnapshotInfo, bytes]:
     """Verifies an unencrypted snapshot, and returns its description (index, term and members) and the state
-    machine's data. Raises RaftStorageError with the offset of any damage.
+    machine's data. For a damaged snapshot it raises RaftStorageError, with the offset at which the damaged section
+    begins.
     """
     if len(content) < _HEAD.size or content[:8] != _MAGIC:
         raise RaftStorageError(f"snapshot {path} is corrupt or of another format (offset 0): {REMEDY}")

@@ -1,4 +1,5 @@
-"""Wraps PySyncObj, the "stock" Raft implementation. This is the only module that touches its private names.
+"""Wraps PySyncObj, the "stock" Raft implementation. This is the only module that touches the private names of its
+class ``SyncObj``.
 
 ``StockEngine`` gives PySyncObj's state typed names, disables what must never run, and exposes its handlers for
 votes and entries. ``engine`` decides which messages reach those handlers.
@@ -259,8 +260,9 @@ class StockEngine(SyncObj):  # type: ignore[misc]  # untyped base
             self._SyncObj__onMessageReceived(Node(leader), message)
 
     def consider(self, candidate: str, term: int, last_index: int, last_term: int) -> None:
-        """Grants the candidate this node's vote if its log is at least as up to date, and this node has not voted
-        in ``term``.
+        """Grants the candidate this node's vote if the candidate's log is at least as up to date, ``term`` is not
+        outdated, and this node has not voted in ``term``. A newer ``term`` is adopted even if the vote is not
+        granted.
         """
         message = {"type": "request_vote", "term": term, "last_log_index": last_index, "last_log_term": last_term}
         with self._noticing_the_end():

@@ -75,8 +75,9 @@ def open_storage(
 ) -> RaftStorage:
     """Opens the data folder, or sets it up when ``initial_members`` are given and there is none yet.
 
-    Raises RaftStorageError if the data is missing, damaged, in use or another node's, SwarmLocked if the autolock
-    unlock key is needed, and StorageFullError if the disk is full.
+    Raises RaftStorageError if the data cannot be used, for example because it is missing, damaged, in use or
+    another node's, and SwarmLocked if the autolock unlock key is needed. A write that fails for lack of space
+    usually raises StorageFullError.
     """
     folder = Path(config.data_dir)
     try:

@@ -1,6 +1,7 @@
 """The transport that the Raft library PySyncObj is given instead of its own, which unpickles whatever connects.
 
-It has no sockets: what the engine sends goes to our outbox, and what comes in passes the engine's ``receive``.
+It has no sockets. What the library sends goes to a callback of the engine, which passes on only votes and requests
+for votes. What comes in passes the engine's ``receive``.
 """
 
 from collections.abc import Callable

@@ -45,7 +45,9 @@ class PeerSender(Protocol):
     """
 
     def send(self, node_id: str, addr: str, payload: bytes) -> bool:
-        """Sends one message to a member; returns False when it certainly will not arrive."""
+        """Sends one message to a member. False means that the message certainly will not arrive; True does not
+        mean that it will.
+        """
         ...
 
     def forget(self, node_id: str) -> None:
@@ -57,8 +59,8 @@ class LogPace(msgspec.Struct, frozen=True):
     """The user's settings for log compaction.
 
     ``snapshot_every_entries`` is the number of entries between snapshots; 0 selects the value of ``RaftConfig``.
-    ``trailing_entries`` is how many entries stay in the log although a snapshot covers them, and counts only if it
-    exceeds the value of ``RaftConfig``.
+    ``trailing_entries`` is how many entries stay in the in-memory log although a snapshot covers them, as far as
+    ``RaftConfig.trailing_bytes`` allows. It counts only if it exceeds the value of ``RaftConfig``.
     """
 
     snapshot_every_entries: int = 0
@@ -75,14 +77,14 @@ class RaftConfig(msgspec.Struct, frozen=True):
     cluster_id: str = ""
     #: The Raft group that a new data folder joins; a folder with data keeps its own.
     generation: RaftGeneration = RaftGeneration()
-    #: The ID of a ``--force-new-cluster`` that makes this node the only member; empty for none. Repeating an ID
-    #: changes nothing.
+    #: The ID of a ``--force-new-cluster`` that makes this node the only member; empty for none. Repeating the
+    #: latest ID changes nothing.
     force_new_cluster: str = ""
     #: The longest pause while members change or the leadership is handed over. An idle node sleeps until something
     #: is due.
     tick_s: float = 0.02
-    #: The time between heartbeats. Three fit into the shortest election timeout, even if TCP has to resend one
-    #: (after 0.2 s).
+    #: The time between heartbeats. Three fit into the shortest election timeout, so a heartbeat is still in time
+    #: if TCP has to resend it once (after 0.2 s).
     heartbeat_s: float = 0.15
     election_min_s: float = 0.5
     election_max_s: float = 1.0
@@ -118,4 +120,6 @@ class RaftInvariantError(PyswarmError):
 
 
 class StorageFullError(Exception):
-    """There is no space for the log at the moment. Nothing was lost; the write is tried again."""
+    """There is no space for a Raft file at the moment. Nothing that was durable is lost, and the write can be
+    tried again later.
+    """

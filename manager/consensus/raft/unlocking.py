@@ -1,5 +1,5 @@
-"""Keeps in memory, and never on disk, the autolock unlock keys that this host has received since its daemon
-started.
+"""Keeps in memory the two newest autolock unlock keys that this host has received since its daemon started. The
+module writes nothing to disk.
 """
 
 import os

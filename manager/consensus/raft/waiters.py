@@ -46,8 +46,8 @@ class Barrier(Waiter):
 
     def __init__(self, future: "asyncio.Future[Any]") -> None:
         super().__init__(future)
-        #: The last sequence number used before the request. Answers to later messages prove that this node still
-        #: leads.
+        #: The last sequence number used before the request. A majority's answers to later messages prove that this
+        #: node still led after the request.
         self.seq = 0
         self.index = 0
 

@@ -35,7 +35,8 @@ REFUSAL = "refused"
 #: The time between writes of the file. The records change with every entry, so the file may lag this much behind.
 _SAVE_EVERY_S = 10.0
 _ASK_EVERY_S = 0.2
-#: The time after which answers from a majority are enough. Every running member has answered by then.
+#: The time after which answers from a majority, counting this node, are enough. A member that runs and can be
+#: reached has usually answered by then.
 _REPLY_TIMEOUT_S = 0.5
 #: How often a node that may already vote asks the remaining members, which still have to learn its folder's ID.
 _REMIND_EVERY_S = 1.0
@@ -43,8 +44,8 @@ _REMIND_EVERY_S = 1.0
 #: How many data folders with the newest marks are remembered for each member. Its current folder is always
 #: remembered.
 MAX_FOLDERS = 4
-#: How many non-members with the newest marks are remembered. Just as many of those that asked last are remembered
-#: too.
+#: How many non-members with the newest marks are remembered. Just as many of those that most recently reported a
+#: new data folder are remembered too.
 MAX_STRANGERS = 32
 
 
@@ -112,7 +113,7 @@ class Witness:
             self._run_on(node_id, folder_id)
 
     def _run_on(self, node_id: str, folder_id: str) -> None:
-        # The order of the dictionary is the order in which members asked.
+        # The order of the dictionary is the order in which nodes reported their current data folders.
         self._running.pop(node_id, None)
         self._running[node_id] = folder_id
         self._current[node_id] = self._marks.setdefault((node_id, folder_id), Mark())
@@ -225,7 +226,7 @@ class Witness:
 class VotingEligibility:
     """Decides whether this node may vote and campaign.
 
-    After a restart it may not, until the other members have confirmed that its disk was not rolled back.
+    After a restart it may not, until enough of the other members have confirmed that its disk was not rolled back.
     """
 
     def __init__(self, folder: Path, folder_id: str, disk: Disk, *, fresh: bool) -> None:
@@ -285,10 +286,11 @@ class VotingEligibility:
         self, now: float, sender: str, reply: LastSeenReply, term: int, journal: RaftJournal, others: list[str]
     ) -> None:
         """Compares a member's reply, which names the newest term and entry that it has seen this node with, with
-        this node's own term and log. Enough consistent replies allow this node to vote.
+        this node's own term and log. Enough consistent replies allow this node to vote. A reply to an earlier
+        process, or from a member whose answer is not awaited any more, is ignored.
 
-        If the reply shows that this node's disk was rolled back to an older state, it writes a file that prevents
-        later starts, and raises RaftStorageError.
+        If the reply shows that this node's disk was rolled back to an older state, it raises RaftStorageError.
+        Before that it writes a file that prevents later starts, unless the disk is full.
         """
         if reply.run != self._run or sender in self._informed:
             return

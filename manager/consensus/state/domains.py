@@ -64,8 +64,8 @@ def domain_clash(view: View, service: Service) -> TransactionOutcome | None:
     or None if it can.
 
     There is a conflict if another service has one of the domains, or if a secret with the domains' certificate or
-    passwords does not exist. There is also one if a port that the HTTP proxy needs for domains is published in
-    ingress mode, and this service has that port or a domain.
+    passwords does not exist. There is also one if a service publishes a TCP port of the HTTP proxy (80 or 443) in
+    ingress mode while a service has a domain, and ``service`` is one or both of these two services.
     """
     for secret_id in (service.endpoint.domain_certificate, service.endpoint.domain_options.auth):
         if secret_id and secret_id not in view.secrets:

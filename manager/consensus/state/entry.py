@@ -1,16 +1,16 @@
 """The format of log entries, results and snapshots. Pure.
 
 An entry holds whole new objects and the versions that they replace, never an operation to evaluate again. So every
-manager that applies it reaches the same state, whatever its own clock, settings or code say. Several transactions
+manager that applies it reaches the same state, whatever its own clock or settings say. Several transactions may
 share one entry; each is checked, applied and answered on its own.
 
 The structs are encoded as arrays. A later release may append fields with defaults, and old entries still decode.
 Any other change needs a new ``SCHEMA``, the format number that each entry and snapshot carries.
 
-A new field, kind or value in ``common.types`` needs a new ``SCHEMA`` too, although old entries decode. A manager
-drops the fields that it does not know, and so would store other objects than the other managers. Only entries with
-something new get the new number, and only once all managers can read it: see docs/design/raft.md, "Managers of two
-releases".
+A new field, kind or value of the stored objects in ``common.types`` needs a new ``SCHEMA`` too, although old
+entries decode. A manager drops the fields that it does not know, and so would store other objects than the other
+managers. Only entries with something new get the new number, and only once all managers can read it: see
+docs/design/raft.md, "Managers of two releases".
 """
 
 import itertools
@@ -109,8 +109,8 @@ class TransactionOutcome(msgspec.Struct, frozen=True, array_like=True):
     """The result of applying a transaction. ``status`` is ``ok`` (with ``index``), ``error`` (with ``code`` and
     ``message``) or ``conflict`` (with ``message``).
 
-    ``index`` is the index of the Raft log entry. A conflict means that another change came first, so the
-    transaction should be built again.
+    ``index`` is the index of the Raft log entry. A conflict means that the transaction does not fit the current
+    state, usually because another change came first, so the transaction should be built again.
     """
 
     status: str
@@ -193,12 +193,16 @@ def schema_of(data: bytes) -> int:
 
 
 def encode_outcomes(outcomes: Sequence[TransactionOutcome]) -> bytes:
-    """Encodes the result of applying a log entry, which has one outcome for each of the entry's transactions."""
+    """Encodes the result of applying a log entry, which has one outcome for each of the entry's transactions, or a
+    single error if the entry could not be read.
+    """
     return _encoder.encode(outcomes)
 
 
 def decode_outcomes(data: bytes) -> tuple[TransactionOutcome, ...]:
-    """Decodes the result of applying a log entry, which has one outcome for each transaction."""
+    """Decodes the result of applying a log entry, which has one outcome for each transaction, or a single error if
+    the entry could not be read.
+    """
     return _outcomes.decode(data)
 
 

@@ -1,7 +1,7 @@
 """The invariants of the store. Pure.
 
-``clash_of`` and ``removal_clash_of`` check each change when it is applied. ``problems_of`` checks the whole state,
-for tests.
+``clash_of`` and ``removal_clash_of`` check each change against some of the invariants when it is applied.
+``problems_of`` checks the whole state, against further invariants too, for tests.
 """
 
 from collections import Counter
@@ -31,8 +31,8 @@ from pyswarm.manager.consensus.state.view import LiveView, View
 
 
 def clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
-    """Returns the transaction outcome that refuses ``obj`` if storing it would break an invariant of the store, or
-    None if it can be stored.
+    """Returns the transaction outcome that refuses ``obj`` if storing it would break one of the invariants that
+    the store enforces for each change, or None if it can be stored.
 
     A name that is taken is the caller's fault, and gives the status ``error``. All other refusals have the status
     ``conflict``, after which the transaction is built again. For example, two concurrent transactions may have

@@ -1,8 +1,9 @@
-"""The base of the leader's loops, which read the whole store once and then follow its changes.
+"""The base of those loops of the leader that read the whole store once and then follow its changes.
 
 A loop subscribes to the store, and calls ``begin`` and ``tick``. For each batch of changes it then calls
-``handle`` for every event, and ``tick`` once. A loop that has missed changes starts over. The loss of leadership
-ends it without an error, because whoever runs the loop learns of the loss too, and stops the loop anyway.
+``handle`` for every event, and ``tick`` once. A loop that has missed changes starts over. A change that fails
+because the leadership was lost ends the loop without an error, because whoever runs the loop learns of the loss
+too, and stops the loop anyway.
 """
 
 import asyncio
@@ -74,8 +75,8 @@ class WakeTimer:
 
 
 class StoreLoop(ABC):
-    """The base class of the leader's reconciliation loops. It follows the store's changes, and calls the
-    subclass's ``begin``, ``handle`` and ``tick``.
+    """The base class of the leader's loops that follow the store's changes. It calls the subclass's ``begin``,
+    ``handle`` and ``tick``.
     """
 
     name = "loop"
@@ -87,11 +88,12 @@ class StoreLoop(ABC):
         self._timer: WakeTimer | None = None
 
     async def run(self) -> None:
-        """Runs the loop until it is cancelled or this manager no longer leads. It calls ``begin`` and ``tick`` for
-        the store's current state, and then ``handle`` and ``tick`` as the store changes.
+        """Runs the loop until it is cancelled. It calls ``begin`` and ``tick`` for the store's current state, and
+        then ``handle`` and ``tick`` as the store changes.
 
-        It starts over if it has missed changes, or if the store was temporarily unavailable. It also returns if
-        the outcome of one of its changes is unknown.
+        It starts over if it has missed changes, or if one of those methods raises Unavailable. It returns if one
+        of them raises NotLeader or OutcomeUnknown, as when the leadership is lost during a change. Other errors
+        are passed on.
         """
         while True:
             try:
@@ -117,7 +119,9 @@ class StoreLoop(ABC):
             await timer.stop()
 
     def wake_in(self, delay_s: float) -> None:
-        """Schedules a call of ``tick`` in ``delay_s`` seconds at the latest, even if the store does not change."""
+        """Schedules a call of ``tick`` in ``delay_s`` seconds, even if the store does not change. Only the
+        earliest of the pending requests is kept. Does nothing while the loop is not running.
+        """
         if self._timer is not None:
             self._timer.set_in(delay_s)
 

@@ -22,7 +22,7 @@ from pyswarm.manager.consensus.state.notes import Notes
 from pyswarm.manager.consensus.state.sharing import SharedParts
 from pyswarm.manager.consensus.state.view import LiveView
 
-#: How many answered request ids are remembered. A proposer gives up long before so many others were answered.
+#: How many answered request IDs are remembered, so that a repeated transaction is not applied twice.
 DEDUPE_WINDOW = 4096
 
 
@@ -53,8 +53,8 @@ class Machine:
         self._shared = SharedParts()
 
     def apply(self, index: int, command: bytes) -> tuple[bytes, tuple[Event, ...]]:
-        """Applies one log entry. Returns the encoded outcome of each transaction, and an event for each changed
-        object.
+        """Applies one log entry. Returns the encoded outcome of each transaction, and an event for each change of
+        an object. A damaged entry changes no object, and gets a single outcome with an error.
 
         Raises NewerRelease, without changing anything, for an entry that only a newer release of pyswarm can read.
         """
@@ -103,7 +103,8 @@ class Machine:
 
     def _perform(self, version: Version, change: ObjectChange) -> Event:
         """Applies one object's change and returns its event. Raises _EntryRefused if the object has changed since
-        the transaction read it, or if the change would break an invariant of the store.
+        the transaction read it, or if ``clash_of`` or ``removal_clash_of`` finds that the change would break an
+        invariant of the store.
         """
         index = version.index
         table = self.view.tables[change.kind]
@@ -157,7 +158,7 @@ class Machine:
         try:
             body = fmt.decode_snapshot(data)
             version = Version()
-            # The tasks come last, because they share parts of their services and nodes.
+            # The tasks come after the services and nodes, because they share parts of those.
             for kind, raws in body.objects.items():
                 table = view.tables[kind]
                 for raw in raws:
@@ -187,8 +188,7 @@ class Machine:
 def _yielding(pieces: Iterable[bytes]) -> Iterator[bytes]:
     """Yields ``pieces``, and releases the GIL after each piece so that other threads can run.
 
-    Otherwise the event loop would wait for the interpreter's whole switch interval each time that it wakes up. No
-    call into C lasts longer than one piece.
+    Otherwise the event loop would wait for the interpreter's whole switch interval each time that it wakes up.
     """
     for piece in pieces:
         yield piece

@@ -14,7 +14,8 @@ def name_of(obj: Stored) -> str:
     """Returns the name under which the store indexes the object, and by which users refer to it. A node's name is
     its hostname, or else the name in its spec.
 
-    The result is empty for kinds that are not looked up by name, such as tasks.
+    The result is empty for kinds that the store does not index by name, such as tasks and the certificates of
+    domains.
     """
     if isinstance(obj, (Service, Network, Secret, Config, Volume, Operation, Backup, Deployment)):
         return obj.spec.name
@@ -26,8 +27,8 @@ def name_of(obj: Stored) -> str:
 def node_ref(node: Node, nodes: Iterable[Node]) -> str:
     """Returns the name or ID by which a suggested command should refer to a node.
 
-    That is the ID if the node has no name, or if another of ``nodes`` has the same name, as when a host has joined
-    again.
+    That is the ID if the node has no name, or if another of ``nodes`` has the same name, ignoring case, as when a
+    host has joined again.
     """
     name = name_of(node)
     is_shared = any(other.id != node.id and name_of(other).casefold() == name.casefold() for other in nodes)
@@ -44,7 +45,9 @@ def has_unique_name(obj: Stored) -> bool:
 
 
 def taken_message(obj: Stored) -> str:
-    """Returns Docker's error message for an object whose name is already in use."""
+    """Returns the error message, modelled on Docker's, for a service, network, secret or config whose name is
+    already in use.
+    """
     if isinstance(obj, Network):
         return f"network with name {obj.spec.name} already exists"
     if isinstance(obj, (Secret, Config)):

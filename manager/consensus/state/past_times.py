@@ -15,8 +15,9 @@ from pyswarm.common.types.domain_certificate import DomainCertificate
 
 T = TypeVar("T")
 
-#: The fields that a leader fills from its clock when something happens. Deadlines are not listed: the code that
-#: sets a deadline has to deal with a wrong clock itself.
+#: The names of the fields that are corrected, which hold the time at which something happened. Not every such
+#: field is listed: the ``timestamp`` of a task's status, for example, is not. Deadlines are not listed either: the
+#: code that sets a deadline has to deal with a wrong clock itself.
 PAST_FIELDS = frozenset({
     "at", "checked_at", "completed_at", "copied_at", "created_at", "dependencies_met", "ended_at",
     "failing_since", "last_execution", "last_seen_at", "outdated_at", "previous_dependencies_met", "redated_at",
@@ -29,8 +30,11 @@ _STEP = timedelta(microseconds=1)
 
 
 def past_times(value: object) -> Iterator[datetime]:
-    """Yields the timestamps of past events, such as ``created_at``, in a stored object and its nested structs.
-    ``PAST_FIELDS`` lists the fields that count. The certificates of domains are skipped.
+    """Yields the timestamps of past events, such as ``created_at``, in a stored object and its nested structs and
+    tuples.
+
+    ``PAST_FIELDS`` lists the fields that count. The certificates of domains are skipped, and so is the
+    ``started_at`` of a backup whose time was corrected before.
     """
     for name, part in _fields(value):
         if not isinstance(part, datetime):

@@ -25,7 +25,9 @@ def file_versions(view: View, kind: FileKind, file_id: str) -> list[Secret | Con
 
 
 def missing_files(view: View, spec: ServiceSpec) -> list[FileUse]:
-    """Returns the secrets and configs that a service names and that do not exist, or not under that name."""
+    """Returns the secrets and configs that a service spec gives its containers and that do not exist, have no
+    content any more, or do not have the name that the spec uses.
+    """
     missing = []
     for use in file_uses(spec.task_template.container_spec):
         found = file_content(view, use.kind, use.id)
@@ -43,8 +45,8 @@ def _matches_name(file: Secret | Config, name: str) -> bool:
 
 
 def users_of(view: View, obj: Secret | Config, *, previous: bool = False) -> list[Service]:
-    """Returns the services whose current spec uses any version of the secret or config. With ``previous``, a use
-    in the previous spec counts too.
+    """Returns the services whose current spec gives their containers any version of the secret or config. With
+    ``previous``, a use in the previous spec counts too.
     """
     wanted = key_of(obj)[0], file_of(obj.id)
 
@@ -67,11 +69,13 @@ def protected_by(view: View, obj: Secret | Config) -> list[Service]:
 
 
 def users_of_version(view: View, obj: Secret | Config) -> list[Service]:
-    """Returns the services whose current spec uses exactly this version of a secret or config."""
+    """Returns the services whose current spec gives their containers exactly this version of a secret or
+    config.
+    """
     key = key_of(obj)
     return [s for s in view.services.values() if key in keys_in(s.spec)]
 
 
 def keys_in(spec: ServiceSpec) -> frozenset[FileKey]:
-    """Returns the kind and ID of each version of a secret or config that a service spec uses."""
+    """Returns the kind and ID of each version of a secret or config that a service spec gives its containers."""
     return file_keys(spec.task_template.container_spec)

@@ -25,7 +25,7 @@ class Requester(Protocol):
         ...
 
 
-#: The current requester; None for changes that managers make on their own.
+#: The current requester; None outside ``acting_for``, as for changes that managers make on their own.
 REQUESTER: ContextVar[Requester | None] = ContextVar("requester", default=None)
 
 

@@ -1,4 +1,4 @@
-"""Keeps equal parts of tasks in memory only once, because a service may have 100,000 tasks.
+"""Lets tasks share equal parts in memory, because a service may have 100,000 tasks.
 
 A task that was just decoded has its own copy of everything: its spec, the texts and times of its status and
 history, and the IDs of its service and node. Stored like that it would take far more memory, and equal specs could
