@@ -6,10 +6,10 @@ permissions that services may use. Pure.
   name.
 - ``cap-add`` is needed for added capabilities, ``device`` for devices, and ``blkio`` for limits on a device's
   rate.
-- ``security-opt`` is needed for seccomp, AppArmor or SELinux settings, and for every security option but
-  ``no-new-privileges``.
+- ``security-opt`` is needed for seccomp, AppArmor or SELinux settings, and for every security option but one that
+  turns ``no-new-privileges`` on.
 - An option in the table ``PLAIN_OPTIONS``, such as ``--privileged``, needs the permission that this table gives
-  it, if any.
+  it, if any. ``--pid`` and ``--ipc`` need their permissions only with the value ``host``.
 
 ``manager.control.validate.specs.check_policy`` refuses a spec that needs a permission which the policy does not
 allow.
@@ -82,5 +82,7 @@ def _may_loosen_confinement(privileges: Privileges) -> bool:
 
 
 def _only_restricts(option: str) -> bool:
-    """Returns whether a security option only restricts the container further."""
+    """Returns whether a security option turns ``no-new-privileges`` on, which can only restrict the container
+    further.
+    """
     return option in ("no-new-privileges", "no-new-privileges=true", "no-new-privileges:true")

@@ -6,8 +6,8 @@ So:
 - A connection counts as authenticated once it has carried a call, which needs a certificate of the swarm.
 - While the process has many open files, its sockets are searched each second for the port's unauthenticated
   connections.
-- A few unauthenticated connections stay, as they may be nodes in their TLS handshake. The rest is shut down,
-  beginning with the longest silent connections of the address that has the most.
+- Unauthenticated connections may stay up to an eighth of the limit, as they may be nodes in their TLS handshake.
+  The rest is shut down: the longest silent connections of the addresses that have the most.
 """
 
 import os
@@ -58,10 +58,12 @@ class AcceptedConnection(NamedTuple):
 
 class PortRoom(_Interceptor):
     """Keeps a gRPC port below its connection limit. As an interceptor it records which connections have carried a
-    call, and its loop ``run`` closes most other connections.
+    call, and its loop ``run`` closes other connections until no more than an eighth of ``max_connections`` of
+    those are left.
 
     The loop acts once the process has as many open files as three quarters of ``max_connections``, so that gRPC
-    still accepts new connections between two of the loop's checks.
+    still accepts new connections between two of the loop's checks. The loop also acts once it has recorded
+    ``max_connections`` callers, so as to forget those whose connections have ended.
     """
 
     def __init__(self, clock: Clock, max_connections: int = MAX_SERVER_CONNECTIONS) -> None:
@@ -83,8 +85,9 @@ class PortRoom(_Interceptor):
         self._callers.add(context.peer())
 
     async def run(self, port: int) -> None:
-        """Checks each second whether the port is near its connection limit, and then closes unauthenticated
-        connections. Runs until it is cancelled.
+        """Checks each second, by the number of the process's open files and of recorded callers, whether the port
+        may be near its connection limit. If so, closes surplus unauthenticated connections. Runs until it is
+        cancelled.
         """
         crowded = self._max_connections * 3 // 4
         while True:

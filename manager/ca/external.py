@@ -74,8 +74,8 @@ async def sign_externally(
 ) -> bytes:
     """Returns a certificate from the first of the external CAs that signs a valid one.
 
-    Raises Unavailable with the last CA's reason if none does. ``identity`` is presented as the client certificate;
-    it is None only for a swarm's first manager, which has no certificate yet.
+    Raises Unavailable with the last CA's reason if none does. ``identity`` is presented as the client certificate.
+    It is None if the manager has no valid certificate to present, as when a swarm is created or restored.
     """
     failure = Unavailable("no external CA is set for the swarm's root certificate")
     context = client_context([wanted.root])

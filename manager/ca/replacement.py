@@ -86,8 +86,8 @@ class RootReplacement:
 
     def _is_ready(self, node_id: str) -> bool:
         """Returns whether a manager that has completed the current stage of the root certificate's rotation is
-        reachable and has a healthy etcd again. Also returns True once the manager was waited for longer than
-        ``STEP_TIMEOUT_S``.
+        reachable, and its etcd member, if it has one, is healthy again. Also returns True once the manager was
+        waited for longer than ``STEP_TIMEOUT_S``.
 
         Health checks from before the first call for this manager and stage do not count, because the manager's
         etcd may not have restarted by then.

@@ -4,7 +4,7 @@ Such a node was offline while the root was rotated or until its certificate expi
 while the clocks were ahead. It proves with its private key that it is the node that the store knows.
 
 - The node is admitted at once if its certificate has not expired and it had reported that key to the managers.
-- If the certificate has expired or the key was not reported, an operator has to admit the node with ``node
+- If the certificate has expired or the key was not reported, an admin has to admit the node with ``node
   readmit``.
 - A key that was not reported must also have a certificate from one of the swarm's current or former roots. That
   alone is not enough, because the root may have been replaced after somebody got its key.
@@ -74,7 +74,7 @@ def returning_node(view: View, certificate: x509.Certificate, now: datetime) -> 
     also says whether the certificate is that of a host whose manager waits for ``swarm unlock``.
 
     Raises NodeRemoved for a node that was removed from the swarm, and PermissionDenied if the certificate is not
-    that of a member. Raises FailedPrecondition if an operator has to run ``node readmit`` first, because the
+    that of a member. Raises FailedPrecondition if an admin has to run ``node readmit`` first, because the
     certificate has expired or the managers do not know its key.
     """
     cluster, peer = view.cluster, identity_of(certificate)

@@ -1,4 +1,6 @@
-"""The gRPC service that renews a node's certificate, with the role that the node has in the store."""
+"""The gRPC service that renews a node's certificate, with the role that the node has in the store. The host of a
+manager that waits for ``swarm unlock`` gets only a worker's certificate.
+"""
 
 from typing import Any
 

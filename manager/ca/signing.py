@@ -16,9 +16,9 @@ async def certify(
     """Returns a PEM certificate for a node. An external CA signs it if one is configured for the root certificate
     that currently signs; otherwise the root's private key in the cluster object does.
 
-    ``identity`` is this manager's client certificate for external CAs, or None while it has no certificate. Raises
-    InvalidArgument for an invalid request, Unavailable if none of the configured external CAs signs, and
-    FailedPrecondition if there is neither an external CA nor a private key.
+    ``identity`` is this manager's client certificate for external CAs, or None if the manager has no valid
+    certificate to present. Raises InvalidArgument for an invalid request, Unavailable if none of the configured
+    external CAs signs, and FailedPrecondition if there is neither an external CA nor a private key.
     """
     root_cert, root_key = signer(cluster)
     if cas := external_cas(cluster, root_cert):

@@ -54,7 +54,12 @@ class AuditedRequest:
         self.noted = False
 
     def admit(self, tx: Transaction) -> None:
-        """Raises PermissionDenied if the transaction changes an object that the caller may not change."""
+        """Raises an error, usually PermissionDenied, if the calling user is no longer valid or may not make the
+        transaction's changes.
+
+        Only objects of the kind in the method's name are checked: for ``CreateService``, the services. A caller
+        who is no user, such as a caller on a host's socket, always passes.
+        """
         caller = require_caller(tx.view, self._origin)
         if caller is not None and self._kind in KINDS:
             check_change(caller, tx, self._kind)
@@ -83,7 +88,9 @@ class AuditedRequest:
         return attributed(event, self._origin, self._manager, result)
 
     def _name_in_request(self) -> str:
-        """Returns the name or ID by which the request refers to its object, or an empty string if it has none."""
+        """Returns the request's field ``ref``, ``name`` or ``exec_id``, or else the name in the request's spec.
+        Returns an empty string if the request has none of these.
+        """
         for field in ("ref", "name", "exec_id"):
             if given := getattr(self._request, field, ""):
                 return str(given)
@@ -112,8 +119,8 @@ def _verb_and_kind(method: str) -> tuple[str, str]:
 def _main_object(tx: Transaction, kind: str) -> Stored | None:
     """Returns the first object of ``kind`` that the transaction creates, changes or deletes, or None.
 
-    That is the object which the request is about. The transaction may also change other kinds: a service may get a
-    network, or release volumes.
+    The audit entry names that object. The transaction may also change other kinds: a service may get a network, or
+    release volumes.
     """
     if kind not in KINDS:
         return None

@@ -46,11 +46,12 @@ class AuditTrail:
         self._refusals: Counter[str] = Counter()
 
     def add(self, event: ClusterEvent) -> None:
-        """Queues the audit entry of a request that has not changed the swarm's state, to be stored within a
-        second.
+        """Queues the audit entry of a request that has not changed the swarm's state. Storing the queue begins
+        within ``COLLECT_S``.
 
         Queued entries that differ only in their time become one entry with a count. Once ``MAX_WAITING`` different
-        refusals of one caller are queued, further refusals keep only their caller, result and time.
+        refusals (denied or failed requests) of one caller are queued, a refusal that differs from all of them
+        keeps only its caller, result and time.
         """
         if is_refusal(event) and _key_without_time(event) not in self._waiting:
             who = event.attributes.get("who", "")
@@ -78,8 +79,8 @@ class AuditTrail:
             log.warning("cannot record refused requests in the audit trail", count=len(events), reason=str(exc))
 
     async def read(self, filters: Mapping[str, Sequence[str]]) -> list[bytes]:
-        """Returns the entries of the audit trail that pass the filters, the oldest first, each encoded as a
-        ``ClusterEvent``. Queued entries are stored first.
+        """Returns the entries of the audit trail that pass the filters, in the order in which they were stored,
+        each encoded as a ``ClusterEvent``. The method first tries to store the queued entries.
 
         The filters ``since`` and ``until`` are nanoseconds since 1970. Every other filter lists the wanted values
         of an entry's ``type``, ``event`` (its action) or ``id``, or of one of its attributes.

@@ -5,7 +5,8 @@
   closed path there: a protected path that answers 403 because it has lost its service.
 - A name that another stack's wildcard serves has to be granted as that exact name.
 - A wildcard must not cover a name of which other stacks serve only some paths.
-- A service keeps the domains that it has.
+- The domains that a service has already are not checked, unless the secret with the service's certificate changes
+  or a redirect becomes an ordinary domain.
 """
 
 from collections.abc import Collection, Iterable

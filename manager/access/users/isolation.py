@@ -1,6 +1,7 @@
 """Says which stacks are isolated, and which services a stack's services can depend on. Pure.
 
-A stack is isolated if a user with the role operator is or was limited to it, alone or among other stacks. Stacks
+A stack is isolated if a user with the role operator is limited to it, alone or among other stacks. The stack stays
+isolated when the last such limit ends, unless the managers' releases could not all store that at the time. Stacks
 that are not isolated share volumes and secrets by name, as they do in Docker.
 """
 
@@ -10,8 +11,8 @@ from pyswarm.manager.consensus.state import View
 
 
 def isolated_stacks(view: View) -> frozenset[str]:
-    """Returns the names of the stacks to which a user with the role operator is or was limited. Such a stack may
-    hold what that user put there.
+    """Returns the names of the stacks to which a user with the role operator is limited, or is recorded to have
+    been limited. Such a stack may hold what that user put there.
     """
     return view.cluster.access.isolated_stacks if view.cluster is not None else frozenset()
 

@@ -1,14 +1,16 @@
 """Decides what users of the swarm may change. A user has the role admin, operator or viewer. Pure.
 
-- An admin may do everything, and so may a caller on a host's socket, for whom the user is None. A viewer changes
+- These rules do not limit an admin, or a caller on a host's socket, for whom the user is None. A viewer changes
   nothing.
-- An operator changes services, networks, secrets and configs, and backs up and restores volumes. An operator who
-  is limited to certain stacks may do that only within those stacks.
-- An option that gives access to the host needs a permission in ``User.allowed``.
-- The tasks of such a limited operator use no secret, config, network or volume of another stack.
-- A service that has more than the operator could give it may still be scaled. The operator may not change its
-  tasks, expose more of its ports, update the secrets and configs whose new versions it gets automatically, or
+- An operator may, for example, change services, networks, secrets and configs, and back up and restore volumes. An
+  operator who is limited to certain stacks may do that only within those stacks.
+- For an option that gives access to the host, an operator needs a permission in ``User.allowed``.
+- A limited operator may not give tasks a secret, config, network or volume of another stack.
+- An operator may still scale a service that has more than the operator could give it. The operator may not change
+  its tasks, expose more of its ports, update the secrets and configs whose new versions it gets automatically, or
   start processes in it.
+- The options that need ``oom-score-adj``, ``ulimit`` or ``host-port`` are an exception. If a service has them
+  already, they only keep the operator from starting processes in it.
 
 The module ``visibility`` decides what users see.
 """
@@ -49,7 +51,8 @@ from pyswarm.manager.resources.volume_records.sidecars import sharing_network
 
 #: The permission that lets an operator's services use the swarm's own credentials for registries.
 LOGINS = "registry-login"
-#: The permission that lets an operator start processes in containers, and send them signals.
+#: The permission that lets an operator start processes in containers, and send signals to those processes or to a
+#: service's containers. Stopping a service needs no permission, even if the stop sends SIGKILL.
 _EXEC = "exec"
 #: What the permission of a call allows, for the error message.
 _ACTIONS = {_EXEC: "start processes in containers"}
@@ -59,9 +62,11 @@ USER_PERMISSIONS = (_EXEC, "host-port", "oom-score-adj", "ulimit", LOGINS)
 _API_PORTS = frozenset({"tcp/2375", "tcp/2376"})
 #: The highest ulimits that take nothing from other processes: the kernel's defaults.
 _FREE_ULIMITS = {"memlock": 8 * 1024 * 1024, "nice": 0, "rtprio": 0}
-#: Permissions that give no access to the host or to other containers: only shares of its processors and memory.
+#: Permissions of the swarm's policy that an operator does not need to be granted. They give no access to the host
+#: or to other containers: they set shares of processors, memory or disk I/O, or take the network away.
 _HARMLESS = frozenset({"blkio", "cpu-shares", "cpuset", "memory-reservation", "network-none", "shm-size"})
-#: The log drivers that send nothing over the network.
+#: The log drivers that count as sending nothing over the network. The empty name stands for the engine's default
+#: driver, whichever that is.
 _LOCAL_LOGS = frozenset({"", "none", "json-file", "local", "journald"})
 
 
@@ -138,8 +143,9 @@ def require_owner(user: User | None, obj: Stored, view: View) -> None:
 
 
 def check_change(user: User, tx: Transaction, kind: str) -> None:
-    """Raises PermissionDenied if the transaction changes an object of ``kind``, such as ``service``, in a way that
-    the user may not.
+    """Raises an error if the transaction changes an object of ``kind``, such as ``service``, in a way that the
+    user may not. A new or changed object is checked by ``check_object``. A deletion is refused only for the record
+    of a takeover from Docker Compose, and only if the user is no admin.
 
     Whether the user sees the objects that the transaction replaces or deletes is not checked again, as they were
     looked up among those that the user sees. Objects of other kinds are not checked: they follow from the request,
@@ -163,8 +169,13 @@ def _require_no_move_record(obj: Stored | None) -> None:
 
 
 def check_object(user: User | None, old: Stored | None, new: Stored, view: View) -> None:
-    """Raises PermissionDenied unless the user may create the object ``new``, or change ``old`` into it. Raises
-    NotFound if a service gets a dependency on a service that the user does not see.
+    """Raises PermissionDenied if creating the object ``new``, or changing ``old`` into it, goes beyond the user's
+    stacks, permissions or allowance of disk space, or touches the record of a takeover from Docker Compose. Admins
+    and the user None always pass. The role that a call needs, and the names of a service's domains, are checked
+    elsewhere.
+
+    Raises NotFound if a user who is limited to certain stacks adds a dependency on a service that the user does
+    not see, unless that service's name begins with ``STACK_`` for the dependent service's stack.
 
     ``old`` is None for a new object. ``view`` is the swarm's whole state, and has ``new`` already.
     """
@@ -188,6 +199,8 @@ def check_exec(user: User, service: Service, running: ServiceSpec, view: View) -
     """Raises PermissionDenied if a container of ``service``, created from the spec ``running``, has a privilege,
     mount, secret, config or network that the user could not give to a service. A process that the user starts in
     the container would have that too.
+
+    Do not call this for an admin, as the function makes no exception for that role.
     """
     _check_tasks(user, running, service.spec, view)
     for name, what in sorted(_host_resource_options(running, view)):
@@ -195,9 +208,11 @@ def check_exec(user: User, service: Service, running: ServiceSpec, view: View) -
 
 
 def _check_service(user: User, old: Service | None, spec: ServiceSpec, view: View) -> None:
-    """Raises PermissionDenied unless the user may give ``spec`` to a service, and NotFound if a user who is
-    limited to certain stacks adds a dependency that the user does not see. ``old`` is the service before the
-    change, or None for a new service.
+    """Raises PermissionDenied if the user lacks a permission or a stack that is needed to give ``spec`` to a
+    service. ``old`` is the service before the change, or None for a new service.
+
+    Raises NotFound if a user who is limited to certain stacks adds a dependency that the user does not see, and
+    whose name does not begin with ``STACK_`` for the spec's stack.
     """
     before = old.spec if old is not None else None
     # As with the swarm's policy, a service may still be scaled when its user could not create it.
@@ -297,9 +312,9 @@ def _changes_tasks(before: ServiceSpec, spec: ServiceSpec, view: View) -> bool:
 
 
 def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view: View) -> None:
-    """Raises PermissionDenied unless the user may run tasks of ``spec``: the user has the permissions that they
-    need, such as ``bind``, and they use no secret, config, network or volume of a stack that the user does not
-    see.
+    """Raises PermissionDenied if tasks of ``spec`` need a permission that the user lacks, such as ``bind``, or use
+    a secret, config, network or volume of a stack that the user does not see. The permissions ``oom-score-adj``,
+    ``ulimit`` and ``host-port``, and those in ``_HARMLESS``, are not checked here.
 
     The permissions and networks of services that share the tasks' network namespace count too. ``before`` is the
     service's spec before the change, or None.

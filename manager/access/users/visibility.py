@@ -6,10 +6,10 @@ stacks do not exist.
   DNS zone.
 - A host's path can have the data of several stacks. A limited user sees it only if the user has all of those
   stacks.
-- A request that changes a service also sees what the service refers to already, as an admin may have given it an
-  object of another stack.
-- Every name or ID in a request is resolved in ``callers_view``. The whole state is only for what stacks share,
-  such as the names, ports and addresses that are taken.
+- A request that updates a service's spec also sees what the service refers to already, as an admin may have given
+  it an object of another stack.
+- The handler of a request that a limited user may send should resolve names and IDs in ``callers_view``. It needs
+  the whole state for what stacks share, such as the names, ports and addresses that are taken.
 """
 
 from collections.abc import Callable, Iterable
@@ -99,7 +99,8 @@ def sees(user: User, obj: object, view: View) -> bool:
     """Returns whether a user may see an object. ``view`` is the swarm's whole state.
 
     A user who is not limited to certain stacks sees everything. Any other user sees the objects of the user's
-    stacks, networks without a stack, and the kinds of objects that never belong to a stack, such as nodes.
+    stacks, networks without a stack, and the kinds of objects that never belong to a stack, such as nodes. For a
+    volume, backup or operation with the data of several stacks, the user needs all of those stacks.
     """
     if not user.stacks or not isinstance(
         obj, Service | Task | Network | Secret | Config | Volume | Operation | Backup | Deployment
@@ -127,8 +128,9 @@ def sees_listed(user: User, volume: VolumeInfo, view: View) -> bool:
 
 
 def sees_event(user: User, event: ClusterEvent) -> bool:
-    """Returns whether a user may see an event. The labels that the object had at the event decide, as the object
-    may be gone by now.
+    """Returns whether a user may see an event. Every user sees the events of nodes. For other events, the labels
+    in the event decide whether a user who is limited to certain stacks sees it, as the event's object may be gone
+    by now.
     """
     if not user.stacks or event.type == "node":
         return True
@@ -180,7 +182,9 @@ def stacks_in_words(user: User) -> str:
 
 
 def _referred_to(spec: ServiceSpec, view: View) -> Iterable[str]:
-    """Yields the IDs of the networks, secrets, configs and services that a spec refers to."""
+    """Yields the IDs of the networks, secrets and configs that a spec refers to, and of the services that it
+    depends on.
+    """
     yield from (attachment.target for attachment in spec.task_template.networks)
     yield from (file_of(version) for _, version in file_keys(spec.task_template.container_spec))
     needed = (find_dependency(view, spec, dependency.service) for dependency in spec.pyswarm.depends_on)
@@ -251,8 +255,8 @@ class _LimitedView(View):
         # A zone has the names of all stacks.
         self.zones = _LimitedTable[Zone](whole.zones, lambda _zone: False)
         self.deployments = _LimitedTable(whole.deployments, is_visible)
-        # These need no filter. Files are found by the deployments that the user sees, and locks by the name of a
-        # project that the user may change.
+        # These need no filter. Files are found by the deployments that the user sees, and locks are not read
+        # through this view.
         self.deployment_files, self.project_locks = whole.deployment_files, whole.project_locks
 
     @property

@@ -1,7 +1,8 @@
 """The managers as a group: which of them can be reached, which may be removed, and why there is no leader.
 
-- The last manager cannot be removed.
-- A manager can be removed only if a majority of the remaining managers is reachable.
+- ``require_removable`` refuses to remove the last manager, and any manager without which no majority of the
+  remaining managers would be reachable. A manager that leaves by the gRPC call ``Leave`` does not pass through
+  this check.
 - A demotion is stored first, and Raft's membership follows. A new address is stored in Raft first, and the store
   follows. ``RoleReconciler`` finishes both kinds of change.
 """

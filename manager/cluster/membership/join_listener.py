@@ -16,15 +16,16 @@ from pyswarm.proto.callbudget import CallBudget
 
 log = get_logger("joining")
 
-#: The most connections in total, and from one address. A host that joins opens two, one after the other, and many
-#: hosts may share an address.
+#: The most connections in total, and from one address. Connections before and after the end of their TLS handshake
+#: are counted separately. A host that joins opens at least two, one after the other, and many hosts may share an
+#: address.
 MAX_OPEN = 1000
 MAX_OPEN_EACH = 250
-#: What a connection costs, in seconds of processor time. All hosts that join have one budget together: 300
-#: connections at once, and 30 a second in the long run. More wait.
+#: The estimated cost of a connection, in seconds of processor time. All hosts that join have one budget together:
+#: about 330 connections at once, and about 33 a second in the long run. More wait.
 CONNECTION_S = 0.003
 HANDSHAKE_LIMIT_S = 10.0
-#: The limits for connections after their TLS handshake. Joining takes 20 s at most.
+#: The limits for connections after their TLS handshake. The server works on one request for 20 s at most.
 HTTP_LIMITS = HttpLimits(
     MAX_OPEN, request_timeout_s=10.0, idle_timeout_s=60.0, has_streams=False, max_open_each=MAX_OPEN_EACH
 )

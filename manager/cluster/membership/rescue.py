@@ -6,7 +6,7 @@ hold:
 
 - Services, tasks, networks, secrets, tokens and the CA stay as they are.
 - The other managers become workers, so that their certificates are no longer accepted as those of managers.
-- etcd is bootstrapped again, because its quorum was that of the managers.
+- If the managers run the swarm's etcd, it is bootstrapped again, because its quorum was that of the managers.
 - The hosts of volumes that DRBD replicates have to confirm what the store says about those volumes, because
   committed changes may have been lost.
 - After a restore from a backup, the former managers are marked as down, unfinished operations on volumes are

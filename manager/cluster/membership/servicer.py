@@ -3,7 +3,8 @@
 - Only a node with the role manager in the store may join, and only if its release of pyswarm can read the Raft
   log.
 - A member whose data directory is empty may not join again, because it has lost its votes and entries.
-- A new member is added only if the leader can connect to it, and no firewall drops connections to its etcd ports.
+- A new member is added only if the leader can connect to it. If the managers run the swarm's etcd, no firewall may
+  drop connections to the member's etcd ports either.
 - A manager that leaves is demoted in the store first. The last manager cannot leave.
 """
 

@@ -1,7 +1,8 @@
 """Runs a call on the leader: locally if this manager leads, otherwise by forwarding the call.
 
 - A call is forwarded over one hop at most. A manager that gets a forwarded call and does not lead refuses it.
-- Reads are retried, and so are idempotent changes.
+- If the leader changes or the connection to it breaks, reads and idempotent changes are retried during the call's
+  first few seconds.
 - Any other change is retried only when it is certain that no manager acted on it. Otherwise the caller is told
   that the outcome is unknown.
 """

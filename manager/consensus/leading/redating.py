@@ -26,7 +26,8 @@ _MARGIN_S = 1.0
 
 class RedatingLoop(StoreLoop):
     """The leader's loop that corrects stored timestamps, such as ``created_at``, that lie in the future because a
-    clock was ahead when they were written. It moves those timestamps into the past.
+    clock was ahead when they were written. It moves those timestamps into the past once one of them is more than
+    ``MAX_SKEW_S`` ahead, provided that the leader trusts its own clock and all managers can store the correction.
 
     ``clock_offsets_s`` returns, by node ID, how far each node's clock is ahead of this manager's clock.
     """

@@ -1,7 +1,7 @@
 """Applies committed entries in order, answers callers, takes snapshots and announces leadership.
 
-Everything here runs on one asyncio loop, in short slices: thousands of entries after a restart never hold up the
-loop's other work for long.
+Entries are applied on one asyncio loop, in short slices, so that thousands of entries after a restart do not hold
+up the loop's other work for long. Snapshots are serialized and written on a thread.
 """
 
 import asyncio
@@ -265,7 +265,8 @@ class Applier:
 
     def _saved(self, snapshot: SnapshotInfo, done: "asyncio.Future[None]") -> None:
         self._saving = None
-        # The index advances after a failure too, so the next attempt waits for another full interval of entries.
+        # The index advances after a failure too, so that the count of entries until the next snapshot starts
+        # again.
         self._snapshot_index = max(self._snapshot_index, snapshot.index)
         error = None if done.cancelled() else done.exception()
         if error is not None:

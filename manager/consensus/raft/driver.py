@@ -72,7 +72,7 @@ class LoopDriver:
     writing to disk.
 
     Any disk may hang one day, and the loop must go on to notice that. A plain thread is used because an executor
-    takes twice as long to pass a write on and back.
+    takes longer to pass a write on and back.
     """
 
     def __init__(self) -> None:

@@ -1,5 +1,6 @@
 """The instructions ("effects") that a Raft step hands, in order, to the ``Applier``, which applies committed
-entries and answers callers. They are handed over once the step's changes are on disk.
+entries and answers callers. They are handed over once the step's changes are on disk. Only ``Fail`` and
+``LeadershipLost`` may be handed over without that, when the node stops or its disk is full or hangs.
 
 Also has the summary of Raft's state that other threads may read.
 """

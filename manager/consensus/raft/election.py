@@ -2,14 +2,14 @@
 
 These rules are added to the election of the Raft library PySyncObj:
 
-- A node raises its term only after a majority has granted it a pre-vote (a trial vote that changes no state), so
-  that a node that was cut off does not interrupt the others. The only member, and a node that the leader has asked
-  to take over, need no pre-vote.
+- A node starts an election, which raises its term, only after a majority has granted it a pre-vote (a trial vote
+  that changes no state), so that a node that was cut off does not interrupt the others. The only member, and a
+  node that the leader has asked to take over, need no pre-vote.
 - A node that leads, or has recently heard its leader, grants no pre-vote. It grants no vote for a newer term
   either, unless the leader asked for the election.
 - Only votes of members count, and each voter counts once per term.
-- After a restart, a node neither votes nor campaigns until the other members have confirmed that its disk was not
-  rolled back (``witness``).
+- After a restart, a node neither votes nor campaigns until enough members have confirmed that its disk was not
+  rolled back: all others, or after a short wait enough to form a majority with the node (``witness``).
 - A node that has an empty log and is no member does not vote, because it may have lost the record of earlier
   votes.
 - When the leader's process ends, the followers campaign early, one after the other in the order of their IDs.
@@ -75,9 +75,9 @@ class Election:
     def may_campaign(self) -> bool:
         """Returns whether this node may start an election now.
 
-        The node must be a member, and after a restart the other members must have confirmed that its disk was not
-        rolled back. Unless it is the only member, it must also have won a pre-vote or been asked by the leader to
-        take over.
+        The node must be a member, and after a restart enough other members must have confirmed that its disk was
+        not rolled back. Unless it is the only member, it must also have won a pre-vote or been asked by the leader
+        to take over.
         """
         engine = self._engine
         return engine.is_voter and self._eligibility.confirmed and (self._campaign_now or not engine.others)

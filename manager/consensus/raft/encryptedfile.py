@@ -1,4 +1,4 @@
-"""The on-disk format of snapshots, which are encrypted in parts so that any part can be read on its own.
+"""The on-disk format of encrypted snapshots. They are encrypted in parts, so that any part can be read on its own.
 
     file = magic, id of the data key, salt, part*
 
@@ -69,7 +69,9 @@ def decrypt_part(head: bytes, stored: bytes, number: int, keys: Keyring, purpose
 
 
 def decrypt_all(content: bytes, keys: Keyring, purpose: str) -> bytes:
-    """Returns the plaintext of a whole encrypted file. Raises WrongKeyError for a wrong key or a damaged file."""
+    """Returns the plaintext of a whole encrypted file. Raises WrongKeyError for a wrong key, an incomplete header
+    or a damaged part. Whole parts that are missing at the file's end are not noticed here.
+    """
     if len(content) < HEAD_BYTES:
         raise WrongKeyError
     cipher = _decryptor(content, keys, purpose)

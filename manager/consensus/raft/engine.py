@@ -4,8 +4,8 @@ PySyncObj itself does terms and votes, the election, the commit rule and the che
 checks everything that comes in (``receive``), adds to the election (``election``), and has its own replication and
 snapshots (``replication``, ``follower``), membership and log (``journal``).
 
-Used on one thread. The engine neither sends messages nor syncs the log. Messages go to an outbox and committed
-entries to a list, and ``RaftCore`` passes them on when that is safe.
+Only one thread at a time may run the engine. The engine neither sends messages nor syncs the log. Messages go to
+an outbox and committed entries to a list, and ``RaftCore`` passes them on when that is safe.
 """
 
 from collections.abc import Callable
@@ -311,7 +311,8 @@ class RaftEngine(StockEngine):
         self.set_nodes(set(self.others), set())
 
     def on_feed(self) -> None:
-        """Sends each member and learner the entries that it lacks. When a heartbeat is due, each of them gets a
+        """Sends each member and learner the entries that it lacks, up to the limit on unacknowledged data, or a
+        snapshot if the log no longer has those entries. When a heartbeat is due, each member and learner gets a
         message.
         """
         now = self.monotonic()
@@ -327,8 +328,8 @@ class RaftEngine(StockEngine):
     def may_campaign(self) -> bool:
         """Returns whether this node may start an election now.
 
-        The node must be a member, and after a restart the other members must have confirmed that its disk was not
-        rolled back. Unless it is the only member, it must also have won a pre-vote or been asked by the leader to
-        take over.
+        The node must be a member, and after a restart enough other members must have confirmed that its disk was
+        not rolled back. Unless it is the only member, it must also have won a pre-vote or been asked by the leader
+        to take over.
         """
         return self._election.may_campaign()
