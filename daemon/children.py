@@ -1,8 +1,8 @@
 """Supervises child processes: restarts them when they exit, and stops them with the daemon.
 
 A child inherits one end of a socket pair, whose other end only the daemon holds. However the daemon ends, the
-child reads the end of the stream and exits. In the other direction, a child that is being replaced sends a byte to
-report that its successor can start.
+child reads the end of the stream and exits. In the other direction, a child that is being replaced may send a byte
+to report that its successor can start.
 """
 
 import asyncio
@@ -158,7 +158,9 @@ class Child:
 
     @property
     def trouble(self) -> str:
-        """Why the process ended or cannot be started, while it does not run; otherwise empty."""
+        """Why the process ended or cannot be started, while it does not run. Empty while the process runs, after
+        ``stop``, and while it waits to be needed after it has ended for lack of use.
+        """
         if self._stopping:
             return ""
         if self._not_started:

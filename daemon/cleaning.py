@@ -24,8 +24,9 @@ async def clean(folders: Folders, engine_url: str, *, force: bool) -> None:
     """Removes what pyswarm made on this host, except images, volumes and backups, and restores the host's network
     settings.
 
-    Raises FailedPrecondition while a daemon runs, and on a manager without ``force``, as its state may be the only
-    copy. If the engine is installed but does not answer, removes everything else and raises Unavailable.
+    Raises FailedPrecondition while a daemon runs. Without ``force``, also raises it on a manager or a host that
+    has a manager's data, as that may be the only copy of the swarm's state. If the engine is installed but does
+    not answer, removes everything else and raises Unavailable.
     """
     folders.create()
     lock = await _stopped_daemons_lock(folders)

@@ -1,4 +1,6 @@
-"""Reads the configuration file of ``pyswarmd``: TOML, with a key for each option. Errors name the line."""
+"""Reads the configuration file of ``pyswarmd``: TOML, with a key for each option. Errors in the file's content
+name the line.
+"""
 
 import re
 import tomllib

@@ -35,8 +35,8 @@ def containers_socket(path: Path, group: str = DOCKER_GROUP) -> socket.socket:
 
 
 def end_keeper(path: Path) -> None:
-    """Ends the keeper process that holds the socket at ``path`` open. Containers that have this socket mounted
-    cannot connect from then on.
+    """Sends SIGTERM to the keeper process that holds the socket at ``path`` open. Once no other process holds that
+    socket either, containers that have it mounted can no longer connect.
     """
     control_path = os.fsencode(path.with_name("keeper.sock"))
     for command in Path("/proc").glob("[0-9]*/cmdline"):

@@ -30,8 +30,8 @@ class MovedVolume(Object, frozen=True):
 
 
 class MoveRound(Object, frozen=True):
-    """The order for one run of rsync in a volume's move. The last round compares every file, and needs the
-    volume's containers stopped.
+    """The order for one run of rsync in a volume's move. The last round needs the volume's containers stopped, and
+    also compares the contents of the files that may have changed since the move began.
     """
 
     volume: MovedVolume = MovedVolume()

@@ -7,14 +7,14 @@ from pyswarm.common.types.network import NetworkTransport
 class Finding(Object, frozen=True, omit_defaults=False):
     """A fault that the network check has found in one host's data plane, and perhaps repaired."""
 
-    #: What is affected: ``fdb``, ``neighbour``, ``device``, ``address``, ``rule``, ``route``, ``setting``,
-    #: ``table`` (of nftables), ``vip``, ``names``, ``network``, ``mtu`` or ``path`` (to a container of another
-    #: host).
+    #: What is affected, for example ``fdb``, ``neighbour``, ``device``, ``address``, ``rule``, ``route``,
+    #: ``setting``, ``table`` (of nftables), ``vip``, ``names``, ``network``, ``mtu``, ``limits`` (of bandwidth) or
+    #: ``path`` (to a container of another host).
     kind: str = ""
     #: ``missing``, ``wrong``, ``surplus`` or ``failed``.
     what: str = ""
     text: str = ""
-    #: Empty for something that serves all networks.
+    #: The network's name; empty if the fault is not attributed to one network.
     network: str = ""
     repaired: bool = True
     #: How long ago the fault was repaired.
@@ -121,7 +121,7 @@ class NetworkMap(Object, frozen=True):
     vni: int = 0
     #: The device that the frames pass. The device of an encrypted network carries them without VXLAN headers.
     device: str = ""
-    #: The UDP port that the frames pass.
+    #: The UDP port of unencrypted VXLAN traffic. It does not apply to an encrypted network.
     port: int = 0
     #: The hostname for each underlay address.
     hosts: dict[str, str] = {}

@@ -18,8 +18,8 @@ class NodeRole(StrEnum):
 
 
 class NodeAvailability(StrEnum):
-    """Whether a node takes tasks. With ``pause`` it gets no new tasks, and with ``drain`` it has no tasks at
-    all.
+    """Whether a node takes tasks. With ``pause`` it gets no new tasks, and with ``drain`` the managers also take
+    its present tasks off it.
     """
 
     ACTIVE = "active"
@@ -28,7 +28,9 @@ class NodeAvailability(StrEnum):
 
 
 class NodeState(StrEnum):
-    """Whether the managers hear from the node's agent."""
+    """Whether a node is up, which mostly depends on whether the managers hear from its agent. A node is also
+    ``DOWN`` if its Docker Engine has been unreachable for too long.
+    """
 
     #: The node has never had a session.
     UNKNOWN = "unknown"
@@ -151,20 +153,21 @@ class VolumeSpace(Object, frozen=True):
     preallocated file.
     """
 
-    #: The space for new volumes, without the reserve that the disk keeps free. It is reported again when it has
-    #: changed by a twentieth.
+    #: The space for new volumes, without the reserve that the disk keeps free. A change of this number alone is
+    #: reported only if it exceeds both 5% and 64 MiB.
     free_bytes: int = 0
     #: The file systems for which the node has the programs.
     file_systems: tuple[str, ...] = ()
-    #: The size in bytes of each of the node's volumes, by name. These bytes are not part of ``free_bytes``.
+    #: The size in bytes of each of the node's volumes with a fixed size, by name, for at most
+    #: ``MAX_REPORTED_VOLUMES`` volumes. These bytes are not part of ``free_bytes``.
     sizes: dict[str, int] = {}
     #: The names of the volumes that are nearly full.
     nearly_full: tuple[str, ...] = ()
 
 
 class NodeDescription(Object, frozen=True):
-    """What a node reports to the leader about itself, such as its hostname, resources and Docker Engine, each time
-    it connects.
+    """What a node reports to the leader about itself, such as its hostname, resources and Docker Engine, when it
+    connects and after changes.
     """
 
     hostname: str = ""
@@ -234,8 +237,8 @@ class NodeStatus(Object, frozen=True):
 
 
 class ManagerStatus(Object, frozen=True):
-    """What a node has only as a manager: its address ``ip:2377``, and whether it leads and is reachable. The last
-    two are filled in when the node is read.
+    """What a node has only as a manager: its address ``ip:port`` (port 2377 by default), and whether it leads and
+    is reachable. The last two are filled in when the node is read.
     """
 
     leader: bool = False

@@ -16,8 +16,8 @@ HEARTBEAT = "heartbeat"
 MAX_SILENCE_S = 24 * 3600
 #: Beyond this, the oldest undelivered notifications are dropped.
 MAX_QUEUED = 200
-#: Begins a target's error after a message that is not sent again. Later deliveries do not clear such an error,
-#: because they do not bring the lost message.
+#: Begins a target's error after a message that is not sent again. Later successful deliveries do not clear such an
+#: error, because they do not bring the lost message.
 GIVEN_UP = "a message was given up"
 GIVEN_UP_SHOWN_FOR = timedelta(days=1)
 MAX_URL_CHARS = 4096
@@ -121,7 +121,9 @@ class Notifications(Object, frozen=True):
         return tuple(target for target in self.targets if target.name != HEARTBEAT)
 
     def is_silent(self, now: datetime) -> bool:
-        """Returns whether ``now`` lies in a period in which notifications about all problems are suppressed."""
+        """Returns whether ``now`` lies in a period in which no problem is announced. Notifications that a problem
+        is resolved are still sent in such a period.
+        """
         return _is_in_effect(self.silent_until, now)
 
     def silenced_reboots(self, now: datetime) -> frozenset[str]:

@@ -39,7 +39,8 @@ class OperationSpec(Object, frozen=True):
     volumes: tuple[str, ...] = ()
     #: The id of the operation that this one is a part of.
     parent: str = ""
-    #: Whether the operation is cancelled when anything else needs its volumes, because no user has asked for it.
+    #: Whether the operation gives way when its volumes are needed, for example by another operation or for their
+    #: removal. That is meant for automatic backups, which no user has asked for.
     is_preemptible: Annotated[bool, Since(4)] = False
     #: Whether it is a backup before a deployment, whose outcome says nothing about the schedule of its volumes.
     is_for_deployment: Annotated[bool, Since(5)] = False
@@ -112,12 +113,12 @@ HAS_LATER_ORDER = "this node has a later order for the operation"
 
 
 class JobOrder(Object, frozen=True):
-    """The leader's order for a node to run a job and to report its progress. A job is the node's part in one step
-    of a long operation on volumes, such as a backup or a move.
+    """The leader's order for a node to run a job and to report its progress. A job is the node's part in work on
+    volumes, usually in one step of a long operation such as a backup or a move.
 
-    ``key`` identifies the job, and ``sequence`` rises with each step and each retry. The node starts the job
-    unless it already has one with this ``key`` and ``sequence``. A job with the same key and a lower sequence is
-    replaced.
+    ``key`` identifies the job, and ``sequence`` rises with each step and each retry. If the node already has a job
+    with this ``key``, an order with the same ``sequence`` only asks for its progress, an order with a higher
+    ``sequence`` replaces the job, and an order with a lower ``sequence`` is refused.
     """
 
     key: str = ""

@@ -23,7 +23,7 @@ class HostNetwork(Object, frozen=True):
     """The faults of a host's network that the host has found itself, other than those of a firewall."""
 
     conntrack: ConntrackUsage = ConntrackUsage()
-    #: The IDs of the other nodes whose data-path address this host has too.
+    #: The IDs of the nodes that this host cannot reach, and whose data-path address this host has too.
     has_addrs_of: tuple[str, ...] = ()
     #: The MAC address of another machine that answers for this host's address.
     rival_mac: str = ""

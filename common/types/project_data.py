@@ -29,8 +29,9 @@ class ProjectBackupRequest(Object, frozen=True):
 class ProjectRestoreRequest(Object, frozen=True):
     """A request to restore the volumes and paths of a Compose project.
 
-    Each volume gets one of ``backups``, or the data that an earlier restore has replaced at the time ``replaced``,
-    or else its newest backup up to the time ``at``.
+    A volume gets one of ``backups``, or the data that an earlier restore has replaced at the time ``replaced``.
+    With neither, it usually gets its newest backup, up to the time ``at`` if that is set. An older backup may be
+    chosen so that volumes which are written together are of one moment.
     """
 
     backups: tuple[str, ...] = ()
@@ -41,8 +42,8 @@ class ProjectRestoreRequest(Object, frozen=True):
 
 
 class UnsentRestoreRequest(Object, frozen=True):
-    """A request to bring back one task's volumes as a failover has left them on their former host. These copies
-    have unsent writes, which never reached the standby copy that took over.
+    """A request to bring back volumes as a failover has left them on their former host. These copies have unsent
+    writes, which never reached the copy that took over.
 
     ``backups`` has a backup of each of the ``copies``, and is empty in a request that only asks what would be
     done.
@@ -55,7 +56,9 @@ class UnsentRestoreRequest(Object, frozen=True):
 
 
 class Part(Object, frozen=True):
-    """One volume or path in the backup or restore of a project's data, with the backup that is made or used."""
+    """One volume or path in the backup or restore of a project's data. For a restore, ``backup_id`` names the
+    backup that is used, if any. For a backup, it names the volume's newest backup so far.
+    """
 
     #: ``HOST/NAME`` or ``HOST:/PATH``.
     volume: str = ""

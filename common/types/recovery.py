@@ -6,8 +6,8 @@ from pyswarm.common.types.base import Object
 
 
 class LostNode(Object, frozen=True):
-    """A node whose volumes may need to be restored on other nodes: it is not ready, or was removed while services
-    had data on it.
+    """A node whose volumes may need to be restored on other nodes: it is down, and not only because its Docker
+    Engine is, or it was removed while services had data on it.
     """
 
     id: str

@@ -15,10 +15,11 @@ Epoch = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
 
 class Replication(Object, frozen=True):
     """What the managers store about a volume's copies on other nodes: its standby (a copy that is ready to take
-    over), and its epoch (a number that rises whenever another copy becomes the volume).
+    over), and its epoch (a number that rises when another copy becomes the volume, as in a failover).
     """
 
-    #: Grows whenever a copy on another node becomes the volume. Of two copies, the higher epoch is the newer one.
+    #: Grows when another copy becomes the volume, for example in a failover or a recovery from a backup, but not
+    #: in a move by rsync. Of two copies, the copy with the higher epoch is the newer one.
     epoch: int = 0
     #: The node with the asynchronous standby; empty until the first copy is complete.
     standby_node_id: str = ""
@@ -38,7 +39,7 @@ class Replication(Object, frozen=True):
     #: None unless the volume has or had a synchronous standby. Such a standby does not use the fields above that
     #: describe a standby.
     synchronous: Annotated[Synchronous | None, Since(4)] = None
-    #: What users are told about the synchronous standby; None while the volume is an ordinary one on its host.
+    #: What users are told about the synchronous standby; None if the volume neither has one nor is to get one.
     sync_status: Annotated[SyncStatus | None, Since(4)] = None
 
     @property
@@ -77,7 +78,8 @@ class Replica(Object, frozen=True):
     epoch: Epoch = 0
     #: Whether tasks can mount the copy.
     is_live: bool = False
-    #: Whether the copy is mounted, and has the directory that tasks get.
+    #: Whether the copy is mounted, and has the directory that tasks get. It is not set for a copy with
+    #: ``is_restored``.
     is_intact: bool = False
     #: Whether the copy was promoted, but no task has mounted it since.
     is_unused: bool = False
@@ -110,7 +112,8 @@ class FailoverVolume(Object, frozen=True):
     """One volume in the plan of a failover, with the age of the copy that takes over."""
 
     name: str = ""
-    #: None for the copy of a later epoch, and for a synchronous standby that was not recorded as behind.
+    #: None if no age applies, as for the copy of a later epoch, or for a synchronous standby that was not recorded
+    #: as behind.
     age_s: int | None = None
     is_synchronous: bool = False
     #: Whether the copy is known to have every acknowledged write.

@@ -57,8 +57,9 @@ class RestartPolicy(Object, frozen=True):
 
 
 class NetworkAttachmentConfig(Object, frozen=True):
-    """A network that the tasks join; ``target`` is the network's id once stored. The first release refuses
-    ``driver_opts``, and its agents ignore them."""
+    """A network that the tasks join. In a stored spec, ``target`` is the ID of an overlay network, or ``host``,
+    ``none`` or ``bridge``. The first release refuses ``driver_opts``, and its agents ignore them.
+    """
 
     target: str = ""
     aliases: tuple[str, ...] = ()
@@ -287,7 +288,9 @@ class ServiceExtras(Object, frozen=True):
 
 
 class ServiceSpec(Object, frozen=True):
-    """The definition of a service, as the user gave it."""
+    """The definition of a service, which the user gives. The managers complete it when they store it, for example
+    with the IDs of its networks.
+    """
 
     name: str = ""
     labels: dict[str, str] = {}
@@ -300,7 +303,7 @@ class ServiceSpec(Object, frozen=True):
 
     @property
     def image(self) -> str:
-        """The image of the tasks' containers, as the user named it."""
+        """The name of the image of the tasks' containers, which may include a digest."""
         return self.task_template.container_spec.image
 
     @property
@@ -392,12 +395,13 @@ class Service(Object, frozen=True):
     previous_spec: ServiceSpec | None = None
     update_status: UpdateStatus | None = None
     endpoint: Endpoint = Endpoint()
-    #: Grows with each change of the spec, including rollbacks, except for changes that do not affect an update.
+    #: Grows with each change of the spec, including rollbacks. It stays the same if the service is only scaled or
+    #: relabelled while an update or a rollback is under way or paused.
     spec_version: int = 0
     job_status: JobStatus | None = None
-    #: When all dependencies of the present spec were first met.
+    #: When all dependencies of the present spec were found to be met; None while they have yet to be awaited.
     dependencies_met: datetime | None = None
-    #: When all dependencies of the previous spec were first met.
+    #: The same as ``dependencies_met`` for the previous spec.
     previous_dependencies_met: datetime | None = None
     pull_auth: GivenAuth = GivenAuth()
     previous_pull_auth: GivenAuth = GivenAuth()
@@ -406,8 +410,8 @@ class Service(Object, frozen=True):
     #: The sources of the mounts whose options are settings for pyswarm:
     #: ``manager/resources/volume_records/managed.py``.
     managed_volumes: Annotated[tuple[str, ...], Since(3)] = ()
-    #: While this is set, the service has no tasks. It is not in the spec, so that stopping is no update and a
-    #: rollback skips it.
+    #: While this is set, the service's tasks are told to end and are not replaced. It is not in the spec, so that
+    #: stopping is no update and a rollback skips it.
     stopped: Annotated[ServiceStop | None, Since(4)] = None
     #: The service's image with the digest that ``compose pull`` found, for the next ``compose up``.
     pulled_image: Annotated[str, Since(4)] = ""

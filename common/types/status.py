@@ -37,17 +37,18 @@ class Problem(Object, frozen=True, kw_only=True, omit_defaults=False):
     log: tuple[str, ...] = ()
     task_id: str = ""
     remedy: str
-    #: What to do if the remedy is not possible. If it is set, ``commands`` do that, and cannot be undone.
+    #: What to do if the remedy is not possible. If it is set, ``commands`` belong to it and not to the remedy, and
+    #: they may have effects that cannot be undone.
     last_resort: str = ""
     #: The suggested commands, quoted for a shell.
     commands: tuple[str, ...] = ()
-    #: The names of the services that fail as a consequence.
+    #: The names of the services that the problem affects.
     affected: tuple[str, ...] = ()
 
 
 class Unprotected(Object, frozen=True, kw_only=True, omit_defaults=False):
-    """A volume or path that has no copy on another host, although nothing has failed. ``status`` lists it, but not
-    as a problem.
+    """A volume or path that has no copy on another host or in a backup store. ``status`` lists it, but not as a
+    problem. For a path that the swarm does not keep like a volume, ``hostname`` may list several hosts.
     """
 
     kind: Literal["volume", "path"]
@@ -89,7 +90,9 @@ class ServiceCount(Object, frozen=True):
 
 
 class TaskCount(Object, frozen=True):
-    """How many tasks run and how many should, without the tasks of jobs."""
+    """How many tasks run and how many should, without the tasks of jobs. No service counts with more running tasks
+    than it should have.
+    """
 
     running: int
     desired: int
@@ -122,5 +125,5 @@ class SwarmStatus(Object, frozen=True):
     #: Whether ``swarm rebalance`` would move a task.
     can_rebalance: bool = False
     open_ports: tuple[OpenPort, ...] = ()
-    #: The names of the nodes whose hosts ask for a reboot.
+    #: The names of the ready nodes whose hosts ask for a reboot, and are not being rebooted already.
     reboot_required: tuple[str, ...] = ()

@@ -1,5 +1,5 @@
 """What users are told about a volume's synchronous standby, which is a copy on another node that gets every write
-through DRBD. No decision about the volume's data is based on these types.
+through DRBD. The record that says which host may write is in ``common.types.synchronous``.
 """
 
 import enum
@@ -47,7 +47,8 @@ class SyncStatus(Object, frozen=True):
     condition: Condition = Condition.PENDING
     #: When that condition began.
     since: datetime | None = None
-    #: A host's error, why no node can have the standby, or why the group cannot fail over.
+    #: For example a host's error, why no node can have the standby, or why the volume cannot fail over together
+    #: with the volumes that must be on one node with it.
     detail: str = ""
     #: What a resynchronization has yet to send. It is stored at most every few seconds.
     out_of_sync_bytes: int = 0

@@ -70,8 +70,8 @@ class Intent(enum.Enum):
 
 class Synchronous(Object, frozen=True):
     """What the managers store about a volume that DRBD replicates synchronously: which node is the primary and
-    which the standby, and whether the standby has every write. Only ``manager.volume_data.roles.decisions`` makes
-    new instances.
+    which the standby, and whether the standby has every write. The rules for changing the roles are in
+    ``manager.volume_data.roles.decisions``.
     """
 
     roles: Roles = Roles()
@@ -161,7 +161,7 @@ class DrbdCopy(Object, frozen=True):
     is_mounted: bool = False
     #: Whether a running container or a job uses the mount.
     is_in_use: bool = False
-    #: The size of the file system if it is mounted, and else the size of the image.
+    #: The size of the file system if it is mounted from DRBD's device, and else the size of the image.
     size_bytes: Count = 0
     #: What a resynchronization has yet to send.
     out_of_sync_bytes: Count = 0

@@ -32,7 +32,8 @@ class TaskState(StrEnum):
 
     #: Position in the order above.
     rank: int
-    #: Whether no process of this task runs any more, or ever will.
+    #: Whether the state comes after ``RUNNING``, so that the task is over for the managers. The container of an
+    #: ``ORPHANED`` task may still run, as the managers have given up the task without hearing of its end.
     ended: bool
 
     def __init__(self, _value: str) -> None:
@@ -69,7 +70,9 @@ class ContainerStatus(Object, frozen=True):
 
 
 class ContainerTraits(Object, frozen=True):
-    """The properties that a task's container has from its image, which only its node knows."""
+    """The properties of a task's container that the managers cannot tell from the spec, because they also depend
+    on the image. The task's node reads them from the inspected container.
+    """
 
     #: Whether the container exposes a port and has a health check.
     has_checked_port: bool = False
@@ -98,8 +101,8 @@ class TaskStatus(Object, frozen=True):
     #: None means that this has not happened, or was not reported.
     running_since: datetime | None = None
     ended_at: datetime | None = None
-    #: Whether the container ran and was then found unhealthy. This is final: it gets no more traffic, and has to
-    #: end.
+    #: Whether the container ran and was then found unhealthy, or disconnected from one of its networks. This is
+    #: final: it gets no more traffic, and has to end.
     unhealthy: bool = False
     #: The only TCP port that its image exposes, or else 80. Reported only if the task's ``domain_port`` is 0.
     image_port: Annotated[int, Since(3)] = 0
@@ -113,7 +116,9 @@ class TaskStatus(Object, frozen=True):
 
     @property
     def has_process(self) -> bool:
-        """Whether the task's container runs, also before it is healthy."""
+        """Whether the task's container runs, also before it is healthy. It is also true for a stopped standalone
+        container, whose task stays in the state ``running``.
+        """
         has_pid = self.container_status is not None and self.container_status.pid > 0
         return self.state is TaskState.RUNNING or (self.state is TaskState.STARTING and has_pid)
 
@@ -131,7 +136,9 @@ class TaskStatus(Object, frozen=True):
 
     @property
     def was_interrupted(self) -> bool:
-        """Whether the task failed because a user or the engine stopped its container."""
+        """Whether the task failed because a user or the engine stopped its container, or because the container was
+        disconnected from one of its networks.
+        """
         return self.state is TaskState.FAILED and self.message.startswith(self.INTERRUPTED)
 
 
@@ -161,7 +168,9 @@ class TaskEvent(Object, frozen=True):
 
 
 class Task(Object, frozen=True):
-    """The stored record of a task, which is one attempt to run one container of a service."""
+    """The stored record of a task, which is one attempt to run one container of a service. A task without a
+    service only holds the address of a user's standalone container on an overlay network.
+    """
 
     id: str
     version: Version = Version()
@@ -170,7 +179,8 @@ class Task(Object, frozen=True):
     service_id: str = ""
     service_name: str = ""
     service_labels: dict[str, str] = {}
-    #: The number of the replica that the task fills, from 1; 0 for the task of a global service.
+    #: The number of the replica that the task fills, from 1; 0 for the task of a global service or without a
+    #: service.
     slot: int = 0
     node_id: str = ""
     spec: TaskSpec = TaskSpec()
@@ -203,7 +213,8 @@ class Task(Object, frozen=True):
     image_key: Annotated[str, Since(3)] = ""
     #: The service's ``build_architecture``, which belongs to that key.
     build_architecture: Annotated[str, Since(5)] = ""
-    #: In a stop-first update: the id of the slot's running task, which is stopped once this one is prepared.
+    #: The ID of the slot's running task that this task is to take over from. In a stop-first update, that task is
+    #: stopped once this task is prepared. ``swarm rebalance`` sets the field too.
     replaces: Annotated[str, Since(3)] = ""
     #: The task's volumes that have a ``uid``, as they were when the task was placed.
     volumes: Annotated[tuple[TaskVolume, ...], Since(3)] = ()
@@ -349,5 +360,5 @@ class Task(Object, frozen=True):
 
     @property
     def container_name(self) -> str:
-        """The name that the engine has for the task's container: ``web.3.<id>``."""
+        """The name that the engine has for the container of a service's task: ``web.3.<id>``."""
         return f"{self.name}.{self.id}"

@@ -67,8 +67,8 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
     containers: dict[str, Used] = {}
     #: The requests that the node's proxy has served, by the name of the service, as the proxy knows no IDs.
     proxied: dict[str, Used] = {}
-    #: The free and all inodes of the file system with the fewest free inodes; both 0 if no file system has a
-    #: limit.
+    #: The free and all inodes of the file system with the fewest free inodes, among those that the node watches;
+    #: both 0 if none of them has a limit.
     free_inodes: _Amount = 0
     inodes: _Amount = 0
     #: More about the requests in ``proxied``. Nodes of release 0.5 do not send it.
@@ -105,7 +105,9 @@ class ServiceUsage(Object, frozen=True):
 
 
 class NodeUsage(Object, frozen=True):
-    """The CPU, memory and disk space that a whole host uses in the latest sample; ``cpu`` is in cores."""
+    """The CPU and memory that a whole host uses in the latest sample, and the disk space of the fullest file
+    system that its node watches; ``cpu`` is in cores.
+    """
 
     cpu: float = msgspec.field(name="CPU")
     memory_bytes: int

@@ -5,7 +5,8 @@ from typing import Annotated
 
 from pyswarm.common.types.base import EPOCH, Object, Since
 
-#: From the least rights to the most. Operators change services, networks, secrets and configs; admins everything.
+#: From the least rights to the most. Operators change, for example, services, networks, secrets and configs.
+#: Admins change everything.
 ROLES = ("viewer", "operator", "admin")
 #: Permissions that a leader of release 0.2 refuses, so that it could not update or renew a user who has one.
 _PERMISSIONS_OF_FORMAT_3 = frozenset({"exec", "host-port", "oom-score-adj", "ulimit"})
@@ -32,7 +33,8 @@ class User(Object, frozen=True):
     certificate: str = ""
     created_at: datetime = EPOCH
     expires_at: datetime = EPOCH
-    #: For a user with ``stacks``: the sum of the sizes up to which the user may create and grow volumes.
+    #: For a user with ``stacks``: how much disk space the fixed-size volumes of these stacks may reserve in all
+    #: when the user creates or grows volumes. A volume with a standby copy counts twice.
     volume_allowance_bytes: Annotated[int, Since(3)] = 10 * 1024**3
     #: For a user with ``stacks``: the domain names that the user's services may have; ``*.NAME`` stands for all
     #: below NAME.
@@ -66,9 +68,9 @@ class Access(Object, frozen=True):
 
     @property
     def isolated_stacks(self) -> frozenset[str]:
-        """The names of the stacks that have or had a user with the role operator who is limited to certain stacks.
-        The managers guard against name clashes with these stacks, for example of volumes. Other stacks share names
-        as they do in Docker.
+        """The names of the stacks that have a user with the role operator who is limited to certain stacks, or are
+        recorded as having had one. The managers guard against name clashes with these stacks, for example of
+        volumes. Other stacks share names as they do in Docker.
         """
         current = (stack for user in self.users if user.role == "operator" for stack in user.stacks)
         return frozenset((*current, *self.formerly_limited))

@@ -20,7 +20,8 @@ class VolumeClaim(Object, frozen=True):
     service_name: str = ""
     #: 0 stands for a global service's task on that node.
     slot: int = 0
-    #: The ID of the task for which the volume was claimed. If that task is rejected, no data was written.
+    #: The ID of the task for which the volume was claimed, or empty. If that task is rejected before the volume
+    #: has data, the claim may be dropped.
     first_task: str = ""
 
 
@@ -113,9 +114,9 @@ class RemovedNode(Object, frozen=True):
 
 
 class ExceededPause(Object, frozen=True):
-    """Records that a backup by the swarm's default schedule has failed because the volume could not be copied
-    within the time for which its containers may be paused. It has the longest such pause, and the volume's size at
-    that time.
+    """Records that a backup, usually by the swarm's default schedule, has failed because the volume could not be
+    copied within the time for which its containers may be paused. It has the longest such pause, and the volume's
+    size at that time.
     """
 
     pause_s: float = 0.0
@@ -137,8 +138,8 @@ class OutdatedCopy(Object, frozen=True):
     """Records that a node still has old data under a volume's name after the volume has continued on another node,
     as after the loss of that node.
 
-    ``epoch`` is the volume's count of failovers and recoveries when that data was current. The swarm remembers it
-    because a host itself stores that count only for volumes with a standby copy.
+    ``epoch`` is the volume's epoch, a number that rises with failovers and recoveries, at the time when that data
+    was current. The swarm remembers it because a host does not store that number for every volume.
     """
 
     node_id: str = ""
@@ -212,8 +213,8 @@ class Volume(Object, frozen=True):
     replication: Annotated[Replication, Since(3)] = Replication()
     #: Whether the volume has data, but its node no longer lists it.
     is_missing: Annotated[bool, Since(4)] = False
-    #: While the volume is missing: the nodes that have an unused volume of its name. Only a user can judge whether
-    #: that has the data.
+    #: While the volume is missing: the nodes that have an unused volume of its name or, for a path, its own node
+    #: if other data may be at the path. Only a user can judge whether that has the data.
     found_on: Annotated[tuple[str, ...], Since(4)] = ()
     exceeded_pause: Annotated[ExceededPause, Since(4)] = ExceededPause()
     #: Why the swarm's default schedule cannot back up the volume.
@@ -227,7 +228,8 @@ class Volume(Object, frozen=True):
     #: For the volume of an image: whether its service no longer used it when the service was removed, because it
     #: had another mount at that path or had declared the data a cache.
     is_shadowed: Annotated[bool, Since(4)] = False
-    #: Retention deletes none of its backups until then, as the clock may have jumped.
+    #: Until then, retention deletes none of the volume's scheduled backups unless there are 500 or more, as the
+    #: clock may have jumped.
     retention_waits_until: Annotated[datetime | None, Since(5)] = None
     #: For a path: the mount point of the file system on which its node has it. On another file system, the path
     #: counts as missing.
@@ -253,15 +255,15 @@ class Volume(Object, frozen=True):
         """Returns whether a backup or standby copy made at ``copied_at`` is from before the volume's data was last
         replaced, for example by ``restore --replace``.
 
-        Such a copy never counts as the newest one, although it may be younger than the backup that was restored.
-        That backup itself, given as ``backup_id``, is not superseded.
+        Such a copy has the former data, although it may be younger than the backup that was restored. That backup
+        itself, given as ``backup_id``, is not superseded.
         """
         last = self.replacement
         return last is not None and copied_at < last.at and not (backup_id and backup_id == last.backup_id)
 
 
 class TaskVolume(Object, frozen=True):
-    """What an agent needs to know of a stored volume that a task mounts."""
+    """What an agent needs to know of a volume that a task mounts."""
 
     name: str = ""
     size_bytes: int = 0

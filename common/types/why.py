@@ -36,8 +36,8 @@ class TaskDiagnosis(Object, frozen=True):
 
 class VolumeCopy(Object, frozen=True):
     """A node's volume that has, or may have, the data of one replica of a service. ``slot`` names the replica,
-    such as ``db.1``. ``text`` says whether the replica uses this volume, and ``hint`` is the command that changes
-    that.
+    such as ``db.1``. ``text`` says whether the replica uses this volume, and ``hint`` may have advice, such as the
+    command that makes the replica use it.
     """
 
     slot: str = ""
@@ -58,7 +58,7 @@ class ServiceDiagnosis(Object, frozen=True):
     more: int = 0
     #: What holds up the service as a whole.
     text: str = ""
-    #: The volumes of the slots whose data may be in more than one place.
+    #: The volumes of the slots whose data may be in more than one place, or on a node that has left the swarm.
     copies: tuple[VolumeCopy, ...] = ()
     domains: tuple[DomainStatus, ...] = ()
 

@@ -42,7 +42,8 @@ class Zone(Object, frozen=True):
     addrs: dict[str, tuple[str, ...]] = {}
     #: The same as ``addrs`` for the TXT records of DNS-01 challenges.
     challenges: dict[str, tuple[str, ...]] = {}
-    #: The addresses that names had before the swarm took them over, and get back when it no longer uses them.
+    #: The addresses that names had before the swarm took them over. When the swarm no longer uses a name, the name
+    #: gets back those of its addresses that still belong to the swarm's hosts.
     originals: dict[str, tuple[str, ...]] = {}
     #: The records of others that each name of the swarm has, such as ``CNAME example.net``. The record of a
     #: proxied wildcard begins with the wildcard's name.

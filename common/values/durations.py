@@ -26,7 +26,9 @@ def _in_unit(nanoseconds: int, unit: str) -> str:
 
 
 def parse_duration(text: str) -> int:
-    """Parses a Go duration such as ``1m30s`` into nanoseconds. Raises ValueError with Go's message."""
+    """Parses a Go duration such as ``1m30s`` into nanoseconds. Raises ValueError with a message in the style of
+    Go's.
+    """
     if text == "0":
         return 0
     total, end = 0.0, 0

@@ -1,8 +1,9 @@
 """The table of plain service options, such as ``--shm-size``. Each is a single value, and all but ``--limit-disk``
 go unchanged into Docker Engine's ``HostConfig``. Pure.
 
-The flag, the key in stack files, the range check, the permission and the container's configuration are all derived
-from the table. The client loads it at every ``service`` command, so it does not import ``common.types``.
+The flag, the key in stack files, the range check, the permission in the swarm's policy and the container's
+configuration are all derived from the table. The client loads it at every ``service`` command, so it does not
+import ``common.types``.
 """
 
 from functools import cache
@@ -24,9 +25,10 @@ class ComposeKey(NamedTuple):
 
 class PlainOption(NamedTuple):
     """Describes one service option with a single value, such as ``--shm-size``: its flag, its places in the API
-    and in Docker Engine's ``HostConfig``, its valid values, and the permission that it needs.
+    and in Docker Engine's ``HostConfig``, its valid values, and the permission that it needs in the swarm's
+    policy, if any.
 
-    Zero, false and the empty string mean the engine's default, and are always valid.
+    Zero, false and the empty string mean that the option is not set, and are always valid.
     """
 
     flag: str

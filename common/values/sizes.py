@@ -9,8 +9,8 @@ _MAX_INT64 = 2**63 - 1
 
 
 def parse_size(text: str) -> int:
-    """Parses a size such as ``64m`` into bytes, with units in powers of 1024. Raises ValueError with Docker's
-    message.
+    """Parses a size such as ``64m`` into bytes, with units in powers of 1024. Raises ValueError for a text that is
+    no size, and for a size that is too large for a signed 64-bit number.
     """
     match = _SIZE.fullmatch(text)
     if match is None:

@@ -37,8 +37,8 @@ def header(volume: ArchivedVolume) -> bytes:
 
 
 def read_header(start: bytes) -> ArchivedVolume | None:
-    """Returns the volume's settings from the first ``HEADER_BYTES`` of an archive, or None if another program made
-    the archive.
+    """Returns the volume's settings from the first ``HEADER_BYTES`` of an archive, or None if these bytes lack the
+    comment with the settings, as when another program made the archive.
     """
     match = _COMMENT.match(start, BLOCK_BYTES)
     return ArchivedVolume(int(match[1]), match[2].decode()) if match else None
@@ -74,8 +74,9 @@ class Checksum:
         return self._last_block.startswith(_TRAILER_PREFIX)
 
     def verify(self) -> None:
-        """Raises InvalidArgument if the archive that was read is truncated, or its checksum is wrong. An archive
-        that another program made has no checksum, and passes.
+        """Raises InvalidArgument if the checksum of the archive that was read is wrong, or if the archive begins
+        with pyswarm's comment but has no checksum, and so is truncated. An archive with neither, as other programs
+        make it, passes.
         """
         if self.has_trailer:
             if self._last_block != _trailer(self._hash.hexdigest()):

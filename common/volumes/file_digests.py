@@ -16,7 +16,7 @@ from pyswarm.common.errors import InvalidArgument
 
 T = TypeVar("T")
 
-#: The largest directory that is compared. Every ``up`` reads all of it, and its baseline takes 14 bytes a file.
+#: The largest directory that is compared. A comparison may read all of it, and a digest of each file is stored.
 MAX_FILES, MAX_BYTES = 75_000, 2 * 1024**3
 _MAX_UNPACKED_BYTES = 64 * 1024**2
 #: The length of a file's hash. It is compared only with other hashes of the same file, so a short one will do, and

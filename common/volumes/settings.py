@@ -27,7 +27,7 @@ MAX_SIZE_BYTES = 1024 * 1024 * GIB
 #: The largest volume that the swarm's default schedule backs up.
 MAX_DEFAULT_BACKUP_BYTES = 20 * 10**9
 FILE_SYSTEM_PACKAGES = {BTRFS: "btrfs-progs", XFS: "xfsprogs"}
-#: The names that the engine accepts; each is a safe name for a directory.
+#: The names that pyswarm accepts for a volume; each is a safe name for a directory.
 VOLUME_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
 _DAY_S = 24 * 3600
 

@@ -1,5 +1,6 @@
-"""Issues a certificate for a manager that has no other manager to ask: the first manager of a swarm, or the only
-manager of a swarm that is restored from a backup or recovered with ``--force-new-cluster``.
+"""Issues a certificate for a manager that cannot ask another manager: for example the first manager of a swarm,
+the only manager of a swarm that is restored from a backup or recovered with ``--force-new-cluster``, or a manager
+whose certificate is not valid yet.
 """
 
 from datetime import datetime

@@ -105,10 +105,10 @@ class JoinPort:
         """Posts ``request`` to ``path`` on the leader, and returns the reply decoded as the type ``answer``.
 
         The connections are verified against the root certificates ``roots``. The method follows a manager's
-        redirection to the leader, and retries for up to ``LEADER_WAIT_S`` while no leader is available. If the
-        manager refuses, the PyswarmError that it names is raised. ``feature`` names what the user asked for, such
-        as ``--data-path-addr``, for the error when a manager with an older release of pyswarm does not serve
-        ``path``.
+        redirection to the leader, and retries for about ``LEADER_WAIT_S`` while the manager answers that there is
+        no leader, that it is unavailable, or that the outcome is unknown. For any other refusal, the PyswarmError
+        that the manager names is raised. ``feature`` names what the user asked for, such as ``--data-path-addr``,
+        for the error when a manager with an older release of pyswarm does not serve ``path``.
         """
         context = client_context(roots)
         body, endpoint = msgspec.json.encode(request), self._endpoint

@@ -127,7 +127,7 @@ def _advice_if_expired(identity: TLSIdentity, now_s: float) -> str:
 
 def _advice_if_denied(reason: PyswarmError) -> str:
     """Returns advice for the operator if ``reason`` is PermissionDenied, and otherwise an empty text. That error
-    means that this node does not trust the managers, or that the managers do not know this node.
+    means, for example, that this node does not trust the managers, or that the managers do not know this node.
     """
     if not isinstance(reason, PermissionDenied):
         return ""
@@ -138,11 +138,11 @@ def _advice_if_denied(reason: PyswarmError) -> str:
 
 
 class CertificateRecovery:
-    """Asks the managers for a new certificate while this node has no session with the leader, or has a certificate
-    that is not valid yet.
+    """Checks whether this node needs a new certificate while it has no session with the leader, or has a
+    certificate that is not valid yet, and asks the managers for one if so.
 
-    ``take`` stores and uses a new identity. ``on_removed`` is called when the managers say that the node was
-    removed.
+    ``take`` stores and uses a new identity. ``on_removed`` is called when the managers tell the loop in ``run``
+    that the node was removed.
     """
 
     def __init__(

@@ -3,7 +3,7 @@
 A new certificate is requested:
 
 - at a random moment between 50 % and 80 % of the present certificate's lifetime;
-- when the leader names a new root certificate;
+- when the leader names another root certificate as the root that signs;
 - when the node's role changes, or a manager's address.
 """
 
