@@ -1,7 +1,8 @@
 """Runs the gateway, the process that serves Docker's API, with socket activation, as systemd would.
 
-The daemon holds the API's listening sockets. A gateway that nobody uses ends, which frees a fifth of a manager's
-memory and a quarter of a worker's. Connections then wait in the sockets while the daemon starts the next one.
+The daemon holds the API's listening Unix sockets. A gateway that nobody uses normally ends, which frees its
+memory; a gateway that also serves a TCP port stays. After the gateway has ended, new connections wait in the
+sockets while the daemon starts the next gateway.
 """
 
 import asyncio
@@ -17,7 +18,7 @@ from pyswarm.daemon.children import Child
 from pyswarm.daemon.options import DaemonOptions
 from pyswarm.daemon.state import Folders
 
-#: The gateway ends after this long without a connection.
+#: The gateway may end after this long without a connection.
 IDLE_S = 120.0
 #: The same timeout on a manager. It is longer so that a user's successive commands do not wait for a restart.
 MANAGER_IDLE_S = 600.0

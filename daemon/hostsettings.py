@@ -28,7 +28,7 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     mtu: int = 0
     transport: str = "auto"
     dns: tuple[str, ...] = ()
-    #: The addresses at which clients reach this host. If empty, the addresses of its interfaces are used.
+    #: The addresses at which clients reach this host. If empty, the public addresses of its interfaces are used.
     public_addrs: tuple[str, ...] = ()
     volume_dir: str = ""
     volume_floor_bytes: int | None = None

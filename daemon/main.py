@@ -1,6 +1,6 @@
 """The main program of ``pyswarmd``, which runs once per host. It contains the agent, which runs the host's tasks,
-and the overlay networking. As child processes it starts the gateway, which serves Docker's API, and on a manager
-node the manager and etcd.
+and the overlay networking. Its child processes include the gateway, which serves Docker's API, and on a manager
+node the manager and usually etcd.
 """
 
 import asyncio

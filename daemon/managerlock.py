@@ -11,8 +11,8 @@ from pyswarm.manager.consensus.raft.unlocking import UnlockKeys
 
 
 class ManagerLock:
-    """Locks and unlocks this host's manager in a swarm with autolock. It keeps the unlock keys that were given
-    since the daemon started.
+    """Locks and unlocks this host's manager in a swarm with autolock. It keeps the two newest unlock keys in
+    memory for as long as the daemon runs.
     """
 
     def __init__(self, folders: Folders) -> None:
@@ -40,8 +40,9 @@ class ManagerLock:
         return False
 
     def close(self) -> None:
-        """If the swarm has autolock, switches this host to the spare certificate with the role worker that a
-        manager uses until it is unlocked. Call it before anything else is started; ``open`` switches back.
+        """If autolock protects the certificate of this host's manager, switches the host to the spare certificate
+        with the role worker that a manager uses until it is unlocked. Call it before the node's components are
+        started; ``open`` switches back.
         """
         self._identity.lock()
 
@@ -63,7 +64,8 @@ class ManagerLock:
 
     def unlock(self, text: str) -> None:
         """Checks the unlock key in ``text`` against the manager's data, and remembers the key. Raises
-        InvalidArgument or WrongUnlockKey.
+        InvalidArgument for a malformed key, WrongUnlockKey for a key that does not fit, and RaftStorageError if
+        the manager's key file is damaged.
         """
         key = parse_unlock_key(text)
         if not self.keyring().opens(key):

@@ -38,7 +38,7 @@ class MetricsServer:
 
     The metrics ``pyswarm_service_*`` and most of ``pyswarm_node_*`` name users' services, domains and hosts, and
     are left out unless ``with_services``. The metrics of volumes then stay, as alerts need them, but with a digest
-    in place of each name.
+    in place of each volume's name.
     """
 
     def __init__(
@@ -104,8 +104,8 @@ class MetricsServer:
         return web.Response(body=body, headers={"Content-Type": CONTENT_TYPE_LATEST})
 
     def _without_names(self, text: bytes) -> bytes:
-        """Returns the metrics without those that name services or nodes, and with a digest in place of each
-        volume's name.
+        """Returns the metrics without ``pyswarm_service_*`` and most of ``pyswarm_node_*``, and with a digest in
+        place of each volume's name. Host names and node IDs in the labels of other metrics stay.
         """
 
         def hidden(name: re.Match[bytes]) -> bytes:

@@ -58,25 +58,27 @@ class DaemonOptions(msgspec.Struct, frozen=True, kw_only=True):
     #: The file with the bearer token for the metrics. If empty, whoever reaches the port may read them.
     metrics_token_file: str = ""
     service_metrics: str = "auto"
-    #: Who may use the API on this host besides root; empty: nobody.
+    #: The group that may use the API's Unix sockets besides root; empty: no group.
     socket_group: str = DOCKER_GROUP
     #: Empty: the API is served on Unix sockets only.
     api_addr: str = ""
     tlscacert: str = ""
     tlscert: str = ""
     tlskey: str = ""
-    #: The MTU of containers on cluster networks; 0 means what the interface between hosts allows.
+    #: An upper limit for the MTU of containers on cluster networks; 0 means what the interface between hosts
+    #: allows.
     mtu: int = 0
     transport: str = "auto"
     #: The name servers for names outside the swarm. If empty, this host's name servers are used.
     dns: tuple[str, ...] = ()
-    #: The addresses at which clients reach this host. If empty, the addresses of its interfaces are used.
+    #: The addresses at which clients reach this host. If empty, the public addresses of its interfaces are used.
     public_addr: tuple[str, ...] = ()
     advertise_addr: str = ""
     listen_addr: str = ""
     default_addr_pool: tuple[str, ...] = ()
     default_addr_pool_mask_length: int = 0
-    #: Only on the command line: remove what pyswarm made on this host, and end.
+    #: Only on the command line: remove what pyswarm made on this host, except images, volumes and backups, and
+    #: end.
     clean: bool = False
     remove_saved_rules: bool = False
     force: bool = False

@@ -1,11 +1,13 @@
-"""Tracks this host's current address, which may differ from the address with which it joined the swarm.
+"""Tracks this host's current address, which may differ from the advertised address in its stored membership. The
+stored address is usually the address with which the host joined the swarm, and is called ``joined`` here.
 
-- A host uses the address with which it joined for as long as it has that address.
+- A host uses the stored address for as long as it has that address.
 - Once that address is gone, for example because DHCP gave it another, the host uses the address from which it
   reaches the managers. Its tasks keep running.
-- When the original address is back, as after an interface came up late, the host uses it again.
+- When the stored address is back, as after an interface came up late, the host uses it again.
 
-These rules also hold for an address that the user gave when joining, so the current address is never stored.
+These rules also hold for an address that the user gave when joining. This module never stores the current address;
+a change of role or ``swarm advertise``, for example, does.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
@@ -17,7 +19,8 @@ from pyswarm.overlay.api import OverlayError, own_addrs
 
 log = get_logger("node")
 
-#: How often the address is checked. A host that has lost its address counts as down after three missed heartbeats.
+#: How often the address is checked. A host that has lost its address can count as down after only three missed
+#: heartbeats.
 POLL_INTERVAL_S = 1.0
 
 
@@ -27,8 +30,9 @@ def present_addr(
     """Returns the address at which other hosts now reach this host.
 
     That is ``joined``, the address with which the host joined, if the host still has it. Otherwise it is an
-    address from which the host reaches one of ``managers`` (``ip:port``), preferably ``last``, the previous
-    result. If there is no such address, as between two DHCP leases, it is ``last``.
+    address, other than a loopback address, from which the host reaches one of ``managers`` (``ip:port``),
+    preferably ``last``, the previous result. If there is no such address, as between two DHCP leases, it is
+    ``last``.
     """
     if joined in host_addrs:
         return joined

@@ -59,7 +59,9 @@ class Membership(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Folders:
-    """The paths of a daemon's files and sockets. The folder ``data`` survives a reboot, and ``run`` does not."""
+    """The paths of a daemon's files and sockets. The folder ``data`` is for what must survive a reboot, and
+    ``run`` is for what need not, such as sockets and pid files.
+    """
 
     def __init__(self, data: str, run: str) -> None:
         self.data = Path(data)
@@ -161,8 +163,8 @@ class Folders:
             remove_tree_durably(folder)
 
     def create(self) -> None:
-        """Creates the folders ``data``, which only its owner can read, and ``run``. Raises FailedPrecondition when
-        that is impossible.
+        """Creates the folders ``data`` and ``run`` if they are missing, ``data`` so that only its owner can read
+        it. Raises FailedPrecondition when that is impossible.
         """
         try:
             self.data.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -52,8 +52,8 @@ class Backend:
         self._engine_url = ""
         self._endless: set[asyncio.Timeout] = set()
         self._stopping = False
-        #: The node IDs of the exec instances (``docker exec``) that were created in containers on other hosts, by
-        #: exec ID.
+        #: The node IDs of the exec instances (``docker exec``) that callers with all rights, such as admins, have
+        #: created in containers on other hosts, by exec ID.
         self.execs_elsewhere: dict[str, str] = {}
         #: For each engine, the cluster network's ID by the engine's own network ID. The value is empty for a
         #: network that only the engine has.
@@ -87,8 +87,8 @@ class Backend:
         return await (await self.control()).caller()
 
     async def reader(self, request: web.Request, info: NodeInfo | None = None) -> ControlClient:
-        """Returns a client of this host's manager for reading lists. If the request's query has ``stale``, the
-        manager answers from its own copy of the state, even without a leader.
+        """Returns a client of this host's manager for reading lists. If the request's query parameter ``stale`` is
+        true, the manager answers from its own copy of the state, even without a leader.
         """
         control = await self.control(info)
         return control.reading(stale=True) if flag(request, "stale") else control
@@ -119,8 +119,8 @@ class Backend:
         """Forwards a request to this host's Docker Engine, and streams the response back.
 
         ``body`` is the request's body if it was already read. ``endless`` marks a response that may never end by
-        itself, and is ended when this gateway stops. Raises PermissionDenied for a user who may not use the
-        engine.
+        itself, and is ended when this gateway stops. Raises PermissionDenied for a viewer or an operator, except
+        for an operator's lookup of an image in a registry.
         """
         require_engine_rights(request)
         info = await self.node.info()

@@ -56,8 +56,8 @@ class ClusterAccess:
         self._known, self._forgot_at_s = None, self._clock.monotonic()
 
     def _recent(self) -> NodeInfo | None:
-        """Returns the cached information about this node if it is recent and shows a manager, and otherwise None.
-        If the node was demoted since, the manager itself refuses the call.
+        """Returns the cached information about this node if it is younger than ``KNOWN_FOR_S`` and shows an active
+        manager, and otherwise None.
         """
         return self._known if self._clock.monotonic() - self._known_since_s < KNOWN_FOR_S else None
 

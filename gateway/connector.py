@@ -14,7 +14,8 @@ from pyswarm.proto.control.calls import CALLS
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.control.failover import RESTART_TIMEOUT_S
 
-#: How long a replaced client stays open, which is the longest that a call to a manager takes with its retries.
+#: How long a replaced client stays open: the longest timeout in ``CALLS``, plus the time for which a call is
+#: retried while no manager can be reached.
 RETIRE_S = max(call.timeout_s for call in CALLS) + RESTART_TIMEOUT_S
 
 

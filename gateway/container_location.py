@@ -25,8 +25,8 @@ class ContainerLocation(NamedTuple):
 
 
 async def locate(backend: Backend, info: NodeInfo, ref: str) -> ContainerLocation | None:
-    """Returns where the task's container with the name or ID ``ref`` is, or None if the cluster knows no such
-    container. Raises Unavailable when its node cannot be reached.
+    """Returns where the task's container with the name or ID ``ref`` is, or None if no such container is found.
+    Raises Unavailable when its node cannot be reached.
     """
     task = await task_of(await backend.control(info), ref)
     if task is None:
@@ -42,8 +42,9 @@ async def engine_of(backend: Backend, info: NodeInfo, node_id: str) -> str:
 
 
 async def has_execs_elsewhere(backend: Backend) -> bool:
-    """Returns whether a ``docker exec`` instance that this gateway has created on another node may still exist,
-    such as a detached instance. Only this gateway process remembers which node has it.
+    """Returns whether one of the ``docker exec`` instances in ``backend.execs_elsewhere`` may still exist, such as
+    a detached instance. This gateway has created these instances on other nodes, and only this process remembers
+    which node has each of them.
 
     Forgets the instances that it finds to be gone. Engines forget an instance some minutes after its end.
     """
@@ -67,8 +68,8 @@ def container_of(task: Task) -> str:
 
 
 async def task_of(control: ControlClient, ref: str) -> Task | None:
-    """Returns the task whose container has the name ``ref``, or an ID that begins with ``ref``. Returns None if no
-    such task is found, or if the task has no node.
+    """Returns the task whose container has the name ``ref``, or an ID that begins with ``ref``; the beginning of
+    an ID must have at least 12 characters. Returns None if no such task is found, or if the task has no node.
     """
     try:
         try:

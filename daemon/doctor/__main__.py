@@ -50,8 +50,9 @@ def main() -> int:
 
 
 def _summary(facts: DoctorFacts) -> list[str]:
-    """Returns the report's opening lines: the host's name and role, the engine's version and settings, and the
-    available WireGuard and DRBD.
+    """Returns the report's opening lines: the host's name and role, the version and settings of a usable engine,
+    and the available WireGuard and DRBD. On a host that uses the UDP forwarder, a line about the forwarder
+    replaces the lines about WireGuard and DRBD.
     """
     lines = [f"{facts.hostname}: {facts.role or 'in no swarm'}"]
     if not facts.engine.error:

@@ -19,22 +19,22 @@ from pyswarm.overlay.mesh.firewall.plan import RequiredPort
 
 MIN_FREE_BYTES = 200 * 1024 * 1024
 MIN_FREE_FILES = 1_000
-#: Clocks that differ by more than this break TLS, as certificates are back-dated by only an hour.
+#: Clocks that differ by more than this can break TLS, as nodes' certificates are back-dated by only an hour.
 MAX_APART_S = 3600.0
 NOTED_APART_S = 5.0
 OLDEST_ENGINE = (20, 10)
 _DNS_PORT = 53
-#: A command that makes the kernel consult the host's own routes after pyswarm's rules, and before the rules of
-#: Tailscale and wg-quick.
+#: A command that makes the kernel consult the host's own routes after pyswarm's rules, and before the usual rules
+#: of Tailscale and wg-quick.
 _LOCAL_ROUTES_FIRST = "ip rule add priority 5000 lookup main suppress_prefixlength 0"
 _ANYWHERE = ("0.0.0.0", "*", "[::]")  # noqa: S104 - as `ss` prints it
 
 
 class HostProblem(msgspec.Struct, frozen=True):
-    """A problem that ``pyswarm doctor`` has found, with its remedy in ``text``.
+    """A problem that ``pyswarm doctor`` has found. ``text`` describes the problem, usually with a remedy.
 
-    ``broken`` means that something does not work now. Otherwise the problem is a warning: something may go wrong
-    later.
+    ``broken`` means that something important does not work now, and makes the command fail. Otherwise the problem
+    is only a warning, for example about something that may go wrong later.
     """
 
     broken: bool
@@ -166,8 +166,8 @@ def _wireguard(facts: DoctorFacts) -> Iterator[HostProblem]:
 
 
 def _replication(facts: DoctorFacts) -> Iterator[HostProblem]:
-    """Yields warnings about what keeps this host from replicating volumes with DRBD. Yields nothing unless the
-    swarm has synchronous volumes, whose every write DRBD copies to a second host.
+    """Yields warnings about what keeps this host, now or later, from replicating volumes with DRBD. Yields nothing
+    unless the swarm has synchronous volumes, whose every write DRBD copies to a second host.
     """
     if not facts.replicates:
         return
@@ -348,7 +348,10 @@ def _firewall(facts: DoctorFacts) -> Iterator[HostProblem]:
 
 
 def _dns_lookups(facts: DoctorFacts) -> Iterator[HostProblem]:
-    """Yields a problem if DNS lookups fail in this host's containers, with the likely cause."""
+    """Yields a problem if DNS lookups fail in this host's containers, with the likely cause: a route that diverts
+    the packets, or else the firewall. The firewall is not blamed while the connection tracking table is full,
+    which another check reports.
+    """
     if facts.failed_lookups and facts.diverting_device:
         yield _broken(
             f"{facts.failed_lookups[0]}: a route through {facts.diverting_device}, such as a VPN's default route, "

@@ -32,9 +32,10 @@ class FileSystemSpace(msgspec.Struct, frozen=True):
 class ManagerFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The result of checking a manager from this host.
 
-    ``error`` says why the manager does not answer, and ``is_refused`` means that its host answered that nothing
-    listens on the port. ``clock_ahead_s`` is how far the manager's clock is ahead of this host's. ``room_bytes``
-    is the path MTU to the manager if that is too small for containers' packets, and otherwise 0.
+    ``error`` says why the manager does not answer, and ``is_refused`` means that the connection was refused,
+    usually because nothing listens on the port. ``clock_ahead_s`` is how far the manager's clock is ahead of this
+    host's. ``room_bytes`` is the path MTU to the manager if a probe found it too small for containers' packets,
+    and otherwise 0.
     """
 
     addr: str
@@ -65,7 +66,7 @@ class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     hostname: str = "h1"
     config_error: str = ""
     missing_programs: tuple[tuple[str, str], ...] = ()
-    #: The Debian packages that only volumes with a size, backups and moves need.
+    #: The Debian packages of the missing programs that volumes with a size, backups and moves need.
     missing_volume_packages: tuple[str, ...] = ()
     #: Whether the HTTPS proxy runs on this host.
     runs_proxy: bool = False
@@ -75,7 +76,7 @@ class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     drbd: DrbdSupport = DrbdSupport("8.4.11", has_tools=True)
     #: Whether the swarm has synchronous volumes.
     replicates: bool = False
-    #: The kernel that is booted next, if it has no module drbd.
+    #: The release of the newest installed kernel, if that kernel has no module drbd.
     next_kernel_without_drbd: str = ""
     uses_forwarder: bool = False
     engine: EngineFacts = EngineFacts()
@@ -89,7 +90,7 @@ class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     advertise_addr: str = ""
     #: The address for containers' traffic; empty if that is the advertised address.
     data_path_addr: str = ""
-    #: The path MTU by address, for the hosts on a separate data path that full-sized packets do not reach.
+    #: The path MTU by address, for the probed hosts on a separate data path that full-sized packets do not reach.
     narrow_peers: dict[str, int] = {}
     own_addrs: tuple[str, ...] = ()
     #: The addresses of this host that are also other hosts' data-path addresses.
@@ -98,11 +99,12 @@ class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     rival_mac: str = ""
     conntrack: ConntrackUsage = ConntrackUsage()
     certificate_left_s: float = 1e9
-    #: Ports that pyswarm needs and other programs hold, such as ``2377/tcp``, each with its purpose.
+    #: Ports that pyswarm needs and that are in use, such as ``2377/tcp``, each with its purpose. They are checked
+    #: only on a host in no swarm.
     taken_ports: dict[str, str] = {}
     listeners: tuple[ListeningProcess, ...] = ()
     metrics_addr: str = "0.0.0.0:9323"
-    #: The process ids of pyswarm's own processes.
+    #: The process ids of the daemon, the gateway, the manager and etcd, as far as these run.
     own_pids: tuple[int, ...] = ()
     address_error: str = ""
     pool_error: str = ""
@@ -115,7 +117,7 @@ class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     is_filter_unreadable: bool = False
     #: Why the rules of iptables and nftables cannot be read.
     firewall_error: str = ""
-    #: What firewalld opens, such as ``2377-2380/tcp``; None unless it runs.
+    #: The ports that ``firewall-cmd --list-ports`` shows, such as ``2377-2380/tcp``; None unless firewalld runs.
     firewalld_ports: tuple[str, ...] | None = None
     #: Whether the ruleset that is loaded at boot has the table of a routed network.
     saves_routed_table: bool = False

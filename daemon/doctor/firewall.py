@@ -19,8 +19,8 @@ _KERNEL_WITH_LATE_DEVICES = (6, 16)
 
 
 def closed_ports(facts: DoctorFacts, ports: Sequence[RequiredPort]) -> Iterator[BlockedTraffic]:
-    """Yields a finding, with its remedy, for each firewall that closes any of ``ports``: iptables, nftables or
-    firewalld.
+    """Yields a finding, with its remedy, for each input chain of iptables or nftables that closes any of
+    ``ports``, and another finding if firewalld runs and its list of open ports lacks any of ``ports``.
     """
     yield from port_blocks(facts.firewall_chains, ports, facts.interfaces)
     if facts.firewalld_ports is None:
@@ -42,9 +42,9 @@ def _covers(rule: str, port: RequiredPort) -> bool:
 
 
 def blocked_containers(facts: DoctorFacts) -> Iterator[BlockedTraffic]:
-    """Yields a finding for each way in which the host's firewall blocks containers' traffic. Traffic to the host
-    itself is checked only while the daemon runs in a swarm, and forwarded traffic only while the engine works, as
-    these two add the rules for that traffic once they run.
+    """Yields findings about firewall rules that block containers' traffic, or that iptables cannot read. Traffic
+    to the host itself is checked only while the daemon runs in a swarm, and forwarded traffic only while the
+    engine works, as the daemon and the engine add the rules for that traffic once they run.
     """
     if facts.is_filter_unreadable:
         yield UNREADABLE_FILTER
@@ -55,9 +55,9 @@ def blocked_containers(facts: DoctorFacts) -> Iterator[BlockedTraffic]:
 
 
 def fails_at_boot(facts: DoctorFacts) -> bool:
-    """Returns whether nft will reject the host's saved ruleset at boot. It does if the kernel is older than 6.16
-    and the ruleset has pyswarm's table for a routed network (an overlay network whose packets are routed, not
-    tunnelled). That table names devices that do not exist yet at boot.
+    """Returns whether a table of pyswarm will make nft reject the host's saved ruleset at boot. That happens if
+    the kernel is older than 6.16 and the ruleset has the table for a routed network (an overlay network whose
+    packets are routed, not tunnelled). That table names devices that do not exist yet at boot.
     """
     release = tuple(int(number) for number in re.findall(r"\d+", facts.kernel_release)[:2])
     return facts.saves_routed_table and release < _KERNEL_WITH_LATE_DEVICES

@@ -1,4 +1,6 @@
-"""Collects facts about this host, whether or not a daemon runs. Changes nothing."""
+"""Collects facts about this host, whether or not a daemon runs. Changes no settings, although a probe may make the
+kernel load a module.
+"""
 
 import asyncio
 import ctypes
@@ -154,8 +156,10 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> D
 
 
 def _options_and_error(daemon_pid: int, config: str) -> tuple[DaemonOptions, str]:
-    """Returns the running daemon's options, or else the options from the file ``config``, and an empty text. If
-    the options are invalid, returns the defaults and the error."""
+    """Returns the daemon's options and an empty text. The options are read anew from the command line and the
+    configuration file of the running daemon, or from the file ``config`` if no daemon runs. If the options are
+    invalid, returns the defaults and the error.
+    """
     if daemon_pid:
         argv = _arguments(daemon_pid)
     elif config:
@@ -267,7 +271,9 @@ async def _engine(url: str) -> EngineFacts:
 
 
 async def _running_tasks(url: str) -> list[ContainerInfo]:
-    """Returns the running containers of this host's tasks that are on overlay networks."""
+    """Returns the running containers of this host's tasks that are on overlay networks. Returns an empty list if
+    the engine cannot list its containers.
+    """
     engine, containers = DockerEngine(url), []
     try:
         for listed in await engine.all_of_ours():
@@ -283,7 +289,7 @@ async def _running_tasks(url: str) -> list[ContainerInfo]:
 
 
 async def _failed_lookups(containers: Sequence[ContainerInfo]) -> tuple[str, ...]:
-    """Tests DNS lookups from inside the containers, and returns descriptions of the failures."""
+    """Tests DNS lookups from inside a sample of the containers, and returns descriptions of the failures."""
     tasks = []
     for container in containers:
         name = container.name.removesuffix(f".{container.task_id}")
@@ -350,8 +356,9 @@ async def _pool_error(options: DaemonOptions) -> str:
 
 
 def _taken_ports(manager_port: int) -> Iterator[tuple[str, str]]:
-    """Yields each port, such as ``2377/tcp``, that is already in use although this host would need it as a manager
-    or for VXLAN, together with the port's purpose.
+    """Yields each port, such as ``2377/tcp``, that cannot be bound although this host would need it as a manager
+    or for VXLAN, together with the port's purpose. The VXLAN port is not checked while the host has network
+    devices of pyswarm.
     """
     # The devices of an earlier membership are removed or reused when the host joins a swarm.
     own_device = any(Path("/sys/class/net").glob("psw*"))

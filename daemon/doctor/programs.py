@@ -49,7 +49,10 @@ def output_of(*argv: str) -> str:
 
 
 def missing_features() -> Iterator[str]:
-    """Yields each feature that pyswarm needs and this kernel lacks."""
+    """Probes the kernel for the network features in ``_FEATURES``, such as bridges and veth devices, and yields
+    the name of each feature whose probe fails. A feature is skipped if the program that its probe starts is not
+    installed.
+    """
     for feature, argv in _FEATURES.items():
         if shutil.which(argv[0]) is None:
             continue  # a missing program is reported by itself
@@ -95,7 +98,9 @@ def listeners_in(text: str) -> tuple[ListeningProcess, ...]:
 
 
 def firewalld_ports() -> tuple[str, ...] | None:
-    """Returns the ports that firewalld opens, or None if firewalld does not run."""
+    """Returns the ports that firewalld lists as open in its default zone, or None if firewalld does not run. Ports
+    that are opened through firewalld's services or rich rules are not included.
+    """
     if output_of("firewall-cmd", "--state").strip() != "running":
         return None
     return tuple(output_of("firewall-cmd", "--list-ports").split())

@@ -39,11 +39,12 @@ _REPORT_TIMEOUT_S = 3.0
 
 
 class Conflict:
-    """Records that this host was refused because another host has the same node ID, stops its tasks, and reports
-    it to the leader.
+    """Records that this host was refused because another host has the same node ID, stops the host's tasks, and
+    reports the refusal to the leader. A cloned manager that finds its original still answering counts as refused
+    too.
 
-    On such a host it runs instead of the node's usual components. ``error`` explains the refusal, and is empty on
-    a host that was not refused.
+    On such a host this class runs instead of the node's usual components. ``error`` explains the refusal, and is
+    empty on a host that was not refused.
     """
 
     def __init__(self, folders: Folders, engine: DockerEngine, settings: HostSettings, clock: Clock) -> None:
@@ -80,7 +81,7 @@ class Conflict:
 
     def note(self, membership: Membership) -> None:
         """Sets ``error`` to say that this host was refused as a duplicate of another node, and records the refusal
-        on disk.
+        on disk. A failure to write is only logged.
         """
         self.error = (
             f"another host is node {membership.node_id}, as after cloning a disk, so this one runs no tasks. To "

@@ -33,8 +33,9 @@ def save_proof(folders: Folders, now: datetime) -> str:
 
 
 def proofs_for(folders: Folders, cluster_id: str) -> list[NodeProof]:
-    """Returns the signed statements, stored at each ``swarm leave``, that prove which nodes this host was in the
-    swarm ``cluster_id``. The managers of another swarm must not learn them.
+    """Returns the signed statements, stored by ``swarm leave``, that prove which nodes this host was in the swarm
+    ``cluster_id``. The managers of another swarm must not learn these statements. A host keeps only its newest
+    ``MAX_PROOFS`` statements.
     """
     return [proof for proof in _load(folders) if proof.cluster_id == cluster_id]
 

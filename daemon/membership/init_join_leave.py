@@ -7,9 +7,10 @@ restart.
 - A joining host must have a manager's programs and free ports, because it cannot read its role from the token.
 - If a new or restored swarm does not become ready in time, the membership is undone. A node that has joined stays
   a member after such a timeout, and keeps trying in the background.
-- A manager leaves only with ``--force``, unless it was already removed from the swarm. ``leaving.py`` has the
-  details.
-- Leaving removes the node's containers, certificates and state, and restores the host's settings. Volumes stay.
+- A manager leaves only with ``--force``, unless it knows that it was removed from the swarm, or was refused as
+  another node's duplicate. ``leaving.py`` has the details.
+- Leaving removes the node's containers, certificates and state, and restores the host's settings. Named volumes
+  stay.
 - A host that was refused as another node's duplicate leaves without telling the managers.
 """
 
@@ -125,8 +126,9 @@ class NodeService:
         self._pending = False
 
     async def start(self) -> None:
-        """Resumes the swarm membership that is stored on disk. Without a membership, removes the files of former
-        tasks, unless their containers may still exist.
+        """Resumes the swarm membership that is stored on disk; a host that is known to be another node's duplicate
+        stops its tasks instead. Without a membership, removes the files of former tasks, unless their containers
+        may still exist.
         """
         membership = load_membership(self._folders)
         self._lock.close()
@@ -237,14 +239,16 @@ class NodeService:
 
     async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
         """Prunes this host's images, but spares the images that services need. Returns None and prunes nothing if
-        services need none, so that the caller leaves the pruning to the engine.
+        services need none, if no agent runs, or if the node was removed from its swarm. The caller then leaves the
+        pruning to the engine.
         """
         removal = self._image_removal()
         return await removal.prune_if_any_is_needed(wanted) if removal is not None else None
 
     async def check_image_removal(self, ref: str) -> RemovalCheck:
         """Checks whether the image ``ref`` may be removed from this host. The result names a service that needs
-        this copy of the image, if any, and says whether a service needs one of the image's untagged parents.
+        this copy of the image. If there is no such service, the result says whether a service needs one of the
+        image's untagged parents.
         """
         removal = self._image_removal()
         return await removal.check(ref) if removal is not None else RemovalCheck()
@@ -261,8 +265,8 @@ class NodeService:
     async def init(self, options: InitOptions) -> str:
         """Starts a new cluster with this node as its first manager, and returns the node's ID.
 
-        With ``force_new_cluster``, it instead makes this node the only manager of the existing swarm whose data
-        this host has.
+        With ``force_new_cluster``, a host that has a manager's data instead becomes the only manager of that
+        existing swarm.
         """
         async with self._changing:
             present = self._current.membership
@@ -319,9 +323,9 @@ class NodeService:
     async def join(self, options: JoinOptions) -> NodeInfo:
         """Joins the cluster that the token belongs to, and returns the node's new state.
 
-        If this node is already in that cluster but has no session with the leader, it only looks for the managers
-        at the given addresses. After all managers have changed their addresses, the node has no other way to find
-        them.
+        If this node is already in that cluster and is trying in vain to get a session with the leader, the node
+        does not join anew, but looks for the managers at the given addresses. That is how a node finds the
+        managers after all of them have changed their addresses.
         """
         async with self._changing:
             if await has_lost_managers(self._current, self._folders, options):

@@ -1,5 +1,5 @@
-"""Checks the options of ``swarm init`` and ``swarm join``. An invalid option raises InvalidArgument with a message
-of one line. Pure.
+"""Checks some options of ``swarm init`` and ``swarm join``, such as the availability and the address pools. A
+refused option raises InvalidArgument with a message of one line. Pure.
 """
 
 from collections.abc import Sequence
@@ -29,9 +29,8 @@ def check_availability(value: str) -> NodeAvailability:
 
 
 def check_etcd_endpoints(endpoints: Sequence[str]) -> tuple[str, ...]:
-    """Checks the URLs of an external etcd that the user runs, and returns them. Raises InvalidArgument.
-
-    Each URL needs the scheme http or https, because an endpoint without a scheme would mean a manager's own etcd.
+    """Checks the URLs of an external etcd that the user runs, and returns them. Raises InvalidArgument unless each
+    URL has the scheme http or https, a host, and a valid port or none.
     """
     for endpoint in endpoints:
         parts = urlsplit(endpoint)

@@ -5,8 +5,8 @@
 - Only the root certificate whose digest is in the token is trusted, and roots that have provably replaced it.
 - The token is sent only over a connection that was verified against these roots.
 - The node's private key is created on this host, and never leaves it.
-- Without ``--advertise-addr``, a host with several addresses advertises the address from which it reaches the
-  managers.
+- Without ``--advertise-addr``, a host with several addresses usually advertises the address from which it reaches
+  the managers. ``daemon.addresses.leading_to_managers`` has the exceptions, such as NAT.
 """
 
 import asyncio
@@ -53,9 +53,9 @@ def manager_endpoint(remote_addr: str) -> str:
 async def choose_joining_addrs(options: JoinOptions) -> tuple[str, str]:
     """Returns the address that a joining host advertises, and its ``ip:port`` to listen on.
 
-    Without ``--advertise-addr``, a host with several addresses takes the address that leads to the managers.
-    Raises InvalidArgument if an address is invalid or none can be chosen, and Unavailable if the choice fails and
-    no manager answers.
+    Without ``--advertise-addr``, a host with several addresses usually takes the address that leads to the
+    managers. Raises InvalidArgument if an address is invalid or none can be chosen, and Unavailable if no single
+    address leads to the managers and no manager answers.
     """
     found = host_addresses()
     if not options.advertise_addr:

@@ -1,12 +1,12 @@
 """Works out what this manager's leaving does to the Raft quorum, and asks the managers to remove it from the Raft
 group.
 
-- Without ``--force``, a manager is refused. The refusal says whether it is the last manager, or whether the swarm
-  would lose its quorum.
+- Without ``--force``, a manager that still belongs to the swarm is refused. If the managers can be counted, the
+  refusal says whether this manager is the last, or whether the swarm would lose its quorum.
 - With ``--force``, the manager leaves even if no other manager can be notified.
 - A manager that could not be removed from the Raft group still counts towards the majority that the remaining
   managers need.
-- The user is warned if the remaining managers have no quorum, or still count this manager.
+- The user is warned if the remaining managers are known to have no quorum, or still count this manager.
 """
 
 import asyncio
@@ -62,7 +62,7 @@ def leave_refusal(reach: ReachedManagers | None) -> str:
 
 def leave_warning(node_id: str, reach: ReachedManagers | None, *, counted_out: bool) -> str:
     """Returns the warning for a manager that left with ``--force``: the remaining managers have no quorum, or
-    still count this manager. The result is empty if neither applies.
+    still count this manager. The result is empty if neither is known to apply.
 
     ``counted_out`` says whether this manager was removed from the Raft group. ``reach`` is None if the managers
     could not be counted.
@@ -134,7 +134,8 @@ async def _count_managers(
 async def leave_raft(identity: TLSIdentity, membership: Membership) -> bool:
     """Asks the managers in turn, this node's own manager first, to remove this node from the Raft group.
 
-    Returns whether the node was removed, or is no longer a manager anyway.
+    Returns True if the node was removed, or if a manager denied the permission, which is taken to mean that the
+    node is no longer a manager anyway.
     """
     reason: str | None = "there is no other manager"
     try:

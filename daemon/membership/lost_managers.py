@@ -17,7 +17,7 @@ from pyswarm.daemon.state import Folders
 
 async def has_lost_managers(current: RunningMembership, folders: Folders, options: JoinOptions) -> bool:
     """Returns whether this node already belongs to the join token's cluster, and is running without a session with
-    the leader.
+    the leader. Returns False for a node in the state "error", such as a node that knows that it was removed.
     """
     if current.membership is None or current.error or not current.runs or current.agent.connected:
         return False

@@ -43,7 +43,7 @@ def put_aside(folder: Path) -> Iterator[None]:
 def finish_put_aside(folder: Path, *, done: bool) -> None:
     """Cleans up after a crash within ``put_aside``, which renames ``folder`` to ``NAME.before`` while a new folder
     takes its place. With ``done``, deletes the renamed old folder; otherwise moves it back in place of ``folder``.
-    Does nothing if there is no such folder.
+    Does nothing if ``NAME.before`` does not exist.
     """
     aside = _aside(folder)
     if not aside.exists():

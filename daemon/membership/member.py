@@ -1,5 +1,6 @@
 """The components that a node runs while it belongs to a cluster: the agent, which runs its tasks, the overlay
-networking, the watcher that reads the overlay's addresses from etcd and, on a manager, etcd itself.
+networking, the watcher that reads the overlay's addresses from etcd and, on a manager that the leader has made a
+member of etcd, etcd itself.
 """
 
 from collections.abc import Callable, Sequence
@@ -32,8 +33,8 @@ log = get_logger("member")
 
 class MemberServices:
     """Creates, connects and runs a node's components: the agent, which runs its tasks, the overlay networking, the
-    watcher that reads the overlay's addresses from etcd and, on a manager, etcd itself. Containers keep running
-    when these components stop.
+    watcher that reads the overlay's addresses from etcd and, on a manager that the leader has made a member of
+    etcd, etcd itself. Containers keep running when these components stop.
     """
 
     def __init__(
@@ -122,7 +123,9 @@ class MemberServices:
 
     @property
     def etcd_trouble(self) -> str:
-        """Why etcd does not run on this manager, or an empty text if nothing is wrong."""
+        """Why etcd does not run on this manager: the leader has refused it, or it has failed several times in a
+        row. Otherwise an empty text.
+        """
         if self._etcd_refusal:
             return self._etcd_refusal
         return f"etcd does not run here: {self._etcd.trouble}" if self._etcd.trouble else ""
@@ -156,11 +159,15 @@ class MemberServices:
         await self.overlay.move(present.effective_data_path_addr)
 
     def renew_trust(self) -> None:
-        """Restarts this node's etcd, so that it trusts the root certificates that are on disk now."""
+        """Schedules a restart of this node's etcd, if etcd runs here, so that etcd trusts the root certificates
+        that are on disk now.
+        """
         self._etcd.restart()
 
     def set_identity(self, identity: TLSIdentity) -> None:
-        """Makes the agent and the etcd watcher use a renewed certificate, and rotates the WireGuard key."""
+        """Makes the agent and the etcd watcher use a renewed certificate, and schedules a rotation of the host's
+        WireGuard key, if the host has such a key.
+        """
         self.overlay.rotate_key()
         self._identity = identity
         self.agent.set_identity(identity)

@@ -50,7 +50,8 @@ def rescued_membership(membership: Membership, options: InitOptions) -> Membersh
     """Returns the membership that this manager has after ``--force-new-cluster``: it is the only manager, at the
     addresses in ``options`` if any are given.
 
-    Raises InvalidArgument for an invalid address, or for an option that only a new swarm accepts.
+    Raises InvalidArgument for an invalid address, for an option that only a new swarm accepts, and for
+    ``--data-path-addr`` on a manager that has no separate address for containers' traffic so far.
     """
     refuse_settings(options)
     # Earlier releases do not support a separate data-path address. Only a swarm that already has such an address

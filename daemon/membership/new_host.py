@@ -23,8 +23,8 @@ async def clean_host(engine: DockerEngine, run: Path) -> None:
 
 
 async def describe_host(clock: Clock, addr: str, mtu: int) -> NodeDescription:
-    """Returns a node description with this host's name and the facts that are read from the host itself, such as
-    its listening ports, routes, MTU and public addresses. It serves until the node's agent describes the host.
+    """Returns a node description with this host's name and facts that are read from the host itself, such as its
+    listening ports, routes and MTU. The description serves until the node's agent describes the host.
     """
     facts = HostFacts(clock, addr, tuple, lambda: None, mtu)
     await facts.refresh()
@@ -32,8 +32,9 @@ async def describe_host(clock: Clock, addr: str, mtu: int) -> NodeDescription:
 
 
 async def restore_host_settings(run: Path) -> None:
-    """Undoes pyswarm's changes to the network settings and firewall of a host that has left the swarm, and ends
-    its leftover relay and proxy processes. An OverlayError is only logged, as the node has left by then.
+    """Cleans up the network settings of a host that has left the swarm: ends leftover relay and proxy processes,
+    removes pyswarm's firewall rules and bandwidth limits, and restores the kernel's settings for bridges. An
+    OverlayError is only logged, as the node has left by then.
     """
     try:
         # These still run if the agent could not be started.

@@ -1,5 +1,5 @@
 """Lets a manager issue its own certificate when the present certificate is invalid and no other manager may be
-able to help. The manager process must not run meanwhile, as the swarm's root key is read from its Raft log.
+able to help. The manager process must not run meanwhile, as the swarm's CA is read from the manager's Raft log.
 """
 
 import asyncio
@@ -119,8 +119,9 @@ class FutureCertificate:
 async def _issue(
     folders: Folders, membership: Membership, unlock_keys: UnlockKeys, clock: Clock, at_least_s: float = 0.0
 ) -> TLSIdentity:
-    """Issues a certificate for this manager, with the CA that is stored in its Raft log. The certificate has the
-    swarm's usual lifetime, which is extended to ``at_least_s`` but at most doubled.
+    """Issues a certificate for this manager, with the CA that its Raft log names: the swarm's own or an external
+    CA. The requested lifetime is the swarm's usual lifetime, which is extended to ``at_least_s`` but at most
+    doubled.
     """
     # These import most of the manager, for which the daemon would pay with memory on every host.
     from pyswarm.daemon.certificates.first import manager_identity

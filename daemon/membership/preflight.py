@@ -60,7 +60,9 @@ def check_root() -> None:
 
 
 def check_local_address(addr: str, option: str) -> None:
-    """Raises InvalidArgument unless ``addr`` is an address of this host; otherwise nothing could listen on it."""
+    """Raises InvalidArgument unless a socket can be bound to ``addr``, as it can to an address of this host or to
+    0.0.0.0. The message names ``option``.
+    """
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
             probe.bind((addr, 0))

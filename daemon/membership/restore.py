@@ -66,7 +66,9 @@ class EngineContents(Protocol):
     """The part of the Docker Engine client that lists this host's containers and volumes."""
 
     async def all_of_ours(self) -> Sequence[ContainerInfo]:
-        """Returns every container that pyswarm made for a task."""
+        """Returns the containers that pyswarm made for tasks, under any node ID, except those that were
+        renamed.
+        """
         ...
 
     async def containers(self, node_id: str) -> Sequence[ContainerInfo]:

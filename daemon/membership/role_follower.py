@@ -53,13 +53,15 @@ class CurrentMembership(Protocol):
         ...
 
     def adopt(self, membership: Membership) -> None:
-        """Saves ``membership`` to disk and makes it this node's membership. After an OSError nothing has
-        changed.
+        """Saves ``membership`` to disk and makes it this node's membership. After an OSError the node goes on with
+        its former membership.
         """
         ...
 
     async def run(self) -> None:
-        """Starts the components that the node needs in its role. After a failure none of them runs."""
+        """Starts the components that the node needs in its role. If that raises an exception, none of the
+        components runs.
+        """
         ...
 
     async def halt(self) -> None:
@@ -84,8 +86,8 @@ class CurrentMembership(Protocol):
 class RoleFollower:
     """Switches this node to the role that the leader named last, and retries until that works.
 
-    Each step that can fail either comes before anything is stopped, or is repeated by the next attempt, so that a
-    node is never left with nothing running.
+    Each step that can fail either comes before anything is stopped, or is followed by further attempts to start
+    the node's components, so that a failure does not leave the node stopped for good.
 
     The lock ``changing`` is held while the node's swarm membership changes. ``on_failure`` is called with
     unexpected errors. ``check_manager`` raises an error when a manager cannot run here.
@@ -177,7 +179,7 @@ class RoleFollower:
 
     async def _change(self, membership: Membership, role: str) -> bool:
         """Gets a certificate for the new role, stores the role in the membership, and stops the components of the
-        old role. Returns False if no manager issued the certificate.
+        old role. Returns False if the node could not get the certificate.
         """
         if role == "manager":
             await self._check_manager()

@@ -34,7 +34,7 @@ from pyswarm.proto.v1 import control_pb2, control_pb2_grpc
 
 log = get_logger("node")
 
-#: How long the agent keeps its former certificate while the manager on its host restarts.
+#: How long the agent waits for the restarted manager on its host before it switches to a new certificate.
 MANAGER_TIMEOUT_S = 30.0
 POLL_S = 0.1
 
@@ -178,8 +178,9 @@ class RunningMembership:
             self._member.agent.set_role_error(self.role_error)
 
     def _lost_address_advice(self) -> str:
-        """Returns advice for the operator if this node is a manager whose host has lost its advertised address,
-        and otherwise an empty text. Only this manager can tell the other nodes its new address.
+        """Returns advice for the operator if this node is a manager whose host has lost its advertised address and
+        now uses another address, and otherwise an empty text. Only this manager can tell the other nodes its new
+        address.
         """
         membership, present = self._membership, self.present
         if membership is None or present is None or membership.role != "manager":
@@ -193,7 +194,7 @@ class RunningMembership:
 
     def adopt(self, membership: Membership) -> None:
         """Saves ``membership`` to disk and makes it this node's membership, without restarting anything. After an
-        OSError nothing has changed.
+        OSError the node goes on with its former membership.
         """
         save_membership(self._folders, membership)
         self._membership = membership
@@ -205,7 +206,9 @@ class RunningMembership:
         self._membership = membership
 
     async def run(self) -> None:
-        """Starts the components that the node needs in its role. After a failure none of them runs."""
+        """Starts the components that the node needs in its role. If that raises an exception, none of the
+        components runs. A manager that is locked, or cannot read its encrypted certificate, starts as a worker.
+        """
         try:
             await self._start()
         except BaseException:
@@ -304,7 +307,9 @@ class RunningMembership:
 
     @property
     def overlay(self) -> Overlay:
-        """This node's overlay networking. Raises Unavailable while the node is in no cluster."""
+        """This node's overlay networking. Raises Unavailable while the node's components do not run, as in no
+        cluster.
+        """
         if self._member is None:
             raise Unavailable("This node is not a swarm node: it has no networks across hosts.")
         return self._member.overlay
@@ -355,7 +360,8 @@ class RunningMembership:
         return self._renewal is not None and await self._renewal.renew(role)
 
     async def leave(self) -> str:
-        """Tells the managers that this node leaves, and removes its containers.
+        """Tries to tell the other managers that this node leaves, and removes the node's containers and networks.
+        Does nothing if the node's components do not run.
 
         Returns a warning, or an empty text.
         """
@@ -365,7 +371,9 @@ class RunningMembership:
         return await member.agent.leave([addr for addr in membership.managers if addr != membership.manager_addr])
 
     async def manager_ready(self) -> None:
-        """Waits until this node's manager answers. Raises Unavailable when it cannot run."""
+        """Waits until this node's manager answers. Raises Unavailable when the manager cannot run, or the node was
+        removed from the cluster.
+        """
         if (present := self.present) is not None:
             await _until_ready(TLSIdentity.load(self._folders.certs), present, lambda: self.error)
 
@@ -381,7 +389,9 @@ class RunningMembership:
                 await self._recovery.ask(managers)
 
     async def session_ready(self) -> None:
-        """Waits until the agent has a session with the leader. Raises Unavailable when the manager cannot run."""
+        """Waits until the agent has a session with the leader. Raises Unavailable when this node's manager cannot
+        run, or the node was removed from the cluster.
+        """
         while not self.has_session:
             if self.error:
                 raise Unavailable(self.error)
@@ -406,9 +416,9 @@ class RunningMembership:
         )  # fmt: skip
 
     async def advertise(self, addr: str) -> None:
-        """Changes the address at which other nodes reach this node's manager to ``addr``, an address of this host.
-
-        Returns once the leader's list of managers has the new address. Only the manager process is restarted.
+        """Changes the address at which other nodes reach this node's manager to ``addr``, an address of this host,
+        and restarts the manager process for that. Returns once the leader's list of managers has the new address.
+        Does nothing if no manager process was started on this node.
         """
         membership = self._membership
         if membership is None or self._manager is None:
@@ -433,7 +443,8 @@ class RunningMembership:
 
     def _manager_failed(self, reason: str) -> None:
         """Reports ``reason`` as why this node "cannot become a manager yet", if the failed manager process has not
-        joined the Raft group so far. The leader notices the failures of the group's members by itself.
+        joined the Raft group so far. The leader notices the failures of the group's members by itself. Nothing is
+        reported if the node already has an ``error`` and is in the list of managers.
         """
         membership = self._membership
         if membership is None or (self.error and membership.manager_addr in membership.managers):

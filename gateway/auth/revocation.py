@@ -28,8 +28,8 @@ MAX_UNCHECKED_S = 60.0
 
 
 def lost_rights(before: User, now: User) -> bool:
-    """Returns whether a user has lost any right between the states ``before`` and ``now``: a lower role, access to
-    fewer stacks, or fewer permissions. A user who is an admin ``now`` has lost none.
+    """Returns whether a user has lost any right between the states ``before`` and ``now``: the role is lower, or
+    the access to a stack or a permission is gone. A user who is an admin ``now`` has lost none.
     """
     if now.role == "admin":
         return False

@@ -3,11 +3,13 @@
 - Callers on this host's Unix sockets, and TLS clients with a certificate of the CA in ``--tlscacert``, may do
   everything.
 - Each route names the lowest role that may call it: viewer, operator or admin.
-- Only admins may use a host's Docker Engine, because that is like being root on the host.
-- As an exception, operators may have the engine look up an image in a registry.
+- Of the swarm's users, only admins may send arbitrary requests to a host's Docker Engine, because that is like
+  being root on the host.
+- Operators may have the engine look up an image in a registry. Some routes also call an engine for viewers and
+  operators after checks of their own, for example for the containers of tasks (``gateway.users.user_containers``).
 
-These rules keep users away from the host and its engine. The managers decide what a user may change in the swarm,
-and in which stacks (``manager.access.users``).
+These rules keep viewers and operators away from the host and its engine. The managers decide what a user may
+change in the swarm, and in which stacks (``manager.access.users``).
 """
 
 import re
@@ -41,8 +43,9 @@ def require_role(request: web.Request, least: str) -> None:
 
 
 def may_use_engine(request: web.Request) -> bool:
-    """Returns whether the caller may use this host's Docker Engine, which is like being root on the host. Only
-    admins may, and callers that are not one of the swarm's users, such as those on the Unix socket.
+    """Returns whether the caller may use this host's Docker Engine without restrictions, which is like being root
+    on the host. Only admins may, and callers that are not one of the swarm's users, such as those on the Unix
+    socket.
     """
     user = request.get(USER)
     return user is None or user.role == "admin"

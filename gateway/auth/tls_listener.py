@@ -1,6 +1,6 @@
 """Serves the API over TCP: accepts TLS clients with a certificate, and relays their data to the API.
 
-The data is passed on unparsed. So everything works as on the Unix socket, including the raw streams of ``docker
+The data is passed on unparsed. So the protocol works as on the Unix socket, including the raw streams of ``docker
 run -i``, whose directions end separately. asyncio's own TLS would close both directions as soon as one ends.
 """
 

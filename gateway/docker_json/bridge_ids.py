@@ -33,8 +33,9 @@ async def on_engine_networks(
 
 
 async def _with_cluster_network_refs(backend: Backend, spec: ServiceSpec) -> ServiceSpec:
-    """Returns the spec with each network of this host's engine replaced by the cluster's name or ID for it. Raises
-    PermissionDenied for a network that only this host has.
+    """Returns the spec with each network of this host's engine replaced by the cluster's name or ID for it. The
+    bridge of an overlay network that the user may not see is not replaced. Raises PermissionDenied for a network
+    that only this host has.
     """
     template = spec.task_template
     if not template.networks:

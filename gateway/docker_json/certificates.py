@@ -18,8 +18,8 @@ Json = dict[str, Any]
 
 
 class ShownCertificates:
-    """Builds Docker's ``TLSInfo`` for the swarm and its nodes from a cluster object, which has every root
-    certificate that a node may use.
+    """Builds Docker's ``TLSInfo`` for the swarm and its nodes from the root certificates in a cluster object. A
+    root that a node reports and the cluster object lacks is left out.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -30,8 +30,8 @@ class ShownCertificates:
         self._by_id = {_id_of(pem): pem for pem in (*cluster.successors, *present, self._root) if pem}
 
     def of_swarm(self) -> Json:
-        """Returns the swarm's ``TLSInfo``: the root certificate that nodes trust, and the root that issues
-        certificates. The two differ during a rotation.
+        """Returns the swarm's ``TLSInfo``: the swarm's root certificate as the trust root, and the issuer of new
+        certificates. While a rotation of the root is under way, the issuer is the new root.
         """
         return _tls_info((self._root,), self._issuer) if self._root else {}
 

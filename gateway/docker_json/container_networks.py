@@ -34,8 +34,8 @@ async def with_cluster_ids(backend: Backend, engine: str, body: bytes) -> bytes:
 
 async def with_engine_ids(backend: Backend, engine: str, filters: str) -> str:
     """Returns the JSON ``filters`` of a container list, with each overlay network's ID in the filter ``network``
-    replaced by the ID of the local bridge network that stands for it in the engine. Malformed filters are returned
-    unchanged, for the engine to reject.
+    replaced by the ID of the local bridge network that stands for it, if the engine has such a bridge. Malformed
+    JSON is returned unchanged, for the engine to reject.
     """
     try:
         raw: Any = msgspec.json.decode(filters)

@@ -1,10 +1,11 @@
-"""Converts a client's JSON to a typed object, and refuses each field that would otherwise be silently ignored.
+"""Converts a client's JSON to a typed object, and refuses unknown fields whose values would otherwise be silently
+ignored.
 
-- A field that the target type does not have is accepted while its value is empty (null, zero, "", {} or [],
+- A field that the target type does not have is accepted while its value is empty (null, false, zero, "", {} or [],
   however nested), because Docker's clients send every field they know.
 - With ``harmless``, a caller replaces that test for single fields: it can accept other values, or refuse even
-  empty values.
-- Names match regardless of case, as in Go's decoder.
+  empty values other than null.
+- Field names match regardless of case, as in Go's decoder.
 """
 
 from collections.abc import Callable, Hashable, Mapping
@@ -21,7 +22,7 @@ from pyswarm.common.text import excerpt
 T = TypeVar("T")
 #: The deepest nesting that is accepted. No request of Docker's API is nested deeper than a dozen levels.
 MAX_DEPTH = 64
-#: The most values that a body may have. The largest specs that are allowed have a tenth of this.
+#: The most values that a body may have. Ordinary specs have far fewer.
 MAX_VALUES = 200_000
 _TOO_DEEP = "invalid JSON: it is nested too deeply"
 #: Maps a field's path to a test of whether a value other than null has no effect, and so may be ignored.
@@ -107,7 +108,7 @@ def _type_info(target: Any) -> inspect.Type:
 def _clean(value: Any, info: inspect.Type, path: str, harmless: Harmless, what: str) -> Any:
     """Returns a JSON value prepared for conversion to the type ``info``: with the type's own spelling of field
     names, and without null or unknown fields. Raises InvalidArgument for an unknown field that would have an
-    effect, for an integer beyond 64 bits, and for another value where an object belongs.
+    effect, for an integer field beyond the signed 64-bit range, and for another value where a struct belongs.
     """
     if value is None:
         return None
@@ -136,8 +137,8 @@ def _clean(value: Any, info: inspect.Type, path: str, harmless: Harmless, what: 
 
 def _refuse(value: Any, path: str, harmless: Harmless) -> None:
     """Raises InvalidArgument unless the value of the unknown field at ``path`` may be ignored: it is null, passes
-    the field's test in ``harmless``, or is empty if the field has no test. The members of an object are checked
-    one by one, so the message names the innermost such field.
+    the field's test in ``harmless``, or is empty if the field has no test. An object with members that fails this
+    check is judged by its members instead, so the message names the innermost refused field.
     """
     if value is None or harmless.get(path, is_empty)(value):
         return

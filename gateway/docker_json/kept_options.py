@@ -1,14 +1,16 @@
 """Keeps the options of a service that the client of an update does not know. Pure.
 
-Docker's clients read a spec into their own types, change it and send it back whole. Every field that their
-release does not have is missing then, although the user has not removed it. The rules:
+Docker's clients read a spec into their own types, change it and send it back whole. Every field that their release
+does not have is missing then, although the user has not removed it. The rules:
 
 - A field that the update names is taken as it is, even if it is null, zero or empty.
 - A missing field is removed if the client knows it, as in Docker. Otherwise it keeps its stored value.
 - An option goes with what it belongs to: its mount, the health check, or for swap the memory limit.
-- Only pyswarm's own client knows a port's ``HostIP``. For other clients, a port that replaces one with an address
-  gets that address. If that is impossible or ambiguous, the update is refused, so no port opens unnoticed.
-- A missing label that limits ports to one IP version is kept too, as ``docker stack deploy`` cannot know it.
+- Docker's clients do not know a port's ``HostIP``. A port that is sent without that field gets the address of the
+  stored port that it matches or replaces. The update is refused if the replaced ports have several addresses or
+  another publish mode.
+- A missing label that limits ports to one IP version is kept if those ports would otherwise open for both
+  versions, as ``docker stack deploy`` cannot know the label.
 
 ``specs.py`` keeps what is under the key ``Pyswarm``. Why: docs/adr/0006-extensions-under-one-key.md.
 """
@@ -183,7 +185,8 @@ def _with_port_addresses(spec: ServiceSpec, raw: Any, present: ServiceSpec) -> C
 
 def _with_port_families(completed: CompletedSpec, present: ServiceSpec) -> CompletedSpec:
     """Returns the spec of a service update with those labels of ``present``, the stored spec, that limit ports to
-    IPv4 or IPv6, where the update lacks them. Adds a warning for each such label.
+    IPv4 or IPv6, where the update lacks such a label and a port would otherwise open for both versions. Adds a
+    warning for each kept label.
     """
     labels, warnings = dict(completed.spec.labels), list(completed.warnings)
     for label, ports in kept_families(present, completed.spec).items():
