@@ -10,8 +10,8 @@ from pyswarm.manager.nodes.queries import Answers
 
 def asked_nodes(view: View, ref: str) -> dict[str, Node]:
     """Returns, by ID, the nodes that ``ref`` names, or all nodes if ``ref`` is empty. ``ref`` is a node's ID, name
-    or unique ID prefix, or a host name that several nodes may share. Raises NotFound if no node matches, and
-    InvalidArgument for an ambiguous prefix.
+    or unique ID prefix, or the exact host name, which several nodes may share. Raises NotFound if no node matches,
+    and InvalidArgument if any other ``ref``, such as a prefix, matches several nodes.
     """
     nodes = view.nodes
     if not ref:

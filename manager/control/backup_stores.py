@@ -39,7 +39,7 @@ _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 
 class BackupStoreControl:
     """Handles the calls that add, list and remove backup stores (S3 locations for backups), and the call that
-    reads the recovery key, which decrypts all backups. Runs on the leader only.
+    reads the recovery key, which decrypts the backups there. Runs on the leader only.
 
     ``statuses`` returns the state of each backup store, as the leader's ``StoreSync`` knows it.
     """
@@ -64,14 +64,16 @@ class BackupStoreControl:
 
     @handles(calls.READ_RECOVERY_KEY)
     async def recovery_key(self, _request: pb.Empty, _context: HandlerContext) -> pb.RecoveryKey:
-        """Returns the key that decrypts every backup of this swarm, and creates that key if there is none."""
+        """Returns the key that decrypts the backups of this swarm's volumes, and the backups of the swarm's state
+        in backup stores (S3 locations). Creates that key if there is none.
+        """
         await self._raft.read_barrier()
         return pb.RecoveryKey(key=await ensure_recovery_key(self._store))
 
     @handles(calls.ADD_BACKUP_STORE)
     async def add(self, request: pb.AddBackupStoreRequest, _context: HandlerContext) -> pb.RecoveryKey:
         """Tests an S3 location for backups and adds it to the swarm, or gives an existing backup store other
-        credentials or another URL. Returns the recovery key, which decrypts all backups of the swarm.
+        credentials or another URL. Returns the recovery key, which decrypts the swarm's backups there.
         """
         name, url = request.name, request.url
         if not _NAME.fullmatch(name):
@@ -99,7 +101,7 @@ class BackupStoreControl:
 
     async def _probe(self, new: BackupStore) -> None:
         """Tests that the S3 bucket of the backup store ``new`` can be used, and raises an error if not. If ``new``
-        gives an existing backup store another location, that location must have this swarm's backups.
+        gives an existing backup store another location, that location must have a backup of this swarm's state.
         """
         known = stores_of(self._store.view)
         moves = any(old.name == new.name and not _same_location(old, new) for old in known.stores)

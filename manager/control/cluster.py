@@ -39,8 +39,9 @@ class ClusterControl:
     async def update(self, request: pb.UpdateClusterRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Changes the swarm's settings, and returns the cluster object.
 
-        If the request asks for it, this also replaces the join tokens and the unlock key, which takes effect at
-        once, or begins to rotate the root certificate.
+        If the request asks for it, this also replaces the join tokens, replaces the unlock key of a swarm with
+        autolock, or begins to rotate the root certificate. Each manager applies a new unlock key to its own disk
+        afterwards.
         """
         spec = decoded(request.spec, ClusterSpec) if request.spec else None
         if spec is not None:
@@ -85,8 +86,8 @@ class ClusterControl:
 
 
 def encrypt_swarm(tx: Transaction, ingress_id: str) -> None:
-    """Completes a transaction that has turned on the encryption of the swarm's networks: replaces an unused
-    ingress network by an encrypted network with the ID ``ingress_id``.
+    """Completes a transaction that has turned on the encryption of the swarm's networks: replaces the ingress
+    network, if it is unused and unencrypted, by an encrypted network with the ID ``ingress_id``.
 
     Raises FailedPrecondition if a node's release is too old, if a service publishes WireGuard's port, or if a node
     that is up cannot use WireGuard and so would lose its published ports.
@@ -111,7 +112,9 @@ def encrypt_swarm(tx: Transaction, ingress_id: str) -> None:
 
 
 def _require_no_nat(view: View) -> None:
-    """Raises FailedPrecondition if a node is behind NAT, and so can be reached only in an encrypted swarm."""
+    """Raises FailedPrecondition if a node is behind NAT and has no separate data-path address, and so can be
+    reached only in an encrypted swarm.
+    """
     for node in view.nodes.values():
         if public_addr(node.description) and not node.data_path_addr:
             raise FailedPrecondition(

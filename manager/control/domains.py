@@ -121,8 +121,11 @@ class DomainControl:
 
     @handles(calls.RENEW_DOMAIN)
     async def renew(self, request: pb.RenewDomainRequest, _context: HandlerContext) -> pb.WarningsReply:
-        """Requests a new certificate for a domain name, without waiting for its renewal time or a backoff. The
-        swarm's own CA signs at once. Returns warnings.
+        """Requests a new certificate for a domain name, without waiting for its renewal time or the swarm's own
+        backoff. A delay that an ACME CA has demanded still applies. The swarm's own CA signs at once. Returns
+        warnings.
+
+        Raises FailedPrecondition if the name's certificate comes from a secret.
         """
         name = parse_name(request.name.removeprefix("https://").partition("/")[0])
 

@@ -27,11 +27,12 @@ MAX_VALUES: Final = 10_000
 
 
 def select(view: View, kind: str, filters: Filters) -> list[Stored]:
-    """Returns the objects of ``kind``, such as ``service``, that pass all filters, oldest first. Backups take no
-    filters, and each is followed by its copies in other places.
+    """Returns the objects of ``kind``, such as ``service``, that pass all filters, oldest first. The tasks of
+    standalone containers are listed only with the filter ``_network``, and volumes only if an existing service
+    keeps data in them. Backups take no filters, and each is followed by its copies in other places.
 
-    Raises InvalidArgument for an unknown kind or an invalid filter, and NotFound if a filter names a service or
-    node that does not exist.
+    Raises InvalidArgument for an unknown kind or an invalid filter, and NotFound if a task filter ``service`` or
+    ``node`` names an object that does not exist.
     """
     if kind == "service":
         return [*_passing(view, view.services.values(), _SERVICE, filters)]
@@ -76,8 +77,9 @@ def _files(view: View, kind: FileKind, filters: Filters) -> list[Stored]:
 
 
 def _candidate_tasks(view: View, filters: Filters) -> Iterator[Task]:
-    """Yields all tasks that can pass the filters, and as few other tasks as the indexes of ``view`` allow. This
-    has to be fast, as clients that wait for a service poll its tasks.
+    """Yields the tasks to test against the filters. Full task IDs, or else the filter ``service``, ``node`` or
+    ``_network``, narrow them down without a scan of all tasks. If ``_network`` does that, tasks that have ended
+    are left out. This has to be fast, as clients that wait for a service poll its tasks.
     """
     ids = dict.fromkeys(filters.get("id", ()))
     if ids and all(len(value) == ID_LENGTH for value in ids):
@@ -242,8 +244,8 @@ def _up_to_date(view: View, values: Sequence[str]) -> _Predicate[Task]:
 
 
 def _network_of_task(_view: View, values: Sequence[str]) -> _Predicate[Task]:
-    """Returns a predicate that passes the tasks with an address on one of the networks, including standalone
-    containers that users attached.
+    """Returns a predicate that passes the tasks that are attached to one of the networks with these IDs, including
+    standalone containers that users attached.
     """
     wanted = frozenset(values)
     return lambda task: any(attached.network_id in wanted for attached in task.networks)

@@ -24,8 +24,9 @@ class HostLossControl:
 
     @handles(calls.PLAN_HOST_LOSS)
     async def plan(self, request: pb.HostLossRequest, _context: HandlerContext) -> pb.ListReply:
-        """Returns a plan that says what would become of each service if the node that the request names were lost,
-        or else such a plan for each host. Each plan has only the part that the caller may see.
+        """Returns a plan that says what would become of each service if the node that the request names were lost.
+        Without a node, returns the latest such plans for the hosts, which may have been made earlier. Each plan
+        has only the part that the caller may see.
         """
         await self._raft.read_barrier()
         view = callers_view(self._store.view)

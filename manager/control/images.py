@@ -112,8 +112,9 @@ class ImageControl:
         progress.
 
         If nodes have different builds under the image's name, the build on the manager that the user talks to is
-        preferred. Raises NotFound if no node has the image, and Unavailable if others have it but that manager has
-        not said whether it has a newer build.
+        preferred, unless that manager has only received it from another node. Raises NotFound if no node that
+        answers has the image, and Unavailable if others have it but that manager has not said whether it has a
+        newer build.
         """
         name = request.name
         if not is_image_reference(name) or "@" in name:

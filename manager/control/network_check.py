@@ -1,5 +1,5 @@
-"""Carries out ``network check``: every host checks its own setup of the overlay networks, and probes all other
-hosts and their containers.
+"""Carries out ``network check``: every host checks its own setup of the overlay networks, and probes the other
+hosts and, up to a limit, their containers on the networks that it shares with them.
 """
 
 from collections.abc import Container, Mapping

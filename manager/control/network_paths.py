@@ -62,10 +62,10 @@ class NetworkPaths:
 
 def merged(nodes: Iterable[Node], answers: Answers[ProbedPaths]) -> SwarmPaths:
     """Merges what each host has found by probing the other hosts into one matrix, whose rows and columns are the
-    nodes sorted by host name.
+    nodes sorted by host name. The row of a host that gave no answer has no cells.
 
-    Each cell is the number of a probe result (a ``PathKind``). Each host numbers these results in its own way, so
-    they are renumbered for one common list.
+    Each cell is the number of a probe result (a ``PathKind``), or 0 for no result. Each host numbers these results
+    in its own way, so they are renumbered for one common list.
     """
     ordered = sorted(nodes, key=lambda node: (node.description.hostname, node.id))
     indexes = [node.mesh_index for node in ordered]

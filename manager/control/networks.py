@@ -63,8 +63,9 @@ class NetworkControl:
 
     @handles(calls.REMOVE_NETWORK)
     async def remove(self, request: pb.RemoveRequest, context: HandlerContext) -> pb.Empty:
-        """Removes a network that no service uses. Waits for tasks that are stopping and still have addresses in
-        it, as scripts remove a service and its network one right after the other."""
+        """Removes a network that no service uses. Waits a limited time for tasks that still have addresses in it,
+        as scripts remove a service and its network one right after the other. Raises InUse if a task is left then.
+        """
         deadline_s = self._clock.monotonic() + min(STOPPING_TIMEOUT_S, context.timeout_s - COMMIT_RESERVE_S)
         containers_deadline_s = self._clock.monotonic() + REMOVED_TIMEOUT_S
         await self._raft.read_barrier()

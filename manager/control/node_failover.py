@@ -47,11 +47,11 @@ class NodeFailoverControl:
     @handles(calls.FAILOVER_NODE)
     async def fail_over(self, request: pb.FailoverRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Starts the failover of a lost node, whose services then continue on other nodes from copies of their
-        volumes. Returns the operation, the stored object that tracks this work. If such a failover is in progress,
-        returns its operation.
+        volumes, as far as that is possible. Returns the operation, the stored object that tracks this work.
 
         If the request has the ``token`` of a plan that the user has seen, the failover starts only if that plan
-        still holds.
+        still has the same copies and target nodes. If a failover of the node is in progress, its operation is
+        returned instead, unless the request has the token of a plan that does more than that failover.
         """
         await self._raft.read_barrier()
         node_id = find_node_id(self._store.view, request.ref)

@@ -391,7 +391,8 @@ def require_version(obj: Service | Node | Cluster, version: int) -> None:
     """Raises UpdateOutOfSequence if the object has changed since the caller read it. ``version`` is the object's
     version index that the caller saw.
 
-    For a service or node only changes of the spec count, as the managers write its state all the time.
+    For a service or node only changes of the spec count, as the managers write its state all the time. For a job
+    service, an update with the same spec counts too.
     """
     known_since = obj.version.index if isinstance(obj, Cluster) else obj.spec_after + 1
     if not known_since <= version <= obj.version.index:

@@ -114,11 +114,12 @@ class NotifyControl:
 
     @handles(calls.SILENCE_NOTIFIERS)
     async def silence(self, request: pb.SilenceRequest, _context: HandlerContext) -> pb.Empty:
-        """Silences notifications for some time from now: all of them, or only those that the reboot of one node
-        causes. A duration of 0 ends the silence.
+        """Holds back the announcements of problems for some time from now: all of them, or only those that the
+        reboot of one node causes. A duration of 0 ends the silence. Heartbeats, and reports that a problem is
+        resolved, are still sent.
 
-        While a manager runs release 0.5, a request for one node silences all notifications. Without notification
-        targets, nothing is stored.
+        Until all managers are known to run a release after 0.5, a request for one node silences all announcements.
+        Without notification targets, nothing is stored.
         """
         if request.duration_s > MAX_SILENCE_S:
             raise InvalidArgument("a silence lasts at most 24h")

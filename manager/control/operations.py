@@ -105,7 +105,9 @@ class OperationControl:
 
     @handles(calls.DRAIN_NODE)
     async def drain(self, request: pb.OperationRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Begins an operation that moves a node's volumes and backups to other nodes, and then drains the node."""
+        """Begins an operation that moves the volumes in which services keep data from a node to other nodes,
+        copies the backups that only this node has, and then drains the node.
+        """
         return object_reply(
             await self._store.update(lambda tx: drain.begin(tx, tx.view.nodes.find(request.ref)), reason="drain")
         )
@@ -113,18 +115,20 @@ class OperationControl:
     @handles(calls.PLAN_FAILOVER)
     async def plan_failover(self, request: pb.FailoverRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Returns the plan for continuing the volume ``NAME`` or ``HOST/NAME`` from its standby copy on another
-        node, and starts nothing.
+        node, and starts nothing. For a synchronous volume that waits for its standby, the plan is to continue on
+        the volume's own node instead.
         """
         volume = await self._resolve_with_group(request.ref)
         return object_reply(failover.plan(self._store.view, volume, timestamp(self._clock.now())))
 
     @handles(calls.FAILOVER_VOLUME)
     async def fail_over(self, request: pb.FailoverRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Starts continuing a volume from its standby copy on another node. Returns the operation, the stored
-        object that tracks this failover.
+        """Starts continuing a volume from its standby copy on another node. A synchronous volume that waits for
+        its standby continues on its own node instead. Returns the operation, the stored object that tracks this
+        work.
 
-        If the request has the ``token`` of a plan that the user has seen, the failover starts only if that plan
-        still holds.
+        If the request has the ``token`` of a plan that the user has seen, and the volume or its standby has moved
+        since, the request is refused.
         """
         volume = await self._resolve_with_group(request.ref)
         return object_reply(

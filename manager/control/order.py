@@ -21,8 +21,9 @@ _UNORDERED: tuple[tuple[str, Callable[[Any], Any]], ...] = (
 
 
 def in_order_of(present: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
-    """Returns ``spec`` with the order of the ``present`` spec restored in each list whose order has no effect and
-    whose items are unchanged.
+    """Returns ``spec`` with the order of the ``present`` spec restored in the published ports and in the
+    container's lists in ``_UNORDERED``, such as mounts. The order of those lists has no effect, and is restored
+    only if their items are unchanged.
 
     Docker's client sorts a service's mounts and ulimits whenever it updates anything, and a changed template
     replaces all tasks. Because the order is restored when a spec is stored, code that compares thousands of

@@ -1,7 +1,8 @@
 """The calls that get one object, or list the objects of a kind. Objects that the caller may not see are left out.
 
-Reads wait at Raft's read barrier first, so that they see everything that was acknowledged before. Reads that may
-be stale do not wait, and any manager answers them.
+Most reads wait at Raft's read barrier first, so that they see everything that was acknowledged before. The kinds
+``caller``, ``registry_auth``, ``audit``, ``user`` and ``registry`` are read without that wait. Reads that may be
+stale do not wait either, and any manager answers them.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -71,8 +72,9 @@ class Reads:
     async def get(self, request: pb.GetRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Returns the object of the request's kind that ``ref`` names.
 
-        The kind ``caller`` is the calling user. ``registry_auth`` is the swarm's credentials for the image
-        ``ref``, which are empty unless the caller may use them.
+        The kind ``caller`` is the calling user, and is refused for a caller without a user's certificate.
+        ``registry_auth`` is the swarm's credentials for the image ``ref``, which are empty unless the caller may
+        use them.
         """
         kind = request.kind
         caller = require_caller(self._store.view, ORIGIN.get())
@@ -89,8 +91,8 @@ class Reads:
 
     @handles(calls.LIST, local=lambda request: request.stale)
     async def list(self, request: pb.ListRequest, _context: HandlerContext) -> pb.ListReply:
-        """Returns one page of the objects of a kind that pass the filters, oldest first, and the cursor for the
-        next page.
+        """Returns one page of the objects of a kind that pass the filters, and the cursor for the next page. Most
+        kinds are listed oldest first.
 
         The kind ``service_status`` lists the numbers of each service's tasks. The kinds ``audit`` (the audit
         trail), ``user`` and ``registry`` have no pages. The last two ignore filters, and are sorted by name.

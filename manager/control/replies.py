@@ -1,4 +1,4 @@
-"""Encodes objects for clients without their secret parts, and splits lists into messages. Pure."""
+"""Encodes objects for clients without most of their secret parts, and splits lists into messages. Pure."""
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
@@ -20,9 +20,11 @@ PAGE_BYTES = 8 * 1024 * 1024
 
 
 def encoded(obj: Object) -> bytes:
-    """Encodes an object as MessagePack for clients. From secrets, services and tasks, the payload and the registry
-    credentials are left out. From the cluster object, the private keys of CAs, the users, the registry logins, the
-    settings of backup stores and notifications, and some internal fields are left out.
+    """Encodes an object as MessagePack for clients. From secrets the payload is left out, and from services and
+    tasks the registry credentials.
+
+    From the cluster object, the private keys of CAs, the users, the registry logins, the settings of backup stores
+    and notifications, and some internal fields are left out. Its join tokens and its unlock key stay in it.
     """
     if isinstance(obj, Secret):
         obj = replace(obj, spec=replace(obj.spec, data=b""), deployed_digest=b"")

@@ -59,7 +59,7 @@ def require_files(view: View, spec: ServiceSpec) -> None:
 
 def _require_unused(view: View, obj: Secret | Config, users: list[Service], why: str = "") -> None:
     """Raises InUse if ``users``, the services that use the secret or config, is not empty. The message names only
-    the services that the caller sees, and ends with ``why``.
+    the services that the caller sees, and ends with ``why`` if it names any.
     """
     in_use = f"{key_of(obj)[0]} '{obj.spec.name}' is in use"
     visible = callers_view(view).services
@@ -231,7 +231,8 @@ class FileControl:
 
     async def remove(self, kind: FileKind, ref: str) -> None:
         """Removes a secret or config with all its versions, or only the older version that ``ref`` names. Raises
-        InUse while a service needs it.
+        InUse while a service or a DNS zone needs what is to be removed, and if ``ref`` names the newest version by
+        its number.
         """
 
         def build(tx: Transaction) -> None:

@@ -55,7 +55,8 @@ def kept_auth(view: View, service: Service, spec: ServiceSpec, auth_from: str) -
     ``auth_from`` chooses between the credentials of the current and of the previous spec (``previous-spec``). The
     service keeps them if that spec has the same image. For another image it keeps them only if the registry is the
     same, as another registry would learn them, and if the caller gave them or may use the swarm's own registry
-    credentials. Otherwise the service gets no credentials.
+    credentials. Otherwise the result is empty, so that tasks get the swarm's credentials, or is ``ANONYMOUS``
+    (explicitly blank) if the caller may not use those.
     """
     if auth_from == "previous-spec":
         former, auth = service.previous_spec, service.previous_pull_auth

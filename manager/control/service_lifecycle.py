@@ -63,8 +63,8 @@ class ServiceLifecycle:
 
     @handles(calls.START_SERVICE)
     async def start(self, request: pb.StartServiceRequest, _context: HandlerContext) -> pb.Empty:
-        """Starts a stopped service, and gives a task to each replica that has none. A job service continues its
-        current run, or waits for its schedule.
+        """Starts a stopped service, so that the leader gives a task to each replica that has none. A job service
+        continues its current run, or waits for its schedule.
         """
 
         def build(tx: Transaction) -> Service:
@@ -80,7 +80,9 @@ class ServiceLifecycle:
 
     @handles(calls.SIGNAL_SERVICE)
     async def signal(self, request: pb.SignalServiceRequest, _context: HandlerContext) -> pb.Empty:
-        """Sends a signal to the service's containers. Raises Unavailable if a container did not get the signal."""
+        """Sends a signal to the service's running containers, except for those that went down with their node.
+        Raises Unavailable if sending the signal to a container fails.
+        """
         if not 0 < request.signal <= signal.SIGRTMAX:
             raise InvalidArgument(f"invalid signal: {request.signal}")
         view = self._store.view
@@ -132,8 +134,8 @@ class ServiceLifecycle:
 
 
 def _own_service(view: View, ref: str) -> Service:
-    """Returns the stored service that ``ref`` names. Raises NotFound or PermissionDenied unless the caller may
-    change it.
+    """Returns the stored service that ``ref`` names. Raises NotFound or PermissionDenied if the caller is limited
+    to stacks and the service belongs to none of them. The caller's role is not checked here.
     """
     service = view.services.find(callers_view(view).services.find(ref).id)
     require_owner(require_caller(view, ORIGIN.get()), service, view)

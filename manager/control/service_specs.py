@@ -22,11 +22,12 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import only_scales_or_rela
 
 
 def stored_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """Returns the spec as it is stored: networks are given by their IDs, and the defaults for the number of
-    replicas, or for a job's concurrency and completions, are filled in.
+    """Returns the spec as it is stored: the swarm's networks are given by their IDs, and the defaults for the
+    number of replicas, or for a job's concurrency and completions, are filled in. The engine's networks ``host``,
+    ``none`` and ``bridge`` keep their names.
 
-    Raises a PyswarmError if a secret, config or network does not exist, or if a network is the ingress network or
-    is given twice.
+    Raises a PyswarmError if a secret, config or network does not exist, or if a network of the swarm is ambiguous,
+    is the ingress network or is given twice.
     """
     require_files(view, spec)
     targets: dict[str, NetworkAttachmentConfig] = {}

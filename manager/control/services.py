@@ -221,7 +221,8 @@ class ServiceChanges:
         self, ref: str, version: int, registry_auth: str = "", auth_from: str = ""
     ) -> StoredService:
         """Rolls a service back: swaps its current and its previous spec, and by default with them the registry
-        credentials. Labels that restrict who reaches the service's domains or ports are kept.
+        credentials. A label that restricts who reaches the service's domains or ports is kept if the previous spec
+        would have those domains or ports without that restriction.
         """
         warnings: list[str] = []
 
@@ -451,9 +452,9 @@ def _next_run(service: Service, spec: ServiceSpec, now: datetime, is_rollback: b
     """Returns the status that a job service has after an update to ``spec``, which says whether and when it runs
     again.
 
-    Each update makes a job without a schedule run again. The exception is an update that ``compose up`` makes by
-    itself, which only removes the constraint that kept the job on one host, or names the job's host paths in a
-    label.
+    A job that has a schedule before or after the update gets an extra run only if the update is forced. Any other
+    job runs again after each update. The exception is an update that ``compose up`` makes by itself, which only
+    removes the constraint that kept the job on one host, or names the job's host paths in a label.
     """
     is_forced = not is_rollback and spec.task_template.force_update > service.spec.task_template.force_update
     if (scheduled := updated_status(service, spec, now, is_forced=is_forced)) is not None:

@@ -69,8 +69,8 @@ class StackRefusal(NamedTuple):
 
 
 class StackCheck:
-    """Finds out whether the deployment of a stack would be refused, by making all its changes in a transaction
-    that is never committed. Runs on the leader only.
+    """Finds out whether the deployment of a stack would be refused, by making its changes of networks and services
+    in a transaction that is never committed. Runs on the leader only.
     """
 
     def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, mounted: MountedVolumes) -> None:
@@ -93,7 +93,7 @@ class StackCheck:
         self, removed: Iterable[str], networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
     ) -> StackRefusal | None:
         """Returns the first network or service that would be refused once the services ``removed`` are gone, or
-        None if all would be accepted.
+        None if the checks find none. A name that a standalone container has is no reason for a refusal here.
         """
         await self._raft.read_barrier()
         if refusal := _refusal_if_unaware_of_move(callers_view(self._store.view), services):
@@ -174,8 +174,8 @@ def _add_network(tx: Transaction, spec: NetworkSpec) -> Network:
 
 
 def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str], is_upgraded: bool) -> Service:
-    """Creates or updates a service in a transaction that is never committed, with the checks of a real request,
-    and returns it.
+    """Creates or updates a service in a transaction that is never committed, with most of the checks of a real
+    request, and returns it.
 
     Secrets and configs that do not exist yet get placeholders. The IDs of those that the containers use are
     collected in ``made``. ``is_upgraded`` says whether all managers know of volumes with settings, such as a size.

@@ -44,8 +44,8 @@ class StackComparison:
     async def _changed_files(self, kind: FileKind, specs: Iterable[SecretSpec | ConfigSpec]) -> list[str]:
         """Returns the names of the secrets or configs that would get a new version from these specs.
 
-        Only a user who may update a secret or config learns this, as the answer confirms a guess at the content.
-        Raises NotFound and PermissionDenied.
+        A user who is limited to stacks learns this only about the secrets and configs of those stacks, as the
+        answer confirms a guess at the content. Raises NotFound and PermissionDenied.
         """
         await self._raft.read_barrier()
         view = self._store.view

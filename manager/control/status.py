@@ -53,7 +53,8 @@ class StatusControl:
     async def status(self, request: pb.Empty, context: HandlerContext) -> pb.ObjectReply:
         """Returns the swarm's status as the leader knows it, or as this manager knows it if no leader answers.
 
-        So unlike other reads it works without a leader. It waits for a leader only while an election can succeed.
+        So unlike most reads it works without a leader. If no leader is known, it waits for one only if this
+        manager reaches enough managers for an election.
         """
         caller = require_caller(self._store.view, ORIGIN.get())
 

@@ -1,6 +1,6 @@
 """Answers the calls about resource usage and metrics.
 
-Unlike other reads, they do not first confirm with Raft that the state is current, as the samples are seconds old
+Unlike most reads, they do not first confirm with Raft that the state is current, as the samples are seconds old
 anyway.
 """
 

@@ -52,5 +52,7 @@ class UserControl:
 
     @handles(calls.CERTIFY_SERVER, local=lambda _request: True)
     async def certify_server(self, request: pb.CertifyServerRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Issues the TLS certificate with which a manager serves the API to users."""
+        """Issues the TLS certificate with which a manager serves the API to users. Without a signing request, the
+        reply has only the certificate of the users' CA.
+        """
         return object_reply(self._users.certify_server(request.csr_pem, request.served_at))

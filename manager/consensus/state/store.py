@@ -1,9 +1,9 @@
 """The store: the cluster's objects, replicated by Raft, read in memory, and changed by optimistic transactions.
 
-The store belongs to one asyncio loop, on which Raft also calls ``apply`` and ``restore``. Reads cost nothing, and
-see what this manager has applied. A change is built on the current state, and is proposed with the versions of the
-objects that it replaces. The versions are checked when the entry is applied. If another change came first, the
-change is built again on the new state.
+The store belongs to one asyncio loop, on which Raft also calls ``apply`` and ``restore``. Reads involve no other
+manager, and see what this manager has applied. A change is built on the current state, and is proposed with the
+versions of the objects that it replaces. The versions are checked when the entry is applied. If another change of
+those objects came first, the change is built again on the new state, up to ``MAX_ATTEMPTS`` times in all.
 """
 
 from collections.abc import Awaitable, Callable, Sequence

@@ -70,8 +70,8 @@ class Transaction:
 
     @property
     def subject(self) -> str:
-        """A name for the transaction in errors: the service of a task that it stores, or else the name of another
-        object that it stores.
+        """A name for the transaction in errors: the service of a task that it stores, or else the name of the
+        first object that it stores. The name may be empty, as for a transaction that only deletes.
         """
         staged = [obj for table in self._view.tables.values() for obj in table.staged.values() if obj is not None]
         services = (obj.service_name for obj in staged if isinstance(obj, Task))
@@ -104,7 +104,8 @@ class Transaction:
         if both are equal.
 
         Raises UpdateOutOfSequence if the stored version differs, NotFound if the object is gone, AlreadyExists if
-        its new name is taken, and FailedPrecondition if a task would go back to an earlier state.
+        its new name has to be unique and is taken, and FailedPrecondition if a task would go back to an earlier
+        state.
         """
         table = self._view.tables[kind_of(obj)]
         current = table.get(obj.id)

@@ -61,7 +61,7 @@ class Watch:
 
     @property
     def has_gap(self) -> bool:
-        """Whether changes were missed, so that the next read raises ResyncRequired."""
+        """Whether changes were missed, so that the next step of ``async for`` raises ResyncRequired."""
         return self._gap
 
     def poke(self) -> None:

@@ -97,9 +97,12 @@ class ProjectHistory:
 
     @handles(calls.UPDATE_DEPLOYMENT)
     async def finish(self, request: pb.DeploymentRequest, _context: HandlerContext) -> pb.Empty:
-        """Records the state that the client reports for its deployment of a project: ``starting``, ``incomplete``,
-        ``healthy`` or ``failed``. The first such call also records the project's specs as the deployment has left
-        them.
+        """Takes the state that the client reports for its deployment of a project: ``starting``, ``incomplete``,
+        ``healthy`` or ``failed``. For ``healthy``, the leader checks the project's services itself before it
+        records that state.
+
+        The first such call also records the project's specs as the deployment has left them, or may delete a
+        deployment that has changed nothing.
         """
         await self._locks.require(request.name, request.token)
         if request.state not in ("starting", "incomplete", "healthy", "failed"):
@@ -131,8 +134,8 @@ class ProjectHistory:
 
     @handles(calls.REMOVE_DEPLOYMENT)
     async def remove(self, request: pb.DeploymentRequest, _context: HandlerContext) -> pb.Empty:
-        """Deletes the records of the project's past deployments. The backups that were kept for these deployments
-        then expire like any others.
+        """Deletes the records of all of the project's deployments. The backups that were kept for these
+        deployments then expire like any others.
         """
         require_project(self._store.view, request.name)
 
@@ -145,8 +148,8 @@ class ProjectHistory:
         return pb.Empty()
 
     async def _snapshot(self, project: str, only: set[str] | None = None) -> DeploymentSnapshot:
-        """Returns the project's present specs and the content of its secrets and configs, for its history of
-        deployments. With ``only``, the result has just the services of these names.
+        """Returns the project's present specs, and the content of its own secrets and configs that its services
+        use, for its history of deployments. With ``only``, the result has just the services of these names.
 
         The copies of the secrets and configs are stored here, as together they may not fit into one transaction.
         """

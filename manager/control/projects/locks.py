@@ -42,8 +42,8 @@ def require_project(view: View, name: str) -> None:
 
 
 def callers_name(view: View) -> str:
-    """Returns the caller's name: that of the swarm's user, or else of the account on the manager's host. It is
-    empty if the caller is not known.
+    """Returns the caller's name: that of the swarm's user, or else of the account on the manager's host. A caller
+    with neither gets a description, such as ``uid 1000``. The name is empty if the caller is not known.
     """
     origin = ORIGIN.get()
     if (caller := require_caller(view, origin)) is not None:

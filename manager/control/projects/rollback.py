@@ -67,7 +67,9 @@ class ProjectRollback:
 
     @handles(calls.PLAN_ROLLBACK)
     async def plan(self, request: pb.RollbackRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Returns what a rollback of the project would change. Raises the error that would stop the rollback."""
+        """Returns what a rollback of the project would change. Raises an error if its checks find an obstacle,
+        such as a locally built image that no host has any more.
+        """
         require_project(self._store.view, request.name)
         await self._store.require_readers(features.DEPLOYMENTS)
         plan = await self._checked_plan(request)
@@ -83,8 +85,8 @@ class ProjectRollback:
 
     @handles(calls.ROLLBACK_PROJECT)
     async def roll_back(self, request: pb.RollbackRequest, context: HandlerContext) -> pb.WarningsReply:
-        """Makes the changes that the project still needs to match an earlier deployment, and returns warnings. No
-        job service runs, and stopped services stay stopped.
+        """Makes the changes that the project still needs to match an earlier deployment, and returns warnings.
+        These changes start no run of a job service, and stopped services stay stopped.
 
         Services that the earlier deployment lacks may be left, as the newer code may call them until it is
         replaced. A second request with ``prune`` removes only those services.

@@ -1,4 +1,4 @@
-"""Checks a spec's settings of the container. Pure; error texts are Docker's where Docker has one."""
+"""Checks a spec's settings of the container. Pure; many error texts are Docker's."""
 
 import ipaddress
 import re
