@@ -13,7 +13,25 @@ from safeguard import (
     safeguard,
 )
 
+_LARGE_UPDATES = "component/manager/tasks/orchestrator/test_large_updates.py"
+
 MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "resting-slot-unwatched",
+        "an update that plans only some slots notices the loss of a task in any slot",
+        "Orchestrator._mark",
+        "        self._mark_busy(service_id, slot)\n",
+        "",
+        f"{_LARGE_UPDATES}::test_a_plan_for_some_slots_has_the_steps_of_a_plan_for_all",
+    ),
+    safeguard(
+        "earlier-failures-forgotten",
+        "an update that plans only some slots counts the failures in all",
+        "slot_states",
+        "if slot.actions or any(_failed(planning, task) or crashed(planning, task) for task in slot.tasks):",
+        "if slot.actions:",
+        f"{_LARGE_UPDATES}::test_a_plan_for_some_slots_has_the_steps_of_a_plan_for_all",
+    ),
     safeguard(
         "bad-version-again",
         "a service does not follow again to a version from which it went back",

@@ -4,6 +4,8 @@ An action is one change of a task or service. A step is a group of actions that 
 unless it is too large for one transaction. A plan is a list of steps.
 """
 
+from collections.abc import Mapping
+from enum import Enum, auto
 from typing import Final
 
 import msgspec
@@ -174,14 +176,25 @@ class Step(msgspec.Struct, frozen=True):
     actions: tuple[Action, ...]
 
 
+class SlotState(Enum):
+    """How far a rolling update has come in one slot (replica). Unless the slot is busy, its only task runs."""
+
+    BUSY = auto()  # the next plan has to cover the slot
+    OUTDATED = auto()  # the task waits for its turn
+    UPDATED = auto()  # the update has replaced the task, and no longer waits for the slot
+    UNAFFECTED = auto()  # the task was up to date without the update
+
+
 class Plan(msgspec.Struct, frozen=True):
     """The changes to make now to a service and its tasks (``steps``), and the time at which to plan again even if
     nothing changes (``wake_at_s``).
 
     ``calm`` says that the service matches its spec, so that from now on only the slots (replicas) that change have
-    to be planned.
+    to be planned. ``slot_states`` has the state of each planned slot by its number, if a rolling update is under
+    way whose next plan need not cover the whole service (see ``update_progress.py``).
     """
 
     steps: tuple[Step, ...]
     wake_at_s: float | None = None
     calm: bool = False
+    slot_states: Mapping[int, SlotState] | None = None

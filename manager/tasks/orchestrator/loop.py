@@ -1,32 +1,33 @@
 """The loop that reconciles the tasks of every service with its spec.
 
 A service whose tasks match its spec is *calm*. For a calm service only the slots that change are planned, so that
-one failed task out of ten thousand costs as little as one out of ten.
+one failed task out of ten thousand costs as little as one out of ten. ``update_progress.py`` does the same for
+a rolling update.
 """
 
 import asyncio
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
 from pyswarm.common.compatibility import features
-from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, View
-from pyswarm.manager.resources.fileversions.following import followed, newer_versions
 from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_stack
 from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED, Plan, RollBack, Step
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps, tasks_of
+from pyswarm.manager.tasks.orchestrator.dependents import Dependents
 from pyswarm.manager.tasks.orchestrator.drain import drains_start_first, is_leaving
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness, overbooked
 from pyswarm.manager.tasks.orchestrator.plan import plan_removed, plan_service, plan_touched
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated, waits_for, watches_dependencies
+from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated, waits_for
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active
 from pyswarm.manager.tasks.orchestrator.plan_sidecar import plan_sidecar
+from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED, OmittedSlots
 from pyswarm.manager.tasks.orchestrator.timers import PlanTimers
+from pyswarm.manager.tasks.orchestrator.update_progress import UpdateProgress
 from pyswarm.manager.tasks.orchestrator.version_order import dependency_gone_back, waits_for_versions
 
 #: A service with more tasks than this is planned in a thread, as it would hold up the event loop.
@@ -34,53 +35,6 @@ LARGE_SERVICE_TASKS = 1_000
 
 #: The keys of the slots to plan, as an ordered set. None stands for the whole service.
 Slots = dict[int | str, None] | None
-
-
-class Dependents:
-    """An index of the services that wait for other services, and must be planned again when those change.
-
-    It finds a waiting service by the name of a dependency, or by a secret or config that the two share. Services
-    that wait for nothing are not in the index.
-    """
-
-    def __init__(self, services: Iterable[Service] = ()) -> None:
-        self._waiting: defaultdict[str, set[str]] = defaultdict(set)
-        self._ordered: dict[str, frozenset[FileKey]] = {}
-        for service in services:
-            self.change(None, service)
-
-    def change(self, old: Service | None, new: Service | None) -> None:
-        """Updates the index after a service was created (``old`` is None), changed, or removed (``new`` is
-        None).
-        """
-        if old is not None and watches_dependencies(old):
-            for dependency in old.spec.pyswarm.depends_on:
-                self._waiting[dependency.service].discard(old.id)
-                if not self._waiting[dependency.service]:
-                    del self._waiting[dependency.service]
-        if new is not None and watches_dependencies(new):
-            for dependency in new.spec.pyswarm.depends_on:
-                self._waiting[dependency.service].add(new.id)
-        if old is not None:
-            self._ordered.pop(old.id, None)
-        if new is not None and new.spec.pyswarm.depends_on and (versions := newer_versions(new)):
-            self._ordered[new.id] = frozenset(versions)
-
-    def sharing_with(self, service: Service) -> Collection[str]:
-        """Returns the IDs of the services that may wait for ``service`` to get a new version of a secret or
-        config.
-
-        These services have dependencies, and their last update brought a newer version of a secret or config that
-        ``service`` uses too, without naming a fixed version.
-        """
-        files = followed(service.spec.task_template)
-        return [service_id for service_id, own in self._ordered.items() if not own.isdisjoint(files)]
-
-    def of(self, name: str) -> Collection[str]:
-        """Returns the IDs of the services that depend on the service with this name, and whose start or update may
-        still wait for their dependencies.
-        """
-        return self._waiting.get(name, ())
 
 
 class Orchestrator(StoreLoop):
@@ -96,6 +50,7 @@ class Orchestrator(StoreLoop):
         super().__init__(store, clock)
         self._dirty: dict[str, Slots] = {}
         self._calm: set[str] = set()
+        self._updates: dict[str, UpdateProgress] = {}
         self._global: set[str] = set()
         self._timers = PlanTimers()
         #: By node ID, the IDs of the tasks whose reservations the node can no longer meet.
@@ -117,6 +72,7 @@ class Orchestrator(StoreLoop):
         tasks, services, nodes = list(view.tasks.values()), list(view.services.values()), list(view.nodes.values())
         self._dirty = dict.fromkeys(service.id for service in services)
         self._calm = set()
+        self._updates = {}
         self._global = {service.id for service in services if service.spec.mode.is_global}
         self._timers = PlanTimers()
         self._dependents = Dependents(services)
@@ -158,6 +114,8 @@ class Orchestrator(StoreLoop):
             self._mark_dependents(task.service_name)
         if self._task_change_matters(old, new):
             self._mark(task.service_id, task.slot_key)
+        else:
+            self._mark_busy(task.service_id, task.slot_key)
 
     def _node_changed(self, node_id: str, old: Node | None, new: Node | None) -> None:
         former, present = _planning_fields(old), _planning_fields(new)
@@ -189,6 +147,7 @@ class Orchestrator(StoreLoop):
         """
         if not service_id:
             return  # a container that a user attached to a network
+        self._mark_busy(service_id, slot)
         if slot is None or service_id not in self._calm:
             self._calm.discard(service_id)
             self._dirty[service_id] = None
@@ -196,6 +155,11 @@ class Orchestrator(StoreLoop):
         slots = self._dirty.setdefault(service_id, {})
         if slots is not None:
             slots[slot] = None
+
+    def _mark_busy(self, service_id: str, slot: int | str | None) -> None:
+        """Makes the next plan of a service's rolling update cover this slot, but does not queue the service."""
+        if isinstance(slot, int) and (progress := self._updates.get(service_id)) is not None:
+            progress.mark_busy(slot)
 
     async def tick(self) -> None:
         for service_id, slot in self._timers.take(self.clock.monotonic()):
@@ -234,12 +198,41 @@ class Orchestrator(StoreLoop):
         """
         view = self.store.view
         service = view.services.get(service_id)
+        progress = self._updates.pop(service_id, None)
+        if progress is not None and progress.service is service:
+            numbers, omitted = progress.next_slots()
+            tasks = [task for number in numbers for task in view.tasks.by_slot(service_id, number)]
+            plan = await self._plan_tasks(progress.service, tasks, omitted)
+            if self._keep_progress(progress, plan):
+                return plan
+        return await self._plan_whole(service_id)
+
+    async def _plan_whole(self, service_id: str) -> Plan:
+        """Returns the plan for a service or a removed service, made from all of its tasks."""
+        view = self.store.view
+        service = view.services.get(service_id)
         tasks = view.tasks.by_service(service_id)
         self._owners.pop(service_id, None)
         if service is None:
             return plan_removed(tasks)
         if steps := self._plan_sidecar(service, tasks):
             return Plan(steps)
+        plan = await self._plan_tasks(service, tasks, NONE_OMITTED)
+        if service_id not in self._owners:
+            self._keep_progress(UpdateProgress(service), plan)
+        return plan
+
+    def _keep_progress(self, progress: UpdateProgress, plan: Plan) -> bool:
+        """Keeps the states of the plan's slots for the service's next plan. Returns False if the plan has none."""
+        if plan.slot_states is None:
+            return False
+        progress.record(plan.slot_states)
+        self._updates[progress.service.id] = progress
+        return True
+
+    async def _plan_tasks(self, service: Service, tasks: Sequence[Task], omitted: OmittedSlots) -> Plan:
+        """Returns the plan for the slots that have these tasks. ``omitted`` counts the service's other slots."""
+        view = self.store.view
         limited = service.spec.task_template.placement.max_replicas > 0
         nodes = _nodes_of(view, None if service.spec.mode.is_global or limited else tasks)
         (now_s, since_s), evicted = self._times(), self._overbooked_task_ids()
@@ -261,8 +254,10 @@ class Orchestrator(StoreLoop):
             since_s,
             is_upgraded=self._is_upgraded(),
             emptying=_emptying_node_ids(view, nodes, now_s),
+            omitted=omitted,
         )
-        if max(len(tasks), service.spec.replicas, service.spec.completions) <= LARGE_SERVICE_TASKS:
+        slot_count = max(service.spec.replicas - omitted.total, service.spec.completions)
+        if max(len(tasks), slot_count) <= LARGE_SERVICE_TASKS:
             return plan()
         # The function is pure, and is given immutable objects and private copies, so any thread may run it.
         return await asyncio.to_thread(plan)
@@ -360,9 +355,8 @@ class Orchestrator(StoreLoop):
     def _task_change_matters(self, old: Task | None, new: Task | None) -> bool:
         """Returns whether a change of a task requires its slot (replica) to be planned again.
 
-        Most changes are only a task's progress towards running, and need no plan. During a rolling update every
-        plan covers the whole service and is costly. The changes that the update itself makes are ignored then,
-        because a plan leaves nothing more to do.
+        Most changes are only a task's progress towards running, and need no plan. The changes that a rolling
+        update itself makes are ignored too, because a plan leaves nothing more to do.
         """
         view, task = self.store.view, new or old
         service = view.services.get(task.service_id) if task is not None else None

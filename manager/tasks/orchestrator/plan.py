@@ -13,7 +13,7 @@ from pyswarm.manager.tasks.orchestrator.plan_global import plan_global, plan_nod
 from pyswarm.manager.tasks.orchestrator.plan_jobs import plan_job
 from pyswarm.manager.tasks.orchestrator.plan_replicated import plan_replicated, plan_slots_only
 from pyswarm.manager.tasks.orchestrator.plan_scheduled import plan_scheduled
-from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext
+from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED, OmittedSlots, PlanContext
 from pyswarm.manager.tasks.orchestrator.plan_stopped import plan_stopped
 from pyswarm.manager.tasks.orchestrator.version_watch import has_new_crash
 
@@ -29,6 +29,7 @@ def plan_service(
     *,
     is_upgraded: bool = False,
     emptying: Collection[str] = frozenset(),
+    omitted: OmittedSlots = NONE_OMITTED,
 ) -> Plan:
     """Returns the changes, such as tasks to create or stop, that bring a service closer to its spec. The plan has
     no steps if nothing has to change now.
@@ -38,7 +39,8 @@ def plan_service(
     update, must wait. ``overbooked`` are the IDs of tasks whose node no longer has the resources that they
     reserve. ``leading_since_s`` is when this leader took over, by its own clock. ``is_upgraded`` says that all
     managers support preparing a new task while the old task still runs. ``emptying`` are the IDs of drained nodes
-    whose tasks with data stay until the other tasks have left.
+    whose tasks with data stay until the other tasks have left. ``omitted`` counts the slots whose tasks are not in
+    ``tasks``. If there are any, the plan is valid only if it has ``slot_states``.
     """
     if service.stopped is not None:
         return plan_stopped(service, service.stopped, tasks)
@@ -46,7 +48,9 @@ def plan_service(
         return Plan((Step(service, (act.MeetDependencies(),)),))
     if steps := plan_domain_port(service, tasks, nodes):
         return Plan(steps)
-    planning = PlanContext(service, nodes, now_s, waits_for, overbooked, leading_since_s, is_upgraded, emptying)
+    planning = PlanContext(
+        service, nodes, now_s, waits_for, overbooked, leading_since_s, is_upgraded, emptying, omitted
+    )
     if (status := service.job_status) is not None and status.schedule is not None:
         return plan_scheduled(planning, status, status.schedule, tasks)
     if planning.is_job:

@@ -11,6 +11,8 @@
 from collections import Counter
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from pyswarm.common.types import Task, TaskState
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan
@@ -19,7 +21,13 @@ from pyswarm.manager.tasks.orchestrator.drain import NOT_REPLACED, POLL_S, repla
 from pyswarm.manager.tasks.orchestrator.move import MOVED, NOT_MOVED, move_among
 from pyswarm.manager.tasks.orchestrator.plan_rollback import config_of, is_active
 from pyswarm.manager.tasks.orchestrator.plan_slots import NO_ROOM, PlanContext, PlannedSlot, grouped, steps_of
-from pyswarm.manager.tasks.orchestrator.plan_update import begin_update, conclude, hand_over, plan_update
+from pyswarm.manager.tasks.orchestrator.plan_update import (
+    begin_update,
+    conclude,
+    hand_over,
+    plan_update,
+    slot_states,
+)
 
 
 def plan_replicated(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
@@ -30,11 +38,12 @@ def plan_replicated(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
     failure = begin_update(planning, tasks)
     slots = {number: PlannedSlot(planning, number, members) for number, members in grouped(tasks).items()}
     alive = [slot for slot in slots.values() if slot.alive]
-    if len(alive) > service.spec.replicas:
-        for slot in _to_remove(alive, len(alive) - service.spec.replicas):
+    missing = service.spec.replicas - planning.omitted.total - len(alive)
+    if missing < 0:
+        for slot in _to_remove(alive, -missing):
             slot.remove()
-    elif len(alive) < service.spec.replicas:
-        _fill(planning, slots, service.spec.replicas - len(alive))
+    elif missing > 0:
+        _fill(planning, slots, missing)
     alive = [slot for slot in slots.values() if slot.alive]
     for slot in alive:
         _finish_move(planning, slot)
@@ -44,7 +53,12 @@ def plan_replicated(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
     _leave_drained(planning, alive)
     for slot in alive:
         slot.promote()
-    return conclude(planning, status, steps_of(service, slots.values()), calm=is_calm(planning, alive))
+    plan = conclude(planning, status, steps_of(service, slots.values()), calm=is_calm(planning, alive))
+    # The room under a maximum per node can only be counted from all slots.
+    is_limited = service.spec.task_template.placement.max_replicas > 0
+    if is_active(service) and status is None and not missing and not is_limited:
+        return replace(plan, slot_states=slot_states(planning, slots.values()))
+    return plan
 
 
 def plan_slots_only(planning: PlanContext, tasks: Sequence[Task]) -> Plan | None:

@@ -59,6 +59,18 @@ class _NodeLoss(NamedTuple):
     detail: str
 
 
+class OmittedSlots(NamedTuple):
+    """How many slots (replicas) a plan does not cover, and how many of these slots the rolling update has replaced
+    or will replace. Each has a running task.
+    """
+
+    total: int
+    in_update: int
+
+
+NONE_OMITTED = OmittedSlots(0, 0)
+
+
 class PlanContext:
     """The inputs for deciding which tasks of one service to create or stop, such as the service, the nodes and the
     time, and the state that the decisions for its replicas share.
@@ -74,8 +86,10 @@ class PlanContext:
         leading_since_s: float = 0.0,
         is_upgraded: bool = False,
         emptying: Collection[str] = frozenset(),
+        omitted: OmittedSlots = NONE_OMITTED,
     ) -> None:
         self.service = service
+        self.omitted = omitted
         #: Whether all managers can store format 3.
         self.is_upgraded = is_upgraded
         self.emptying = emptying
@@ -240,6 +254,11 @@ class PlannedSlot:
     def is_running(self) -> bool:
         """Whether the slot (replica) has a running task that is not to be stopped."""
         return any(t.status.state is TaskState.RUNNING for t in self.wanted)
+
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether only one task of the slot (replica) is to run, and this task runs and can stay on its node."""
+        return len(self.wanted) == 1 and self._is_at_rest(self.wanted[0])
 
     @property
     def successor(self) -> Task | None:

@@ -65,15 +65,21 @@ def _judge_failures(planning: PlanContext, tasks: Sequence[Task]) -> StatusActio
     failed = [t for t in tasks if crashed(planning, t) or (not is_over and _failed_early(planning, t, config))]
     if not failed:
         return None
-    to_update = {
-        t.slot_key
-        for t in tasks
-        if t.desired_state is not TaskState.REMOVE
-        and (is_over or not planning.is_clean(t) or _made_by_update(planning, t))
-    }
-    if len({t.slot_key for t in failed}) / max(len(to_update), 1) <= config.max_failure_ratio:
+    to_update = {t.slot_key for t in tasks if _belongs_to_update(planning, t)}
+    slot_count = len(to_update) + planning.omitted.in_update
+    if len({t.slot_key for t in failed}) / max(slot_count, 1) <= config.max_failure_ratio:
         return None
     return rollback.when_failed(planning.service, f" due to failure or early termination of task {failed[-1].id}")
+
+
+def _belongs_to_update(planning: PlanContext, task: Task) -> bool:
+    """Returns whether the task's slot (replica) counts for the update's failure ratio, because the task is
+    outdated or was created by the update. After the update's end, every slot counts.
+    """
+    if task.desired_state is TaskState.REMOVE:
+        return False
+    is_over = not rollback.is_active(planning.service)
+    return is_over or not planning.is_clean(task) or _made_by_update(planning, task)
 
 
 def _failed_early(planning: PlanContext, task: Task, config: UpdateConfig) -> bool:
@@ -178,6 +184,34 @@ def conclude(
         return act.Plan(tuple(steps), planning.wake_at_s, calm=calm and not steps)
     first = act.Step(planning.service, (status,))
     return act.Plan((first,) if isinstance(status, act.RollBack) else (first, *steps), planning.wake_at_s)
+
+
+def slot_states(planning: PlanContext, slots: Iterable[PlannedSlot]) -> dict[int, act.SlotState]:
+    """Returns how far the rolling update has come in each of the planned ``slots`` (replicas), by number. Slots
+    that no longer count as replicas are left out, unless they have a part in the update's next plan.
+    """
+    config = rollback.config_of(planning.service)
+    states = {}
+    for slot in slots:
+        # Every plan has to count the update's failures.
+        if slot.actions or any(_failed(planning, task) or crashed(planning, task) for task in slot.tasks):
+            states[slot.number] = act.SlotState.BUSY
+        elif slot.alive:
+            states[slot.number] = _slot_state(planning, slot, config)
+    return states
+
+
+def _slot_state(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> act.SlotState:
+    """Returns the state of a slot (replica) that has no planned change and no failed task of the update."""
+    if not slot.is_at_rest or _in_progress(planning, slot, config):
+        return act.SlotState.BUSY
+    if slot.is_dirty():
+        return act.SlotState.OUTDATED
+    if not _is_updated(planning, slot):
+        return act.SlotState.BUSY
+    if any(_belongs_to_update(planning, task) for task in slot.tasks):
+        return act.SlotState.UPDATED
+    return act.SlotState.UNAFFECTED
 
 
 def _needs_host_port(planning: PlanContext) -> bool:

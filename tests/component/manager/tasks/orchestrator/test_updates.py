@@ -281,7 +281,7 @@ async def test_a_service_removed_during_an_update_leaves_nothing(swarm: Swarm, u
 
 @pytest.fixture
 def whole(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The services that were planned as a whole, each time."""
+    """The services that were planned as a whole or for an update, each time."""
     planned: list[str] = []
 
     def counted(service: Service, *args: Any, **named: Any) -> Plan:

@@ -76,7 +76,8 @@ def new(slot: int, state: str = "running", **fields: object) -> Task:
 
 
 def plan(service: Service, tasks: list[Task], now_s: float = NOW_S, waits: str = "") -> Plan:
-    return plan_service(service, tasks, NODES, now_s, waits)
+    """The service's plan, without the slots' states, which only say what the next plan has to cover."""
+    return replace(plan_service(service, tasks, NODES, now_s, waits), slot_states=None)
 
 
 def told(service: Service) -> Service:
