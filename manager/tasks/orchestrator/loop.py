@@ -27,7 +27,7 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active
 from pyswarm.manager.tasks.orchestrator.plan_sidecar import plan_sidecar
 from pyswarm.manager.tasks.orchestrator.plan_slots import NONE_OMITTED, OmittedSlots
 from pyswarm.manager.tasks.orchestrator.timers import PlanTimers
-from pyswarm.manager.tasks.orchestrator.update_progress import UpdateProgress
+from pyswarm.manager.tasks.orchestrator.update_progress import GROUP_WAIT_S, UpdateProgress
 from pyswarm.manager.tasks.orchestrator.version_order import dependency_gone_back, waits_for_versions
 
 #: A service with more tasks than this is planned in a thread, as it would hold up the event loop.
@@ -112,10 +112,16 @@ class Orchestrator(StoreLoop):
     def _task_changed(self, task: Task, old: Task | None, new: Task | None) -> None:
         if old is None or new is None or _dependency_fields(old) != _dependency_fields(new):
             self._mark_dependents(task.service_name)
-        if self._task_change_matters(old, new):
-            self._mark(task.service_id, task.slot_key)
-        else:
+        if not self._task_change_matters(old, new):
             self._mark_busy(task.service_id, task.slot_key)
+            return
+        progress = self._updates.get(task.service_id)
+        if progress is not None and _is_expected_step(old, new):
+            progress.mark_ready(task.slot)
+            if progress.waits_for_group:
+                self._timers.set(task.service_id, [task.slot], self.clock.monotonic() + GROUP_WAIT_S)
+                return
+        self._mark(task.service_id, task.slot_key)
 
     def _node_changed(self, node_id: str, old: Node | None, new: Node | None) -> None:
         former, present = _planning_fields(old), _planning_fields(new)
@@ -412,6 +418,13 @@ class Orchestrator(StoreLoop):
         """Returns the other tasks in the task's slot (replica) that have not been told to stop."""
         slot = self.store.view.tasks.by_slot(task.service_id, task.slot_key)
         return [t for t in slot if t.is_wanted and t.id != task.id]
+
+
+def _is_expected_step(old: Task | None, new: Task | None) -> bool:
+    """Returns whether a task has done what it was told to: it is now prepared or running, or it has stopped."""
+    if old is None or new is None or old.desired_state is not new.desired_state:
+        return False
+    return old.status.state is not new.status.state and new.status.state is new.desired_state
 
 
 def _was_stopped_from_outside(task: Task) -> bool:

@@ -6,6 +6,10 @@ thousand costs as little as one out of ten.
 - A plan covers the busy slots, and as many of the next outdated slots as the update may replace at once.
 - Such a plan is used only if it changes nothing but tasks. Whether the update is complete or has failed is decided
   by a plan for the whole service.
+- An update of many slots at once advances them in groups, which share their writes to Raft and etcd, and the work
+  that every host does for each write. While outdated slots wait for their turn, the next plan is made once half
+  as many slots as the update may replace at once are ready for their next step. A slot waits for the others for
+  ``GROUP_WAIT_S`` at most. Failures and lost nodes are planned at once.
 """
 
 import heapq
@@ -17,6 +21,8 @@ from pyswarm.manager.tasks.orchestrator.actions import SlotState
 from pyswarm.manager.tasks.orchestrator.plan_rollback import config_of
 from pyswarm.manager.tasks.orchestrator.plan_slots import OmittedSlots
 
+GROUP_WAIT_S = 1.0
+
 
 class UpdateProgress:
     """The states of a replicated service's slots during a rolling update. They are valid only while the stored
@@ -26,6 +32,8 @@ class UpdateProgress:
     def __init__(self, service: Service) -> None:
         self.service = service
         self._busy: set[int] = set()
+        #: The slots that have become ready for their next step since the last plan.
+        self._ready: set[int] = set()
         self._resting: dict[int, SlotState] = {}
         self._resting_counts: Counter[SlotState] = Counter()
         #: A heap of the outdated slots' numbers. An entry is ignored if its slot has another state by now.
@@ -34,6 +42,7 @@ class UpdateProgress:
     def record(self, states: Mapping[int, SlotState]) -> None:
         """Stores the states that a plan has found for the slots that it covered."""
         self._busy.clear()
+        self._ready.clear()
         for number, state in states.items():
             if state is SlotState.BUSY:
                 self._busy.add(number)
@@ -48,6 +57,17 @@ class UpdateProgress:
         self._busy.add(number)
         if (state := self._resting.pop(number, None)) is not None:
             self._resting_counts[state] -= 1
+
+    def mark_ready(self, number: int) -> None:
+        """Records that this slot is ready for the update's next step, and makes the next plan cover it."""
+        self.mark_busy(number)
+        self._ready.add(number)
+
+    @property
+    def waits_for_group(self) -> bool:
+        """Whether the next plan should wait until more slots are ready for their next step."""
+        group_size = config_of(self.service).parallelism // 2
+        return self._resting_counts[SlotState.OUTDATED] > 0 and len(self._ready) < group_size
 
     def next_slots(self) -> tuple[list[int], OmittedSlots]:
         """Returns the numbers of the slots that the next plan has to cover, and the counts of the other slots.

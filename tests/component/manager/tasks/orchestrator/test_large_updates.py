@@ -7,10 +7,11 @@ from typing import Any
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from support.swarm import Swarm
 from support.user import User
 
-from pyswarm.common.types import SECOND_NS, NodeAvailability, RestartPolicy, Service, Task, UpdateConfig
+from pyswarm.common.types import SECOND_NS, NodeAvailability, RestartPolicy, Service, Task, TaskState, UpdateConfig
 from pyswarm.manager.tasks.orchestrator import loop
 from pyswarm.manager.tasks.orchestrator.actions import Plan
 from pyswarm.manager.tasks.orchestrator.plan import plan_service
@@ -57,6 +58,67 @@ async def test_a_replaced_task_costs_no_more_planning_in_a_larger_service(
     few = await planned_tasks_per_replica(20, config, failing)
     many = await planned_tasks_per_replica(100, config, failing)
     assert many < 1.2 * few
+
+
+async def updating(parallelism: int, replicas: int = 20) -> tuple[Swarm, Service]:
+    """Returns a swarm with a service whose start-first update has begun, and whose new tasks do not start."""
+    swarm = Swarm()
+    config = UpdateConfig(parallelism=parallelism, order="start-first", failure_action="continue")
+    await swarm.start(nodes=3)
+    web = await swarm.create("web", replicas, update_config=config)
+    await swarm.clock.advance(2)
+    swarm.agents.start_s = 100.0
+    await swarm.update(web, replicas=replicas, image="busybox:2", update_config=config)
+    await swarm.clock.advance(2)
+    return swarm, web
+
+
+async def report_running(swarm: Swarm, service: Service, slot: int) -> None:
+    """Stores that the slot's new task runs, and lets a tenth of a second pass."""
+    task = next(task for task in swarm.tasks(service) if task.slot == slot and task.reason == "update")
+    status = replace(task.status, state=TaskState.RUNNING)
+    await swarm.store.update(lambda tx: tx.update(replace(task, status=status)))
+    await swarm.clock.advance(0.1)
+
+
+def stopped_slots(swarm: Swarm, service: Service) -> list[int]:
+    return [task.slot for task in swarm.tasks(service) if not task.is_wanted]
+
+
+async def test_slots_advance_together_once_half_of_the_parallelism_is_ready() -> None:
+    swarm, web = await updating(parallelism=6)
+    for slot in (1, 2):
+        await report_running(swarm, web, slot)
+    assert stopped_slots(swarm, web) == []
+    await report_running(swarm, web, 3)
+    assert stopped_slots(swarm, web) == [1, 2, 3]
+    await swarm.stop()
+
+
+async def test_a_slot_waits_for_others_only_for_a_second() -> None:
+    swarm, web = await updating(parallelism=6)
+    await report_running(swarm, web, 1)
+    await swarm.clock.advance(0.5)
+    await report_running(swarm, web, 2)
+    await swarm.clock.advance(0.4)
+    assert stopped_slots(swarm, web) == [1, 2]
+    await swarm.stop()
+
+
+@pytest.mark.parametrize(("parallelism", "replicas"), [(2, 6), (3, 20), (6, 6), (0, 20)])
+async def test_no_slot_waits_in_a_small_update_or_among_the_last(parallelism: int, replicas: int) -> None:
+    swarm, web = await updating(parallelism, replicas)
+    await report_running(swarm, web, 1)
+    assert stopped_slots(swarm, web) == [1]
+    await swarm.stop()
+
+
+async def test_a_failure_does_not_wait_for_other_slots() -> None:
+    swarm, web = await updating(parallelism=6)
+    await swarm.agents.fail(swarm.running(web)[-1].id)
+    await swarm.clock.advance(0.1)
+    assert stopped_slots(swarm, web) == [20]
+    await swarm.stop()
 
 
 EVENTS = st.sampled_from(
