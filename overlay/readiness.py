@@ -11,8 +11,8 @@ from pyswarm.overlay.etcd.model import OverlayState
 
 def same_paths(state: OverlayState, before: OverlayState) -> bool:
     """Returns whether two desired states are known to need the same FDB and neighbour entries and published ports.
-    That is so if their nodes, networks, services and tasks differ at most in the readiness of tasks whose services
-    have neither ingress ports nor domains.
+    That is so if their nodes, networks, services and tasks differ at most in how far tasks have started, and the
+    services of these tasks have neither ingress ports nor domains.
 
     A task has its entries before it is ready, but published ports and the HTTPS proxy lead to ready tasks only.
     """
@@ -24,9 +24,11 @@ def same_paths(state: OverlayState, before: OverlayState) -> bool:
     for key, endpoint in state.endpoints.items():
         known = before.endpoints[key]
         # States share the entries that did not change.
-        if endpoint is not known and (
-            endpoint.service_id in published or replace(endpoint, ready=known.ready) != known
-        ):
+        if endpoint is known:
+            continue
+        # A task gets its container's ID as a name when it starts, which concerns only DNS.
+        as_before = replace(endpoint, ready=known.ready, started=known.started, hostnames=known.hostnames)
+        if endpoint.service_id in published or as_before != known:
             return False
     return True
 

@@ -34,6 +34,13 @@ def test_a_task_that_becomes_ready_changes_no_path() -> None:
     assert not publishes(BEFORE)
 
 
+def test_a_task_changes_no_path_when_it_starts_or_has_started() -> None:
+    starting = replace(TASK, started=True, hostnames=("0123456789ab",))
+    running = replace(TASK, ready=True, hostnames=starting.hostnames)
+    assert same_paths(replace(BEFORE, endpoints={KEY: starting}), BEFORE)
+    assert same_paths(replace(BEFORE, endpoints={KEY: running}), replace(BEFORE, endpoints={KEY: starting}))
+
+
 def test_published_ports_lead_to_a_task_once_it_is_ready() -> None:
     assert not same_paths(ready(PUBLISHED), PUBLISHED)
     assert publishes(PUBLISHED)
