@@ -51,8 +51,8 @@ DATAGRAM_PROTOCOLS = (17, 1)
 
 
 class ReadyTasks:
-    """An index of the sorted addresses of ready tasks, by service and network. A service's addresses are sorted
-    again only when they change.
+    """An index of the addresses of ready tasks, by service and network. An address keeps its position among its
+    service's addresses where it can, because each position that changes is written to every container's table.
     """
 
     def __init__(self) -> None:
@@ -64,14 +64,23 @@ class ReadyTasks:
     def follow(self, endpoints: Mapping[EndpointKey, EndpointEntry]) -> None:
         """Updates the index to the ready tasks among ``endpoints``."""
         for place in self._endpoints.follow(endpoints):
-            addrs = [endpoint.addr for endpoint in self._endpoints[place] if is_ipv4(endpoint.addr)]
-            self._addrs[place] = tuple(sorted(addrs, key=inet_aton))
+            addrs = {endpoint.addr for endpoint in self._endpoints[place] if is_ipv4(endpoint.addr)}
+            self._addrs[place] = _in_former_positions(addrs, self._addrs.get(place, ()))
             if not addrs:
                 del self._addrs[place]
 
     def behind(self, service_id: str, network_id: str) -> tuple[str, ...]:
-        """Returns the sorted addresses of a service's ready tasks on a network."""
+        """Returns the addresses of a service's ready tasks on a network."""
         return self._addrs.get((service_id, network_id), ())
+
+
+def _in_former_positions(addrs: set[str], former: tuple[str, ...]) -> tuple[str, ...]:
+    """Returns ``addrs`` in an order in which as many as possible have their position in ``former``. New addresses,
+    and those whose position is beyond the new end, fill the other positions in ascending order.
+    """
+    kept = {position: addr for position, addr in enumerate(former[: len(addrs)]) if addr in addrs}
+    others = iter(sorted(addrs.difference(kept.values()), key=inet_aton))
+    return tuple(kept.get(position) or next(others) for position in range(len(addrs)))
 
 
 def tables(
@@ -158,7 +167,7 @@ def steps(have: VipTable, want: VipTable) -> Iterator[VipStep]:
 
 def _renumbered(vip: str, have: tuple[str, ...], want: tuple[str, ...]) -> Iterator[VipStep]:
     """Yields the steps that change a virtual IP's numbered map of tasks from ``have`` to ``want``. Only entries
-    whose number or address differs are replaced; they are few, as most new tasks have the highest address.
+    whose number or address differs are replaced; they are few, as `ReadyTasks` keeps the positions.
     """
     before, after = set(enumerate(have)), set(enumerate(want))
     for what, tasks in ((VipAction.REMOVE_TASKS, before - after), (VipAction.ADD_TASKS, after - before)):

@@ -76,14 +76,18 @@ async def test_while_many_tasks_are_added_a_table_follows_later(
     service.set_client("t1", ADDRS, ["app"], container.pid)
     namespace = Namespace.of_process(container.pid, ADDRS)
     more = (*ADDRS, "10.9.0.7")
+
+    def held() -> tuple[str, ...]:
+        return tuple(sorted((namespace.read() or {})[VIP]))
+
     try:
         for ready, there in ((ADDRS[:1], ADDRS[:1]), (ADDRS, ADDRS), (more, ADDRS), (more[1:], more[1:])):
             await service.apply(state(*ready))
-            assert namespace.read() == {VIP: there}, "only a further task waits"
+            assert held() == there, "only a further task waits"
         await service.apply(state(*more))
-        assert namespace.read() == {VIP: more[1:]}
+        assert held() == more[1:]
         await clock.advance(6)
-        await eventually(lambda: namespace.read() == {VIP: more}, "it follows")
+        await eventually(lambda: held() == more, "it follows")
     finally:
         await service.stop()
 

@@ -99,7 +99,7 @@ async def test_a_withdrawn_task_leaves_the_table_at_once_during_a_pause(service:
     for count in range(1, len(TASKS) + 1):
         await service.apply(state(*TASKS[:count], ending=()))
     await service.apply(state(*TASKS[1:], ending=()))
-    assert table.held == {VIP: TASKS[1:]}
+    assert table.held == {VIP: (TASKS[-1], *TASKS[1:-1])}, "the last task takes its position"
 
 
 async def test_a_table_that_could_not_be_changed_is_tried_again(

@@ -75,8 +75,21 @@ def test_tables_follow_a_state_and_keep_what_did_not_change() -> None:
     for endpoints in ([first, second, other], [second, other], [other], [first, second, other]):
         now = state(*endpoints, **vips)
         table = tables(now, [APP], tasks)[APP]
-        assert table == tables(now, [APP])[APP]
+        assert sorted(table["10.0.1.250"]) == sorted(tables(now, [APP])[APP]["10.0.1.250"])
         assert table["10.0.1.249"] is before["10.0.1.249"]
+
+
+@given(st.lists(st.sets(st.integers(2, 40), min_size=1), min_size=2, max_size=5))
+def test_a_change_writes_no_more_entries_than_tasks_have_come_and_gone(generations: list[set[int]]) -> None:
+    tasks = ReadyTasks()
+    have: VipTable = {}
+    for numbers in generations:
+        addrs = {f"10.0.1.{number}" for number in numbers}
+        want = tables(state(*(endpoint(addr, addr) for addr in addrs), s1="10.0.1.250"), [APP], tasks)[APP]
+        assert sorted(want["10.0.1.250"]) == sorted(addrs)
+        written = sum(len(step.tasks) for step in steps(have, want) if step.what is VipAction.ADD_TASKS)
+        assert written <= len(addrs.symmetric_difference(have.get("10.0.1.250", ())))
+        have = want
 
 
 def test_equal_tables_need_no_changes() -> None:
