@@ -8,6 +8,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
+from support.auditor import Auditor
+from support.fake_agents import FakeAgents
 from support.swarm import Swarm
 from support.user import User
 
@@ -143,8 +145,17 @@ def test_a_plan_for_some_slots_has_the_steps_of_a_plan_for_all(config: UpdateCon
     asyncio.run(_compare_plans(config, events))
 
 
+class UnauditedSwarm(Swarm):
+    """A swarm without the auditor, which does not expect that a drain's replacement is created again for each new
+    spec.
+    """
+
+    def others(self) -> list[FakeAgents | Auditor]:
+        return [self.agents]
+
+
 async def _compare_plans(config: UpdateConfig, events: list[str]) -> None:
-    swarm = Swarm()
+    swarm = UnauditedSwarm()
     user = User(swarm)
     compared_plans: list[Plan] = []
 
