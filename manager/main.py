@@ -32,7 +32,7 @@ SWITCH_INTERVAL_S = 0.0005
 
 
 def parse_args(argv: Sequence[str]) -> argparse.Namespace:
-    """Parses the command line that the daemon passes to the manager process. Nothing else starts a manager."""
+    """Parses the command line that the daemon passes to the manager process."""
     parser = argparse.ArgumentParser(prog="python -m pyswarm.manager", description="Started by pyswarmd.")
     parser.add_argument("--data-dir", required=True)
     parser.add_argument("--certs-dir", required=True)

@@ -53,11 +53,13 @@ class WhyControl:
 
     @handles(calls.WHY)
     async def why(self, request: pb.WhyRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Returns a diagnosis of each slot (replica) of a service whose newest task does not run, and of the
-        service's volumes and domains. Slots beyond ``MAX_EXPLAINED`` are only counted.
+        """Returns a diagnosis of each slot (replica) of a service whose newest task is paused, or does not run
+        although it should, and of the service's volumes and domains. Slots beyond ``MAX_EXPLAINED`` are only
+        counted.
 
         The request's ``slot`` limits this to one slot or, for a global service, to one node, and leaves out the
-        domains. Raises NotFound for a service, slot or node that does not exist.
+        domains. Raises NotFound for an unknown service or node, and if the requested slot or node has no task of
+        the service.
         """
         slot = request.slot
         await self._raft.read_barrier()

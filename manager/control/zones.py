@@ -97,7 +97,7 @@ class ZoneControl:
 
 def _secret(view: View, name: str) -> Secret:
     """Returns the secret with this name, for a zone's credentials. Raises an error if it does not exist, or if a
-    service uses it.
+    service uses it or would get it by a rollback.
     """
     secret = view.secrets.by_name(name)
     if secret is None or not view.secrets.versions(secret.id):

@@ -1,1 +1,1 @@
-"""What users see of the swarm: its status, usage and events."""
+"""What users see of the swarm: its status, usage, events and notifications."""

@@ -1,6 +1,6 @@
 """Limits the number and size of an object's labels, and warns of mistakes in them. Pure.
 
-A service's labels are copied into each of its tasks and into its log lines.
+The limits matter because a service's labels are copied into each of its tasks.
 """
 
 from collections.abc import Iterator, Mapping

@@ -55,8 +55,8 @@ def check_same_mode(old: ServiceMode, new: ServiceMode) -> None:
 
 
 def with_numbers(spec: ServiceSpec) -> ServiceMode:
-    """Returns the spec's mode with the defaults filled in for its replicas, or for a job's concurrency and
-    completions.
+    """Returns the spec's mode with the defaults filled in for its replicas, or for a replicated job's concurrency
+    and completions. A global mode is returned unchanged.
     """
     mode = spec.mode
     if mode.replicated_job is not None:

@@ -27,8 +27,9 @@ _OTHER_TYPES = ("image", "npipe", "cluster")
 
 
 def check_mounts(spec: ContainerSpec, expand: Expand) -> None:
-    """Raises InvalidArgument for too many mounts, or for the first mount that would fail on every host. ``expand``
-    fills in Go templates with the values of a made-up task.
+    """Raises InvalidArgument for too many mounts, or for the first mount that is invalid, is not supported, or has
+    the same target as another mount, a secret or a config. ``expand`` fills in Go templates with the values of a
+    made-up task.
     """
     if len(spec.mounts) > MAX_MOUNTS:
         raise InvalidArgument(

@@ -11,8 +11,10 @@ from pyswarm.common.types import Service, ServiceSpec
 
 
 def check_ports_allow(spec: ServiceSpec) -> None:
-    """Raises InvalidArgument if the label that limits who reaches the published ports is invalid or empty, and so
-    would leave the ports open.
+    """Raises InvalidArgument if the label that limits who reaches the published ports would leave a port open: the
+    label is invalid or empty, or the Docker engine is to choose the number of a port in mode ``host``.
+
+    An empty label of the service is allowed if it overrides a value that the same label has on its containers.
     """
     # An empty label of the service is allowed if it overrides the same label of its containers.
     overridden = spec.task_template.container_spec.labels.get(PORTS_ALLOW_LABEL, "").strip()
@@ -21,9 +23,9 @@ def check_ports_allow(spec: ServiceSpec) -> None:
 
 
 def port_warnings(service: Service, before: Service | None) -> Iterator[str]:
-    """Yields warnings about a service's published ports: ports that a change has opened to more clients, a
-    database's port that is newly open to everybody, and a list of allowed clients without any port. ``before`` is
-    None for a new service.
+    """Yields warnings about a service's published ports: a change that removes the list of allowed clients or a
+    port's limit to one IP version, a database's port that is newly open to everybody, and a list of allowed
+    clients without any port. ``before`` is None for a new service.
     """
     name, endpoint = service.spec.name, service.endpoint
     if endpoint.ports_allow and not endpoint.ports:

@@ -1,8 +1,8 @@
-"""Limits the size of a service's spec and the lengths of its lists, and the size of some settings of the swarm.
-Pure.
+"""Limits the size of a service's spec and the lengths of some of its lists, and the size of some settings of the
+swarm. Pure.
 
-The spec is in the Raft log entry of each change of each of the service's tasks, and a change of the service also
-stores the previous spec. So a service with a larger spec could be created, but not changed.
+The spec's task template and labels are stored in each of the service's tasks, and a change of the service also
+stores the previous spec. Without a limit, a service could be created that is too large to be changed.
 """
 
 from typing import Final
@@ -22,13 +22,13 @@ MAX_ALIASES: Final = 1_000
 MAX_FILES: Final = 1_000
 MAX_DEPENDENCIES: Final = 1_000
 MAX_PREFERENCES: Final = 100
-#: The limit for a spec's other lists, such as environment variables and arguments.
+#: The limit for each of these: environment variables, the command with its arguments, and extra hosts.
 MAX_ITEMS: Final = 10_000
 
 
 def check_amounts(spec: ServiceSpec) -> None:
-    """Raises InvalidArgument if a service's spec has too many bytes, or too many items in one of its lists. The
-    message names the limit.
+    """Raises InvalidArgument if a service's spec has too many bytes, or too many items in a list such as its
+    networks or its environment variables. The message names the limit.
     """
     size = len(msgspec.msgpack.encode(spec))
     if size > MAX_SPEC_BYTES:

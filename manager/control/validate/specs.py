@@ -187,7 +187,9 @@ def check_node(spec: NodeSpec) -> None:
 
 
 def check_cluster(spec: ClusterSpec) -> None:
-    """Checks the cluster's settings, with Docker's limits."""
+    """Raises InvalidArgument if a setting of the swarm is invalid, such as its heartbeat period, its policy or its
+    HTTPS settings.
+    """
     if spec.name not in ("", "default"):
         raise InvalidArgument('swarm spec must be named "default"')
     if not SECOND_NS // 10 <= spec.heartbeat_period_ns <= 3600 * SECOND_NS:

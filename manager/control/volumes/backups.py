@@ -311,9 +311,9 @@ def _require_may_mount(
 def _checked_settings(
     view: View, caller: User | None, request: pb.RestoreVolumeRequest, backup: Backup | None
 ) -> VolumeSettings:
-    """Returns the settings of a volume that a restore creates: the size and file system of the backup's volume,
-    overridden by the request. Raises an error if they are invalid, or reserve more disk space than the calling
-    user is allowed.
+    """Returns the settings of a volume that a restore creates: the request's settings, on top of the size and file
+    system of the backup's volume. A host's path inherits nothing from the backup. Raises an error if the settings
+    are invalid, or reserve more disk space than the calling user is allowed.
     """
     name = request.name
     original = backup.spec.settings if backup is not None and not is_path(name) else VolumeSettings()

@@ -32,7 +32,8 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.queries import COMPARE_FILES
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: The time that a node gets to compare files. It suffices to read the largest directory from a slow disk.
+#: The time that a node gets to compare files. It is long, as the node may have to read a large directory from a
+#: slow disk.
 _COMPARE_TIMEOUT_S = 150.0
 #: The most baselines of removed volumes that are deleted each time a baseline is stored.
 _MAX_DELETED = 20
@@ -112,9 +113,9 @@ class Baselines:
 
 
 def _volume(view: View, ref: str) -> Volume:
-    """Returns the swarm's record of the volume or of the path ``HOST:/PATH`` that ``ref`` names. Of several
-    volumes, those in which a service keeps data are preferred. Raises an error unless that leaves exactly one, and
-    the caller may write to it.
+    """Returns the swarm's record of the volume or of the path ``HOST:/PATH`` that ``ref`` names. Records without a
+    ``uid``, and those of an incomplete restore, do not count. Of several volumes, those in which a service keeps
+    data are preferred. Raises an error unless that leaves exactly one, and the caller may write to it.
     """
     hostname, name = split_ref(ref)
     named = [

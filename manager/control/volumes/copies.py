@@ -71,7 +71,8 @@ class VolumeCopies:
         """Returns what ``service why`` shows about the volumes of a service, or of its replica number ``slot``:
         each volume, followed by the unused volumes of the same name on other nodes.
 
-        A volume is shown only if there are such unused volumes, or if its data will not come back with its node.
+        A volume is shown only if there are such unused volumes, if its node has left the swarm or was removed, or
+        if its host has joined again without the volume.
         """
         if not follows(service.spec.pyswarm) or not _claimed(self._store.view, service):
             return []
@@ -128,10 +129,10 @@ class VolumeCopies:
 
     async def _accept_link(self, node_id: str, path: str) -> list[str]:
         """Updates the swarm's record of a host path whose symbolic links now lead elsewhere, so that restores go
-        to the new target. Returns a list with a note for the user, or an empty list if there was nothing to
-        record.
+        to the new target. Returns a list with a note for the user, or an empty list if nothing was recorded.
 
-        Raises FailedPrecondition if the swarm cannot keep data at the new target.
+        Raises an error if the swarm cannot keep data at the new target, or while an operation such as a move uses
+        the path.
         """
         record = self._store.view.volumes.get(volume_id(node_id, path))
         if record is None:
@@ -277,7 +278,7 @@ def _unused_copy(view: View, slot: str, name: str, node: Node) -> VolumeCopy:
 
 def _recovery_hint(view: View, volume: Volume) -> str:
     """Returns a hint with the command that recovers a lost volume from its standby copy or its backup, or that
-    shows how it could be recovered. Returns an empty string if the volume has neither.
+    shows how it could be recovered. Returns an empty string if no such copy is usable and within reach.
     """
     if (copy := newest_copy(view, volume)) is None:
         return ""
@@ -292,7 +293,8 @@ def _recovery_hint(view: View, volume: Volume) -> str:
 
 def _adopt(tx: Transaction, slot_ref: str, name: str, target: str, names: Collection[str]) -> list[str]:
     """Gives the volume ``name`` of the node ``target`` to the replica or service that ``slot_ref`` names, such as
-    ``db.1``. Returns notes for the user. ``names`` are the volumes that the node has.
+    ``db.1``. For an anonymous volume, ``slot_ref`` is ``PROJECT/SERVICE.REPLICA:PATH``. Returns notes for the
+    user. ``names`` are the volumes that the node has.
     """
     view = tx.view
     if ":" in slot_ref:

@@ -48,11 +48,12 @@ _Listed = Mapping[str, Mapping[str, VolumeInfo]]
 async def record_existing(
     store: Store, queries: QueryBroker, spec: ServiceSpec, present: Service | None
 ) -> list[str]:
-    """Looks on the nodes for the volumes that a stack's service newly mounts. For each volume that exactly one
-    eligible node has, records that the service keeps its data there. Returns warnings.
+    """If a stack's service gets a new volume mount, looks on the nodes for those of its volumes whose place is not
+    settled yet. Where just one node may have a volume's data, records that the service keeps its data there.
+    Returns warnings.
 
-    A Compose project's tasks then go to that node, and the tasks of other stacks prefer it. ``present`` is None
-    for a new service.
+    A Compose project's tasks then usually go to that node, and the tasks of other stacks prefer it. Nothing is
+    done for a global service, or one with ``--volume-placement free``. ``present`` is None for a new service.
     """
     if not _may_have_existing_volumes(store.view, spec, present):
         return []
@@ -114,7 +115,8 @@ def _warnings(
     hostnames: Mapping[str, str],
     silent_ids: Iterable[str],
 ) -> list[str]:
-    """Returns warnings about volumes that are on several nodes, or may be on a node that did not answer.
+    """Returns warnings about volumes that may be on a node that did not answer and, for a service with at most one
+    replica, about volumes that are on several nodes.
 
     ``holders`` has the IDs of the nodes with each volume, by the volume's name.
     """
@@ -234,8 +236,8 @@ def _claim(tx: Transaction, node_id: str, mounted: VolumeSpec, claim: VolumeClai
     """Adds ``claim``, which says that a service's replica keeps data in a volume, to the swarm's record of the
     node's volume. Creates that record if there is none.
 
-    The mount's options are not recorded here. They are left to the first task, which applies only the options that
-    the record lacks.
+    The mount's options are not recorded here. The placement of the first task applies them, and would skip options
+    that the record has already.
     """
     object_id = volume_id(node_id, mounted.name)
     volume = tx.view.volumes.get(object_id) or Volume(

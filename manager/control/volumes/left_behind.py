@@ -1,6 +1,6 @@
 """Warns if a recreated service starts without the data of the earlier service of its name.
 
-That can happen only outside Compose projects, where a new service merely prefers the nodes with that data.
+Only services outside Compose projects get this warning, as such a service merely prefers the nodes with that data.
 """
 
 from pyswarm.common.docker.labels import PROJECT_LABEL
@@ -57,8 +57,9 @@ async def left_behind_warnings(
 
 
 def _earlier_volumes(view: View, service: Service) -> list[tuple[Task, list[Volume]]]:
-    """Returns, for each replica number under which a removed service of the same name kept data, a made-up task of
-    the new service and those of the removed service's volumes that this task mounts.
+    """Returns, for each replica of the new service under whose number a removed service of the same name kept
+    data, a made-up task of that replica and those of the removed service's volumes that this task mounts. A
+    replica that mounts none of these volumes is left out.
 
     The list is empty for a Compose project's service, a global service, and a service whose tasks need not stay
     with their volumes.
@@ -91,9 +92,9 @@ def _earlier_volumes(view: View, service: Service) -> list[tuple[Task, list[Volu
 async def _out_of_reach(
     view: View, service: Service, earlier: list[tuple[Task, list[Volume]]], slices: Slices
 ) -> list[Volume]:
-    """Returns those volumes in ``earlier`` that are on nodes which the scheduler will not choose for the service's
-    tasks, for whatever reason. ``earlier`` pairs made-up tasks of the service with the volumes that a removed
-    service of the same name has left for them.
+    """Returns those volumes in ``earlier`` that their task is not expected to reach. Each task is assumed to go to
+    the first of its volumes' nodes that passes the scheduler's filters. ``earlier`` pairs made-up tasks of the
+    service with the volumes that a removed service of the same name has left for them.
     """
     snapshot = await take_snapshot(view, view, slices)
     for own in view.tasks.by_service(service.id):

@@ -438,8 +438,8 @@ def _claims(view: View, node_id: str, name: str) -> tuple[VolumeClaim, ...]:
 
 def _with_lost(found: list[VolumeInfo], view: View, node_id: str) -> list[VolumeInfo]:
     """Returns the volumes ``found`` that a node has listed, and in addition the node's host paths of which the
-    swarm has a record, and the recorded volumes that the node no longer has. The latter are listed so that users
-    can remove their records.
+    swarm has a record, and the recorded volumes that the node lacks although they had data or their restore has
+    failed. The latter are listed so that users can remove their records.
     """
     shown = {volume.name: volume for volume in found}
     for volume in view.volumes.values():

@@ -1,11 +1,12 @@
 """Compares the options of a service's mounts with the volumes that exist on the nodes where it may run.
 
 - A Docker engine uses an existing volume even if the mount has other options for it, so the data would silently go
-  to the old place. Such a difference is refused.
+  to the old place. Such a difference is refused for the driver ``local``, unless the mount has no options or uses
+  templates. Two different sizes do not count as a difference.
 - Only the engines know some volumes that a removed stack has left. So mounts are also compared with the labels of
   the engines' volumes, if they concern a stack to which a user with the role operator is or was limited.
 - A mount that names an existing volume with ``o: bind`` is a bind mount, and needs that permission.
-- Mounts that a service has already are not checked.
+- Only a change that adds or alters a mount is checked.
 """
 
 import re
@@ -195,7 +196,7 @@ def _new_options(spec: ServiceSpec, present: Service | None) -> dict[str, dict[s
 
 def _local_options(mount: Mount) -> dict[str, str]:
     """Returns a mount's options for a named volume of the driver ``local``. The result is empty if the name or an
-    option has a template, as only the nodes can fill templates in.
+    option has a template, as its value may differ from task to task.
     """
     options = local_options(mount)
     return options if mount.source and not any("{{" in text for text in (mount.source, *options.values())) else {}

@@ -1,12 +1,13 @@
 """Decides which of the listed volumes are a stack's. ``compose down -v`` removes those.
 
-1. A volume that the swarm has created has the stack's label on its Docker engine.
+1. A volume that the swarm has created for a stack usually has the stack's label on its Docker engine.
 2. An engine cannot add labels, so a volume that was there before the stack has the label only in the managers'
    record of it. The list shows that label if Docker Compose has made the volume for the same project, unless the
    node's release cannot tell whether rule 3 applies. The record alone proves nothing: an external volume gets the
    label there if its name begins with the stack's.
 3. A filter for a stack's label does not select a volume that Docker Compose has taken back from the swarm,
-   although its engine may still have the label.
+   although its engine may still have the label. This is checked only for volumes in which no service keeps data,
+   on nodes that have listed their volumes.
 """
 
 from collections.abc import Collection, Sequence

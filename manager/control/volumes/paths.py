@@ -139,8 +139,8 @@ def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInf
 
 def _record_links(tx: Transaction, node: Node, infos: Mapping[str, PathInfo]) -> list[str]:
     """Stores where the symbolic links of the node's recorded host paths lead, for paths that have no stored target
-    yet. ``infos`` is the node's report about the paths. Returns a warning for each path whose backups cannot, or
-    may not, be restored to the path itself.
+    yet. ``infos`` is the node's report about the paths. Returns a warning for each reported path that is not
+    missing and whose backups cannot, or may not, be restored to the path itself.
     """
     view, warnings = tx.view, []
     reports = {volume_id(node.id, path): info for path, info in infos.items()}

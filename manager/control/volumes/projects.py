@@ -42,8 +42,9 @@ class ProjectDataControl:
 
     @handles(calls.BACKUP_PROJECT)
     async def back_up(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
-        """Starts backups of the project's volumes, unless an earlier backup is in progress or their data is still
-        being measured. Returns what was started and what was left out.
+        """Starts backups of the project's volumes, and returns what was started and what was left out. If an
+        earlier backup or the measurement of a volume has to end first, nothing starts and the reply says what to
+        wait for.
         """
         wanted, project = decoded(request.options, ProjectBackupRequest), request.name
         _caller(self._store.view, project)
@@ -98,8 +99,8 @@ class ProjectDataControl:
     @handles(calls.RESTORE_PROJECT)
     async def restore(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Starts restoring the project's volumes and host paths. Returns what is put back, with the ID of the
-        operation that tracks the restore. While a backup is in progress, nothing starts and the reply says what to
-        wait for.
+        operation that tracks the restore. If a running backup has to end first, nothing starts and the reply says
+        what to wait for.
         """
         wanted, project = decoded(request.options, ProjectRestoreRequest), request.name
         await self._store.require_readers(features.PROJECT_BACKUPS)

@@ -1,5 +1,5 @@
-"""Restores unsent data: the writes that a node had not sent to a volume's standby copy before that copy took over,
-and that are still on that node. All volumes of a task are restored together.
+"""Restores unsent data: what a node had of a volume or a host path when that continued on another node from an
+older copy, such as a standby. The volumes that one task writes are restored together.
 """
 
 from collections.abc import Sequence
@@ -40,7 +40,7 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 class UnsentData:
     """Handles the calls that restore the data which stayed on a volume's former node when the volume failed over
-    to its standby copy. Runs on the leader only.
+    to an older copy, such as its standby. Runs on the leader only.
 
     The client asks for the plan, backs up the data on the former node, and then asks for the restore of these
     backups.
@@ -79,8 +79,8 @@ class UnsentData:
     @handles(calls.RESTORE_UNSENT)
     async def restore(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Starts replacing the data of volumes by backups of their old copies, which a failover has left on the
-        former node. While a backup of the current data is in progress, nothing starts and the reply says what to
-        wait for.
+        former node. If a running backup of the current data has to end first, nothing starts and the reply says
+        what to wait for.
         """
         wanted = decoded(request.options, UnsentRestoreRequest)
         copies, reports = await self._ask(wanted)

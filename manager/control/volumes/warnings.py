@@ -39,8 +39,9 @@ class VolumeWarnings:
 
     async def of(self, service: Service, former: Service | None) -> list[str]:
         """Returns the warnings about the volumes of a service that was just created, or updated from ``former``.
-        For a job service, or an update that only scales the service, the only warning is about several tasks that
-        write to one database's data.
+
+        A job service gets no warnings. For an update that only scales the service, the only warning is about
+        several tasks that write to one database's data.
         """
         writers = list(shared_database_warnings(service.spec, former.spec if former is not None else None))
         if service.spec.mode.is_job or (former is not None and _is_scaled(former, service)):

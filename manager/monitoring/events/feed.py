@@ -145,6 +145,7 @@ class EventFeed:
         self, since_ns: int, origin: Origin | None = None, *, with_tasks: bool = False
     ) -> AsyncGenerator[list[ClusterEvent], None]:
         """Yields a list of the remembered events since ``since_ns``, and then lists of new events as they happen.
+        The events of tasks are included only with ``with_tasks``.
 
         The first list may be empty, and is always empty if ``since_ns`` is 0. A user gets only the events of
         objects that the user may see. Raises Unavailable if too many clients watch, or if this client falls too

@@ -4,14 +4,16 @@ An alert is the stored record that a problem was announced. The rules:
 
 - A problem is announced once it has lasted for a minute. Other problems that have lasted for 30 s go along with
   it.
-- A problem is announced once. Only a warning that has become an error is announced again.
-- Nothing is announced during a silence, a period for which announcements are turned off. The silence of ``node
-  reboot`` holds back only the problems that the reboot causes (``reboot_effects.py``).
-- A warning that follows from the loss of a node is not announced, as the node's own problem is.
+- A problem is announced once while it lasts, except that a warning that has become an error is announced again.
+- No problem is announced during a silence, a period for which announcements are turned off, but problems are still
+  reported as resolved. The silence of ``node reboot`` holds back only the problems that the reboot causes
+  (``reboot_effects.py``).
+- A warning that follows from the loss of a node, such as one about a volume on it, is not announced, as the node's
+  own problem is.
 - A problem is resolved once it has been gone for a minute, unless it may only be hidden, as by another problem
-  (``hidden_problems.py``). A problem that has come back within a day must be gone for an hour, and a problem with
-  the data of a removed node for 15 minutes.
-- A new leader resolves nothing in its first two minutes.
+  (``hidden_problems.py``). A problem that has come back within a day of being resolved must be gone for an hour,
+  and a problem with the data of a removed node for 15 minutes.
+- A new leader resolves none of the stored alerts in its first two minutes.
 """
 
 from collections.abc import Iterator, Mapping, Sequence, Set

@@ -1,11 +1,12 @@
 """Delivers a notification through the Apprise library to a service such as mail or a chat. Runs in the child
 process that a manager starts for each delivery.
 
-- A message is one request for each recipient. Its text is summarised to fit the service, and never split.
-- A text that the service refuses is shortened up to twice, and then given up.
-- Once one recipient has got a message, the delivery is not retried, as a retry would reach that recipient again.
-- A pager gets no notifications of resolved problems, because it opens an incident for every message.
-- Apprise also reports success when it has sent nothing, so its requests are recorded and checked.
+- The text of a message is summarised to fit the service, and never split into several messages.
+- A text that the service refuses for its size or content is shortened up to twice, and then given up.
+- Once Apprise has reported that one recipient has got a message, the manager does not retry the delivery, as a
+  retry would reach that recipient again.
+- A pager gets no notifications of resolved problems, because a message to it would open an incident.
+- Apprise may report success although it has sent nothing, so its requests are recorded and checked.
 """
 
 import io

@@ -3,9 +3,9 @@
 A problem may be hidden:
 
 - while the status omits problems because there are too many;
-- while one of the nodes that the problem is about is not ready;
-- if it is about a service or its domains: while that service fails for another cause, or has a task that is
-  starting, because a new task has not yet shown whether it works.
+- while one of the nodes that the problem is about is in the swarm but not ready;
+- if it is about a service or the requests to its domains: while that service fails for another cause, or is no job
+  and has a recently created task that is still starting, because a new task has not yet shown whether it works.
 """
 
 from datetime import datetime, timedelta

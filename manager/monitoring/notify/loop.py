@@ -166,7 +166,8 @@ class Notifier:
         """Queues a notification in memory when the swarm has been without a leader for a while, and another when a
         leader is back.
 
-        Of the managers that reach each other, only the manager with the lowest ID announces the problem.
+        Of the managers that reach each other, only the manager with the lowest ID announces the problem. A loss of
+        the quorum that ``node reboot`` explains is not announced.
         """
         managers = (node.id for node in self._store.view.nodes.managers() if self._is_reachable(node.id))
         is_leaderless = not self._status.has_leader()

@@ -31,7 +31,8 @@ Fits = Callable[[str], bool]
 class Message(Object, frozen=True, kw_only=True, omit_defaults=False):
     """One message with any number of notifications, as the JSON that is posted to a plain HTTP URL.
 
-    docs/reference/notifications.md describes the fields. The services of Apprise get only a title and a text.
+    docs/reference/notifications.md describes the fields. The services of Apprise get only a title, a text and the
+    level.
     """
 
     swarm_id: str

@@ -9,8 +9,8 @@ import msgspec
 #: The child process stops by itself after this time, so that it can still say which recipients have the message.
 CHILD_TIMEOUT_S = 20
 _FILTERED = "the mail server has refused the message for its content"
-#: The errors with which a server objects to a message's size or content. Other errors concern the server, the
-#: credentials or a quota, so the same message may succeed later.
+#: The errors with which a server objects to a message's size or content. Other errors usually concern the server,
+#: the credentials or a quota, so the same message may succeed later.
 _CONTENT_REFUSALS = frozenset(
     {
         *(f"the server answered with HTTP status {status}" for status in (400, 413, 414, 422)),
@@ -52,7 +52,7 @@ class Result(StrEnum):
     DONE = "done"
     #: Nothing in the message is for this service, so the service was not asked.
     SKIPPED = "skipped"
-    #: Nobody has got the message, and another attempt may succeed.
+    #: No recipient is known to have got the message, and another attempt may succeed.
     FAILED = "failed"
     #: Another attempt would be refused again, or would repeat the message for recipients who have it.
     GIVEN_UP = "given up"

@@ -39,8 +39,8 @@ ROUND_S = 10.0
 #: For how long a status is reused while the store is unchanged. It is short, as problems also come and go with
 #: time.
 MAX_AGE_S = 1.0
-#: A status is always reused for this many times as long as it took to compute, to bound the load while the store
-#: keeps changing.
+#: Even if the store changes, a status is reused for this many times as long as it took to compute, to bound the
+#: load. Each round empties the cache.
 _REUSE_FACTOR = 5
 
 
@@ -143,8 +143,8 @@ class StatusCollector:
         return 2 * sum(self._is_reachable(node.id) for node in managers) > len(managers)
 
     async def current(self, caller: User | None) -> SwarmStatus:
-        """Returns the status as the leader knows it, limited to the caller's stacks, with the last log lines of
-        failed tasks.
+        """Returns the status as the leader knows it, limited to the caller's stacks. The first few problems that
+        name a failed task get its last log lines.
         """
         await self.losses.refresh_paths()
         status = await self._shared(caller, None)
@@ -227,7 +227,7 @@ class StatusCollector:
         self, view: View, services: list[ServiceHealth], slices: Slices
     ) -> dict[str, TaskDiagnosis]:
         """Returns the scheduler's explanation for one unplaced task of each service that has such a task, by the
-        service's ID.
+        service's ID. At most ``MAX_PROBLEMS`` services get an explanation.
         """
         waiting = list(islice(filter(None, (health.unplaced for health in services)), MAX_PROBLEMS))
         if not waiting:

@@ -12,8 +12,8 @@ from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 def conflict_problems(view: View, refused: Mapping[str, Sequence[RefusedHost]]) -> Iterator[Problem]:
     """Yields a warning for each node whose identity another host has claimed.
 
-    ``refused`` has the hosts that were refused, by the node's ID. A refused host runs nothing, so the problem is
-    not an error.
+    ``refused`` has the hosts that were refused, by the node's ID. A refused host is given no tasks, so the problem
+    is not an error.
     """
     for node_id, hosts in refused.items():
         if (node := view.nodes.get(node_id)) is None:

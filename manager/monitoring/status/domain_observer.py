@@ -23,8 +23,8 @@ RecentRequests = Callable[[str], Mapping[int, RequestCounts]]
 #: How many services are checked in one round, taking turns. Up to as many again are checked because a port of
 #: theirs was closed.
 SERVICES_PER_ROUND = 50
-#: The most tasks of one service that are checked in a round. Further tasks are checked only while a domain has no
-#: task that listens.
+#: The most tasks of one service that are checked in a round. The checks end sooner once each domain has a task
+#: that listens.
 _TASKS_PER_ROUND = 5
 _PARALLEL_QUERIES = 8
 _TIMEOUT_S = 2.0

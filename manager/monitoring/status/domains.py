@@ -110,9 +110,9 @@ def _problem(
 
 
 def certificate_problems(view: View, now: datetime) -> Iterator[Problem]:
-    """Yields one problem for each domain name whose certificate could not be obtained or renewed, is unusable, or
-    has expired, or whose user-supplied certificate expires soon. A certificate that is still being ordered is no
-    problem.
+    """Yields at most one problem for each domain name, about its certificate: for example, the certificate could
+    not be obtained or renewed, is unusable or has expired, or a user-supplied certificate expires soon. A
+    certificate that is merely still being issued is no problem.
     """
     if view.cluster is None:
         return

@@ -8,7 +8,7 @@ from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.monitoring.status.wording import sentence
 
-# Agents of all releases put these texts into a task's error.
+# Agents put these texts into a task's error.
 _NO_IMAGE = "No such image"
 _OUT_OF_MEMORY = "the container was out of memory"
 _UNHEALTHY = "unhealthy container"

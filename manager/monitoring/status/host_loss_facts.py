@@ -26,8 +26,8 @@ from pyswarm.proto.queries import INSPECT_BINDS, LIST_VOLUMES
 #: Returns the addresses of a DNS name, or an empty set if the name has no record.
 Resolve = Callable[[str], Awaitable[frozenset[str]]]
 
-#: The timeout for a query to the nodes, and for all DNS lookups together. A node or name without an answer keeps
-#: its last answer.
+#: The timeout for asking the nodes about their volumes, or about the sources of bind mounts and devices, and for
+#: all DNS lookups together. A node or name that does not answer in time keeps its last answer.
 _TIMEOUT_S = 2.0
 #: The timeout while a user waits. Users ask for the status when a host has just died, and must not wait for that
 #: host.
@@ -161,7 +161,9 @@ class FactFinder:
             }
 
     async def _ask_missing_paths(self) -> None:
-        """Asks the nodes which of the services' bind mount sources and devices they lack."""
+        """Asks the nodes which of the services' bind mount sources and devices they lack. Global services, and
+        paths with templates, are left out.
+        """
         view = self._store.view
         services = (service for service in view.services.values() if not service.spec.mode.is_global)
         needed = (path for service in services for path in (*bind_sources(service), *devices(service)))

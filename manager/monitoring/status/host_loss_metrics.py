@@ -32,7 +32,9 @@ class HostLossMetrics(Collector):
 
 def host_loss_metrics(plans: Sequence[HostLossPlan]) -> Sequence[Metric]:
     """Returns two gauges with a value for each node that is up: whether the swarm would survive the node's loss,
-    and how many seconds of writes would be lost. ``plans`` say for each node what would happen if it were lost.
+    and the most seconds of writes that a volume would lose by continuing from a copy. ``plans`` say for each node
+    what would happen if it were lost.
+
     Returns nothing if there are no plans.
     """
     labels = ("node", "node_id")

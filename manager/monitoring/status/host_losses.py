@@ -27,7 +27,8 @@ _MAX_AGE_S = 1.0
 #: Plans are always reused for this many times as long as they took to make, to bound the load while the store
 #: keeps changing.
 _REUSE_FACTOR = 10
-#: In a swarm with more tasks than this, callers get the plans of the last round instead of waiting for new plans.
+#: In a swarm with more tasks than this, ``recent`` returns the plans of the last round instead of making new
+#: plans.
 MAX_TASKS_ON_REQUEST = 1000
 
 

@@ -27,8 +27,8 @@ def missing_images(view: View, keys: Collection[str]) -> dict[str, Problem]:
 
 
 def _is_finished_job(view: View, service: Service) -> bool:
-    """Returns whether the service is a job without a schedule whose tasks have all completed, so that only a new
-    deployment runs it again.
+    """Returns whether the service is a job without a schedule whose wanted tasks have all completed, so that it
+    does not run again by itself.
     """
     if not service.spec.mode.is_job or service.schedule is not None:
         return False

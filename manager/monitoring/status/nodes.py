@@ -117,7 +117,7 @@ def inactive_problem(view: View, inactive: Iterable[Node]) -> Problem:
 def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPlan | None) -> Problem | None:
     """Returns the problem of a node that is down or whose Docker does not work.
 
-    Returns None if the node works, or if it is a drained worker that is down and whose data no task needs.
+    Returns None for any other node, and for a drained worker that is down and whose data no task needs.
     ``stranded`` are the volumes with data that are out of reach on the node. ``plan`` says what can continue
     without the node, if that is known.
     """

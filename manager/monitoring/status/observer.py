@@ -1,7 +1,7 @@
 """Asks the nodes for the facts that the status needs and the store does not have.
 
-These are which probes (test packets) between nodes fail and why, what the nodes' firewalls block, how full volumes
-are, which data the nodes have kept after a failover, and which containers still use outdated data.
+These include which probes (test packets) between nodes fail and why, what the nodes' firewalls block, how full
+volumes are, which data the nodes have kept after a failover, and which containers still use outdated data.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -26,14 +26,17 @@ from pyswarm.manager.resources.volume_records.outdated import original_name, out
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.proto.queries import FOREIGN_USE, LIST_VOLUMES, NETWORK_PATHS
 
-#: How many nodes are asked in one round, taking turns. Each node probes all other nodes, so a few are enough to
-#: find a host that is cut off. Up to as many again are asked because of the last round's failures.
+#: How many nodes are asked about their network in one round, taking turns. Each node probes all other nodes, so a
+#: few are enough to find a host that is cut off. Up to as many again are asked because of the last round's
+#: failures, and as many again because probes to them fail now. The same limit applies to the nodes that list their
+#: volumes.
 SAMPLE_NODES = 20
 #: For how long failed probes are ignored after a node became ready, or its network was repaired. Hosts probe every
 #: 30 s, so their results may be from before that.
 _SETTLE_TIME = timedelta(seconds=45)
-#: For this long after a node is back, it is asked for unsent volumes in each round, because it sets outdated
-#: volumes aside soon after its return. From then on it is asked at this interval.
+#: For this long after a node is back, it is due to be asked for unsent volumes in each round, because it sets
+#: outdated volumes aside soon after its return. From then on it is due at this interval, or in each round while it
+#: has such volumes.
 _UNSENT_TIME = timedelta(minutes=2)
 _TIMEOUT_S = 3.0
 _MAX_ERROR_CHARS = 200
