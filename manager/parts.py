@@ -56,7 +56,7 @@ from pyswarm.manager.volume_data.synchronous.loop import SynchronousLoop
 
 
 class Parts:
-    """Builds and holds the manager's components that both the leader's loops and the gRPC services use.
+    """Builds and holds the manager's components that the leader's loops or the gRPC services use.
 
     ``restored`` is the file that marks a swarm that was restored from a backup.
     """

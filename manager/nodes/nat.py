@@ -65,12 +65,15 @@ def unencrypted_warning(addr: str, public: str) -> str:
 
 
 async def require_reachable(hostname: str, addr: str, port: int, public: str, *, encrypted: bool) -> None:
-    """Raises FailedPrecondition if a future manager is behind NAT, so that other nodes may not reach it.
+    """Raises FailedPrecondition if a future manager is behind NAT, unless a test shows that it can be reached
+    nevertheless.
+
     ``public`` is the address from which the managers see the host's connections, and is empty without NAT.
 
     In an unencrypted swarm a TCP connection to ``addr`` and ``port`` is tried, and the host passes if it accepts
     or refuses the connection: a router that translates only outgoing connections is no obstacle. In an encrypted
-    swarm several nodes may have the same private address, so an answer would prove nothing.
+    swarm no host behind NAT passes: several nodes may have the same private address, so an answer would prove
+    nothing.
     """
     if not public:
         return

@@ -13,8 +13,8 @@ MAX_OPEN_PORTS = 50
 
 
 def open_ports(view: View) -> tuple[OpenPort, ...]:
-    """Returns up to ``MAX_OPEN_PORTS`` published ports that are open to every client and lead to the default port
-    of a database server, sorted by service. Stopped services are left out, as they answer nobody.
+    """Returns up to ``MAX_OPEN_PORTS`` published TCP ports that are open to every client and lead to the default
+    port of a well-known database server, sorted by service. Stopped services are left out, as they answer nobody.
     """
     found: set[OpenPort] = set()
     for service in view.services.values():
@@ -27,7 +27,7 @@ def open_ports(view: View) -> tuple[OpenPort, ...]:
 
 
 def ignored_label(service: Service) -> Explanation | None:
-    """Returns an explanation if a service has the label that limits the clients of its published ports, but an
+    """Returns an explanation if a service publishes ports and has the label that limits their clients, but an
     earlier release has stored the label without applying it. Returns None otherwise.
     """
     endpoint = service.endpoint

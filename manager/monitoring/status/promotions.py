@@ -12,7 +12,8 @@ _USUAL_TIME = timedelta(seconds=40)
 
 
 def pending_promotions(view: View, known: Mapping[str, datetime], now: datetime) -> dict[str, datetime]:
-    """Returns since when each promoted node has been waiting to become a manager, by the node's ID.
+    """Returns since when each promoted node has been waiting to become a manager, by the node's ID. Nodes that are
+    down because their agent does not report are left out.
 
     ``known`` is the previous result, whose times are kept. The node's ``updated_at`` cannot be used, as each
     attempt to join changes the ports that the node reports.
@@ -25,8 +26,8 @@ def pending_promotions(view: View, known: Mapping[str, datetime], now: datetime)
 
 
 def stalled_promotions(view: View, pending: Mapping[str, datetime], now: datetime) -> Iterator[Problem]:
-    """Yields a warning for each promoted node that has not become a manager in the usual time, and reports no
-    reason.
+    """Yields a warning for each promoted node that is ready, has not become a manager in the usual time, and
+    reports no reason.
 
     A node that reports a reason gets its warning from ``node_warnings``. Nodes of earlier releases seldom report a
     reason.

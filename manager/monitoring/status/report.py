@@ -84,8 +84,8 @@ class StatusFacts:
     """The inputs of the status that are not in the store, such as the nodes' answers and the examined services.
 
     ``placements`` has the scheduler's explanations by service ID, and ``usages`` the usage of nearly full volumes
-    by volume ID. ``first_seen`` has the earliest known time of each earlier problem. Its key includes the
-    severity, so that an error does not seem to have begun with the warning before it.
+    by volume ID. ``first_seen`` has the earliest known time of each problem in the leader's previous status. Its
+    key includes the severity, so that an error does not seem to have begun with the warning before it.
     """
 
     now: datetime
@@ -102,7 +102,8 @@ class StatusFacts:
     firewall_faults: Mapping[str, str] = field(default_factory=dict)
     #: The plan for the loss of each host. Empty without a leader, because every failover needs a leader.
     loss_plans: Sequence[HostLossPlan] = ()
-    #: The keys of the services' images that no node had when it was last asked.
+    #: The keys of the services' images that no node had when it was last asked, and that no backup store is known
+    #: to have.
     missing_images: Set[str] = frozenset()
     #: Since when each promoted node has not been a manager, by its id.
     promotions: Mapping[str, datetime] = field(default_factory=dict)
@@ -200,8 +201,8 @@ def _with_affected_and_since(problem: Problem, affected: Sequence[str], facts: S
     """Returns the problem with the services that it affects, which make it an error, and with the earliest known
     time of its start.
 
-    The earliest time that was ever seen is kept, because the store forgets old tasks and has no time for some
-    problems.
+    The earliest time that was seen is kept while the problem lasts with the same severity, because the store
+    forgets old tasks and has no time for some problems.
     """
     if affected:
         problem = replace(problem, affected=tuple(sorted(affected)), severity=Severity.ERROR)
@@ -235,9 +236,10 @@ class _RootCauses:
     def __init__(self, view: View, facts: StatusFacts) -> None:
         self._view = view
         self._by_id = {health.service.id: health for health in facts.services}
-        #: These four map what is broken to the ID of its problem. ``_outages`` and ``_tunnels`` are by the ID of a
-        #: node that runs nothing, or whose tunnel fails. ``_stranded`` and ``_full`` are by the service ID and
-        #: slot whose volume is out of reach, or full.
+        #: These four map what is broken to the ID of its problem. ``_outages`` is by the ID of a node that has an
+        #: outage, and ``_tunnels`` by that of a node that a fault of a tunnel or of a host's network concerns.
+        #: ``_stranded`` and ``_full`` are by the service ID and slot whose volume is out of reach or missing, or
+        #: full.
         self._outages: dict[str, str] = {}
         self._tunnels: dict[str, str] = {}
         self._stranded: dict[tuple[str, int], str] = {}
@@ -310,9 +312,9 @@ class _RootCauses:
         """Returns the ID of the problem, such as a node that is down, that is the root cause of a service's
         troubles.
 
-        Returns an empty string if the service has no trouble, if it has a trouble that no other problem explains,
-        or if its update is paused, which needs a command of its own. ``visited`` has the IDs of the services that
-        were already followed through their dependencies.
+        Returns an empty string if the service has no trouble, or has a trouble that no other problem explains. It
+        also does so if replicas are in trouble while an update or rollback is paused, which needs a command of its
+        own. ``visited`` has the IDs of the services that were already followed through their dependencies.
         """
         if health.no_node:
             return self._problem_of_fitting_nodes(health)
@@ -347,12 +349,12 @@ class _RootCauses:
         return self._full.get(slot) or dependency or tunnel
 
     def _problem_of_fitting_nodes(self, health: ServiceHealth) -> str:
-        """Returns the ID of the problem that makes all nodes unusable that meet the service's constraints: an
-        outage, or else a drain or pause.
+        """Returns the ID of the problem that makes all nodes unusable that fit the service's constraints and
+        platform: an outage, or else a drain or pause.
 
-        Returns an empty string if an active, working node meets the constraints, or if no unusable node does. An
-        outage comes first, because a drain is intended. The drained or paused nodes that the service waits for are
-        added to ``awaited``, so that the status can name them.
+        Returns an empty string if an active node without an outage fits, or if no unusable node does. An outage
+        comes first, because a drain is intended. The drained or paused nodes that the service waits for are added
+        to ``awaited``, so that the status can name them.
         """
         if not self._outages and not self._inactive:
             return ""

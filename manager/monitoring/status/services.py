@@ -298,7 +298,7 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
 
 def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Problem:
     """Returns the error for a service whose update or rollback is paused although none of its replicas is in
-    trouble. That happens when a new task has failed before it replaced an old task.
+    trouble. That happens, for example, when a new task has failed before it replaced an old task.
     """
     name, what = service.spec.name, f"has a paused {_update_or_rollback(service)}"
     commands = [command_line("pyswarm service update --force", name)]

@@ -1,12 +1,15 @@
 """Decides which slots of a service are in trouble, as opposed to on their way to running. Pure.
 
-A slot is a numbered replica, such as ``web.3``, that successive tasks fill. A slot is in trouble if:
+A slot is a numbered replica, such as ``web.3``, that successive tasks fill. As a rule, a slot is in trouble if:
 
 - its tasks fail, until a new task runs. After repeated failures, the new task must also have run for a while;
 - the scheduler has found no node for its task for some seconds;
 - its task is paused;
 - its task has long waited for an image while no task of the service runs, or is slow to start for another reason;
 - it belongs to a scheduled job, and still runs well after the next run was due.
+
+Some waits are excused, such as the wait for an operation on a volume, or for a node while another task of the
+service is stopping.
 """
 
 from collections.abc import Collection, Sequence
@@ -34,7 +37,7 @@ IMAGE_GRACE, FIRST_IMAGE_GRACE = timedelta(seconds=10), timedelta(minutes=1)
 #: After repeated failures, a task has recovered once it has run for twice as long as the last failed task, but
 #: within these bounds.
 MIN_RECOVERY, MAX_RECOVERY = timedelta(seconds=30), timedelta(minutes=10)
-#: A task's end is reported within this time.
+#: The time that is allowed for a node to report a task's end.
 _REPORT_TIME = timedelta(seconds=2)
 #: With a restart delay of at least this, a service whose tasks exit with 0 counts as a periodic job, and not as
 #: failing.
@@ -58,8 +61,9 @@ class Symptom(IntEnum):
 class SlotTrouble(NamedTuple):
     """Describes what is wrong with one slot (a numbered replica) of a service, and since when.
 
-    ``task`` is the slot's present task. ``failures`` are the slot's tasks that have failed in a row, the newest
-    first.
+    ``task`` is the slot's present task, or for a scheduled job possibly the task that has failed in the previous
+    run. With the symptom ``FAILING``, ``failures`` are the slot's tasks that have failed in a row, the newest
+    first. Otherwise ``failures`` is empty.
     """
 
     symptom: Symptom
@@ -94,7 +98,8 @@ def slot_troubles(view: View, service: Service, now: datetime) -> list[SlotTroub
 
 def schedule_troubles(view: View, service: Service, now: datetime) -> list[SlotTrouble]:
     """Returns the troubles of a job service that runs on a schedule and is running now: the replicas (slots) that
-    have failed in the previous run and not yet completed in this run, and the tasks that hold up the next run.
+    have failed for good in the previous run and not yet completed in this run, and the tasks that still run well
+    after the next run was due.
     """
     schedule, job = service.schedule, service.job_status
     if schedule is None or job is None or not schedule.is_running:
@@ -123,8 +128,9 @@ def is_recovering(trouble: SlotTrouble, repaired_at: datetime, now: datetime) ->
     """Returns whether a service replica (slot) whose tasks kept failing now has a running task that is not
     expected to fail too.
 
-    That is so if the task has run for over twice as long as the last failed task, or if ``repaired_at``, the
-    latest start of the service's dependencies, is after the last failed task was created.
+    That is so if the task is healthy and has run for over twice as long as the last failed task, plus
+    ``_REPORT_TIME``. A healthy task also counts if ``repaired_at``, the latest start of the service's
+    dependencies, is after the last failed task was created.
     """
     task, failures = trouble.task, trouble.failures
     if trouble.symptom is not Symptom.FAILING or not task.is_serving:
@@ -200,7 +206,7 @@ def _trouble(
 
 def _has_outdated_volume(view: View, task: Task) -> bool:
     """Returns whether the task's service replica (slot) has a volume of which another node has a newer copy. Such
-    a task is kept stopped until a user chooses between the copies.
+    a task is kept stopped, usually until a user chooses between the copies.
     """
     claims = (
         claim for volume in view.volumes.values() if volume.replication.newer_node_id for claim in volume.claims

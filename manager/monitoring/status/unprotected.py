@@ -29,10 +29,12 @@ _REMEDIES = {
 
 def unprotected(view: View, problem_ids: Set[str]) -> tuple[Unprotected, ...]:
     """Returns the volumes and writable bind-mounted host paths whose data has no copy on another host or in a
-    backup store.
+    backup store. Host paths that hold no user's data, such as sockets, and those on a known network file system do
+    not count.
 
     A volume is left out if one of the ``problem_ids`` already reports its backup or standby copy. So is one that
-    is declared disposable (``cache``), is lost already, or holds writes that a failover has left behind.
+    is not known to have data, is declared disposable (``cache``), is lost already, or holds writes that a failover
+    has left behind.
     """
     found = (*_volumes(view, problem_ids), *_paths(view))
     return tuple(

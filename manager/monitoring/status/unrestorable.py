@@ -15,7 +15,8 @@ def unrestorable_problems(view: View, reports: PathReports) -> Iterator[Problem]
     """Yields a warning for each bind-mounted host path that the swarm backs up like a volume, and whose backups
     could not be restored in place on its host. ``reports`` are the nodes' answers about the paths.
 
-    The paths of a node that is down or has not answered are left out, as that node has a problem of its own.
+    The paths of a node that is gone or has not answered are left out. So is a path whose restore is incomplete,
+    and a missing path unless a symbolic link to it has changed.
     """
     for record in view.volumes.values():
         if not is_path(record.spec.name) or record.id not in reports or is_gone(view, record.node_id):

@@ -27,8 +27,8 @@ from pyswarm.manager.volume_data.projects.unsent import (
 
 
 def unsent_problems(view: View, names: Mapping[str, Sequence[str]], reports: PathReports) -> Iterator[Problem]:
-    """Yields a warning for the writes that a failover has left behind on a node, unless they were restored since.
-    The volumes that one task writes share one warning.
+    """Yields a warning for the writes that a failover has left behind on a node, unless they were restored since,
+    or the node's agent does not report. The volumes that one task writes share one warning.
 
     ``names`` are the names of the volumes in which nodes keep such writes (``NAME-unsent``), by node ID.
     ``reports`` are the nodes' answers about host paths.

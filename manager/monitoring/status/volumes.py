@@ -31,8 +31,8 @@ _SIZE_REMEDY = (
 
 
 def nearly_full(view: View) -> Iterator[tuple[Node, Volume]]:
-    """Yields each volume that its node reports as nearly full, together with the node. Nodes that are down are
-    left out.
+    """Yields each volume that its node reports as nearly full, together with the node. Nodes that are down because
+    their agent does not report are left out.
     """
     for node in view.nodes.values():
         space = node.description.volume_space
@@ -67,10 +67,10 @@ def space_problem(view: View, node: Node, volume: Volume, usages: Mapping[str, V
 
 def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
     """Yields a warning for each volume whose backups fail or are overdue, or that the swarm's default backup
-    schedule backs up only daily or not at all. Also yields one for each asynchronous standby (a periodically
-    updated copy on another node) that is late or missing.
+    schedule covers but can back up only daily or not at all. Also yields one for each asynchronous standby (a
+    periodically updated copy on another node) that is late, or whose first copy has met an error.
 
-    Missing volumes and the volumes of a lost node are left out, as other problems cover them.
+    Missing volumes and the volumes of a lost node are left out.
     """
     backups = records.by_volume(records.existing(view, view.backups.values()))
     attempts, running_since = _backup_operations(view)
@@ -117,7 +117,9 @@ def _overdue_at(
     view: View, volume: Volume, backups: Sequence[Backup], interval_s: float, running_since: datetime | None
 ) -> datetime:
     """Returns when a volume's next backup counts as overdue: two intervals after the start of the running backup,
-    or else after the newest backup or the start of the schedule."""
+    or else after the newest backup or the start of the schedule. After a replacement of the volume's data, that
+    time is at least ``FIRST_BACKUP_AFTER`` later than the replacement.
+    """
     made = (backup.fresh_at for backup in protection.of_present_data(volume, backups))
     began_at = running_since or max(made, default=_scheduled_since(view, volume, backups))
     late_at = began_at + 2 * timedelta(seconds=interval_s)
@@ -148,7 +150,8 @@ def _has_failed(attempt: Operation, backups: Sequence[Backup]) -> bool:
 
 def _obstacle_problem(view: View, node: Node, volume: Volume, found: Protection) -> Problem:
     """Returns the warning for a volume that the swarm's default backup schedule cannot back up: it is too large,
-    its containers would have to be paused for too long, or no node has room.
+    its containers would have to be paused for too long, or there is no room for the backup or for a temporary copy
+    on its own host.
     """
     ref = on_host(view.nodes.ref_of(node.id), volume.spec.name)
     pause = [] if has_snapshots(volume.settings) else [option("--backup-max-pause", "5m")]
@@ -182,7 +185,9 @@ def _daily_problem(view: View, node: Node, volume: Volume) -> Problem:
 
 
 def _size_command(ref: str, volume: Volume) -> str:
-    """Returns the command that gives the volume a size with room for twice its data."""
+    """Returns the command that gives the volume a size with room for twice the data that it had when a backup's
+    pause was too short.
+    """
     size = f"{2 * volume.exceeded_pause.size_bytes // _GIB + 1}G"
     return command_line("pyswarm volume update", ref, option("--size", size))
 

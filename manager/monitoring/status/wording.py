@@ -1,6 +1,6 @@
 """Helpers for the texts of the problems in the status. Pure."""
 
-#: How many nodes or services a sentence names.
+#: The most nodes, services or other objects that a sentence names.
 MAX_NAMED = 5
 
 

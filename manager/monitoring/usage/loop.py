@@ -23,8 +23,8 @@ log = get_logger("usage")
 
 #: How long after the beginning of a step the nodes have their samples.
 SAMPLING_S = 1.0
-#: How many nodes are asked at once. After an election every node has an hour of samples to send, which must not
-#: crowd out heartbeats.
+#: How many nodes are asked at once. After an election every node has up to an hour of samples to send, which must
+#: not crowd out heartbeats.
 _PARALLEL_QUERIES = 16
 
 

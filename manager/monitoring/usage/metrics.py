@@ -109,7 +109,7 @@ def _families(
 def _service_values(view: View, service: Service, usage: UsageLoop) -> _Values:
     tasks = view.tasks.by_service(service.id)
     if service.spec.mode.is_job:
-        # A job that is complete has no tasks, and would look like a service that lacks replicas.
+        # A job that is complete has no running tasks, and would look like a service that lacks replicas.
         yield "pyswarm_service_job_last_success", _job_result(service, tasks)
     else:
         status = status_of(view, service)

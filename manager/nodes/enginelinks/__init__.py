@@ -1,4 +1,4 @@
-"""Tunnels from this manager to the Docker API of other nodes, for exec, cp and stats."""
+"""Tunnels from this manager to the Docker API of other nodes, for commands such as exec, cp and stats."""
 
 from pyswarm.manager.nodes.enginelinks.links import EngineLinks, EngineLinksServicer
 from pyswarm.manager.nodes.enginelinks.sockets import EngineSockets

@@ -105,9 +105,9 @@ class EngineLinks:
     async def connect(self, node_id: str, sock: socket.socket, *, for_user: bool) -> None:
         """Tunnels ``sock`` to the node's Docker engine, and returns when the connection has ended.
 
-        ``for_user`` marks the connection of an API user, as those have a lower limit. Raises Unavailable if the
-        node has no stream open on which it takes requests for tunnels, if a limit on connections is reached, or if
-        no data came back from the engine.
+        ``for_user`` marks the connection of an API user with a client certificate, as those have a lower limit.
+        Raises Unavailable if the node has no stream open on which it takes requests for tunnels, if a limit on
+        connections is reached, if the node does not answer, or if no data came back from the engine.
         """
         link, name = self._links.get(node_id), self._store.view.nodes.display_name(node_id)
         if link is None:

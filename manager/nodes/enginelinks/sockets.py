@@ -48,8 +48,8 @@ class EngineSockets:
         """Returns the path of the socket that tunnels to the node's engine, and creates the socket if necessary.
         Raises Unavailable if the socket cannot be created.
 
-        Requests of API users (``for_user``) have a separate socket, because a lower limit applies to the number of
-        their connections.
+        Requests of API users with a client certificate (``for_user``) have a separate socket, because a lower
+        limit applies to the number of their connections.
         """
         path = self._folder / f"{node_id}.{'user' if for_user else 'sock'}"
         if path not in self._listeners:

@@ -1,7 +1,7 @@
 """Connects readers of container logs, such as ``service logs``, with the nodes that have the logs.
 
-The broker stores nothing. When the leadership ends, all streams end. Readers then ask the next leader, and say how
-far they had read.
+The broker only buffers lines in memory. When the leadership ends, all streams end. A reader can then ask the next
+leader, and say how far it had read.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from pyswarm.manager.nodes.queries.nodestreams import NodeStreams
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import logs_pb2 as pb
 
-#: How soon a node that still listens is asked again after its stream broke, or was given up.
+#: How soon a node that still listens is asked again after its stream broke or, for a followed log, was given up.
 TELL_AGAIN_S = 0.5
 #: The time within which an agent must name the subscription, after it has opened a stream of logs.
 FIRST_WORD_S = 10.0

@@ -1,7 +1,7 @@
 """The gRPC services for logs: ``Logs`` for readers, and ``LogBroker`` for the agents that send logs.
 
-Any manager serves readers; a manager that does not lead relays the leader's stream. A reader whose stream breaks
-asks again from its last position, so nothing is retried here.
+Any manager serves readers; a manager that does not lead relays the leader's stream. Nothing is retried here, as a
+reader whose stream breaks can ask again from its last position.
 """
 
 import asyncio

@@ -101,8 +101,8 @@ class LogTarget:
         """Requests a task's log from its node, and creates the NodeFeed that buffers that node's logs if there is
         none yet.
 
-        A task that is not assigned to a node yet is only remembered, for the warning about missing logs. A task
-        whose node was removed is skipped.
+        A task that is not assigned to a node yet is only remembered, so that a reader of this one task can be
+        warned that its log is missing. A task whose node was removed is skipped.
         """
         if not task.node_id or task.status.state.rank < TaskState.ASSIGNED.rank:
             self._unplaced.add(task.id)
@@ -156,7 +156,9 @@ class LogTarget:
         return self.is_gone and all(feed.is_exhausted or feed.has_given_all for feed in feeds)
 
     def notice(self, view: View) -> str:
-        """Returns the warning that says which logs are missing and why, or an empty string if none are."""
+        """Returns the warning that says which logs are missing and why, or an empty string if there is nothing to
+        report. A task without a node is reported only to a reader of this one task.
+        """
         absent = [feed.node_id for feed in self.feeds.values() if feed.state is FeedState.ABSENT]
         failures = {task_id: text for feed in self.feeds.values() for task_id, text in feed.failures.items()}
         return incomplete(view, absent, failures, self._unplaced if self._task_id else ())

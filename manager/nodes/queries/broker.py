@@ -1,7 +1,7 @@
 """Sends queries to nodes, and returns their responses.
 
-All connections go from nodes to managers, so a node listens on a stream and answers each query with a separate
-call. Nothing is stored: when the leadership ends, all waiting callers get an error, and ask the next leader.
+The leader opens no connection for a query: a node listens on a stream, and answers each query with a separate
+call. Nothing is stored: when the leadership ends, all waiting callers get the error NotLeader.
 """
 
 import asyncio
@@ -30,7 +30,8 @@ from pyswarm.proto.queries import Query, Reply, Request, decode_body, encode_bod
 from pyswarm.proto.v1 import nodequery_pb2 as pb
 from pyswarm.proto.v1 import nodequery_pb2_grpc
 
-#: How long a node's answer is waited for. A node that just lost its stream opens it again within this time.
+#: How long a node's answer is waited for by default. A node that just lost its stream usually opens it again
+#: within this time.
 QUERY_TIMEOUT_S = 5.0
 #: For how long a node is expected to open another stream after one has ended, as it does with a new certificate.
 RETURN_S = 2.0
@@ -215,8 +216,8 @@ class QueryBroker:
 
         An error that the node answers with is raised here. Also raises InvalidReply if the reply cannot be
         decoded, NotLeader unless this manager leads, and LimitReached if too many queries to the node are pending.
-        Raises NodeUnreachable if the node is unknown or down, its heartbeats are overdue, or no reply comes in
-        time.
+        Raises NodeUnreachable if the node is unknown, is down because its agent does not report, has overdue
+        heartbeats, or does not reply in time.
         """
         body = await self._send(node_id, query.name, encode_body(request, query.request), extra_s, at_most_s)
         try:

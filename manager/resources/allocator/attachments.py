@@ -1,7 +1,8 @@
 """Attaches standalone containers to networks of the cluster. Pure.
 
 Unlike a service's task, such a container gets its address in the transaction that stores it, because a user waits
-for it. Each search for a free address begins at another offset, so that an address is seldom used again at once.
+for it. The search for a free address begins at an offset that depends on the task's ID, so that an address is
+seldom used again at once.
 """
 
 import zlib
@@ -48,8 +49,9 @@ def attachment(view: View, node_id: str, task_id: str, request: AttachmentReques
     address.
 
     Raises NotFound for an unknown network, PermissionDenied for a network that is not attachable, and
-    AlreadyExists for a name or address that is taken. InvalidArgument means, for example, that the requested
-    address cannot be used, and FailedPrecondition that no address is left or the node cannot run the network.
+    AlreadyExists for an address that is taken or a name that a service has on the network. InvalidArgument means,
+    for example, that the requested address cannot be used, and FailedPrecondition that no address is left or the
+    node cannot run the network.
     """
     network = view.networks.find(request.network)
     if not network.spec.attachable:

@@ -1,8 +1,8 @@
 """Checks which names services and containers may have on a network. Pure.
 
 Several services may share an alias, and several containers that users attached may share a name: all of them
-answer to it. But a service and such a container cannot have the same name, as only the service would be
-found by it.
+answer to it. But a service and such a container cannot have the same name on one network, as only the service
+would be found by it.
 """
 
 from pyswarm.common.errors import AlreadyExists

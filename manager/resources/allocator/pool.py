@@ -11,7 +11,7 @@ _MAC_PREFIX = "02:42:"
 
 class AddressPool:
     """Tracks which addresses of one network are in use, and hands out the free ones in turn. So a freed address is
-    not reused at once, while clients may still take it for its former owner.
+    seldom reused at once, while clients may still take it for its former owner.
     """
 
     def __init__(self, network: Network) -> None:
@@ -29,8 +29,8 @@ class AddressPool:
         self.capacity = max(self._last - self._first + 1 - inside, 0)
         self._holders: dict[int, str] = {}
         self._outside = 0
-        #: The next address to try. Addresses are taken once round the range, beginning above the highest in use,
-        #: and after that from the released addresses, oldest first.
+        #: The next address to try. Addresses are taken once round the range, beginning above the highest that a
+        #: task has, and after that from the released addresses, oldest first.
         self._next = self._first
         self._unvisited = self._last - self._first + 1
         self._released: deque[int] = deque()
@@ -61,7 +61,7 @@ class AddressPool:
 
     def _free_number(self) -> int:
         """Returns the next free address as an integer. The pool must not be full. Each address is passed over at
-        most once per release, so this is cheap however full the pool is.
+        most once in the first round and once per release, so on average this is cheap however full the pool is.
         """
         while self._unvisited:
             number = self._next if self._next <= self._last else self._first
@@ -81,7 +81,8 @@ class AddressPool:
         if number not in self._holders and not usable:
             self._outside += 1
         self._holders[number] = task_id
-        # A new leader goes on after the highest address, so that it does not use those that were just freed.
+        # A new leader goes on after the highest address of a task, so that it seldom uses those that were just
+        # freed.
         untouched = self._unvisited == self._last - self._first + 1
         if self._first <= number <= self._last and untouched and not virtual:
             self._next = max(self._next, number + 1)

@@ -1,14 +1,15 @@
 """Checks the ports that services publish, and chooses a number for each ``ingress`` port that has none. Pure.
 
-1. A service keeps the ports that it has, without a further check.
-2. No service may publish a port that pyswarm itself uses.
+1. A port number that a service already publishes with the same protocol and mode is not checked again.
+2. No service may newly publish a port that is reserved for pyswarm itself (``own_ports``).
 3. Services may share a port only if all publish it in ``host`` mode, as their tasks then run on different nodes.
-4. A port in ``ingress`` mode is refused if a host listens on it, or if a Docker Engine has chosen it for a task.
-5. A port in ``ingress`` mode without a number keeps its former number, or gets the first free one from 30000 to
-   32767. In ``host`` mode, the Docker Engine of each task's host chooses.
+4. A new port in ``ingress`` mode is refused if a host that is not away reports a listener on it, or if a Docker
+   Engine has chosen it for another service's task.
+5. A port in ``ingress`` mode without a number gets one from 30000 to 32767: its former number if possible, or else
+   the first free one. In ``host`` mode, the Docker Engine of each task's host chooses a missing number.
 
-A port that is in use is refused when the service is created or changed, because nothing would report it later: in
-``ingress`` mode every host forwards the port to the service, whatever else listens there.
+An ``ingress`` port that is in use is refused when the service is created or changed, because nothing would report
+it later: every host forwards the port to the service, whatever else listens there.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -28,7 +29,8 @@ LAST_DYNAMIC: Final = 32_767
 PortKey = tuple[str, int]
 """(protocol, published port)"""
 
-#: The ports that pyswarm itself uses. They are kept free on every host, whatever its present role.
+#: The default TCP ports that are reserved for pyswarm itself. They are kept free on every host, whatever its
+#: present role.
 _OWN: Final = {
     ("tcp", 2377): "managers",
     ("tcp", 2378): "joining nodes",
@@ -99,8 +101,8 @@ def _check_free(
     own: Mapping[PortKey, str],
     visible: View,
 ) -> None:
-    """Raises InvalidArgument if a new port conflicts with pyswarm's own ports, with another service's, or with a
-    listener on a host.
+    """Raises InvalidArgument if a new port conflicts with pyswarm's own ports, with another service's, or, in
+    ``ingress`` mode, with a listener on a host.
     """
     number = port.published_port
     owner = own.get((port.protocol, number))

@@ -1,12 +1,12 @@
 """Chooses the subnet, VXLAN ID (VNI) and MTU of a network, and checks those that a user asks for. Pure.
 
-1. A subnet overlaps no other network and no route of a host, and contains no host's address.
-2. Without a user's choice, a network gets the first free subnet of the address pools. The first subnet of all is
-   kept for the ingress network, unless it is the only one of its pool.
-3. The /16 around a host's private address or route is probably its provider's network. A subnet is taken from
-   there only if the pools have no other.
-4. With the default pool, a new subnet is larger than a /24 if the swarm has so many nodes that it needs more
-   addresses.
+1. A new subnet overlaps no other network and no route that a host reports, and contains no node's address.
+2. Without a user's choice, a network usually gets the first free subnet of the address pools. The first subnet of
+   all is kept for the ingress network, unless it is the only one of its pool.
+3. The /16 around a host's private address or route is probably its provider's network. A subnet is chosen from
+   there only if the pools have no other. If such a /16 lies in the default pool, ``_FAR_POOL`` is tried first.
+4. With the default pool and subnet size, a chosen subnet is larger than a /24 if the swarm has so many nodes that
+   it needs more addresses, and if such a subnet is free. That does not apply to the ingress network.
 5. The ingress network has the VNI 4096, and any other network the first free VNI after that.
 6. The default MTU is lowered to what all hosts can carry. A user's MTU that some host cannot carry is refused.
 """
@@ -31,8 +31,8 @@ from pyswarm.manager.resources.allocator.transports import choose_transport, is_
 INGRESS_VNI: Final = 4096
 FIRST_VNI: Final = 4097
 LAST_VNI: Final = (1 << 24) - 1
-#: For how many addresses per node a new subnet has room. Docker's /24 is full with two or three tasks on each of
-#: 100 hosts.
+#: For how many addresses per node a subnet from the default pool is sized. Docker's /24 is full with two or three
+#: tasks on each of 100 hosts.
 ADDRESSES_PER_NODE: Final = 16
 MTU_OPTION: Final = "com.docker.network.driver.mtu"
 #: The option's name in Docker, and a short one.
@@ -257,7 +257,7 @@ def _prefix_for(nodes: int) -> int:
 
 def _provider_networks(nodes: Iterable[Node]) -> set[IPv4Network]:
     """Returns the /16 around each private address and route of the hosts, as a guess at their provider's private
-    networks.
+    networks. Routes through local interfaces, such as ``docker0``, do not count.
 
     The other subnets of such a network are behind the default route, so no host reports them.
     """
@@ -290,7 +290,7 @@ def _free_subnet(view: View, *, ingress: bool) -> IPv4Network:
     A subnet in the /16 around a host's private address or route, which is probably the hosting provider's network,
     is taken only if the pools have no other. If such a /16 lies in the default pool, ``_FAR_POOL`` is tried first.
     The very first subnet is normally skipped, unless the new subnet is for the ``ingress`` network. With the
-    default pool, a swarm of many nodes gets subnets larger than a /24.
+    default pool and subnet size, a swarm of many nodes gets subnets larger than a /24 for its other networks.
     """
     pools, prefix = _pools(view.cluster)
     taken = _taken_ranges(view)

@@ -1,9 +1,9 @@
 """Chooses a service's virtual IP on each of its networks. Pure.
 
-Tasks and virtual IPs get their addresses at different moments. Tasks take them from the beginning of a network's
-range and virtual IPs from its end, so that they seldom choose the same one. Each service begins its search at
-another offset. So two services that are created at once seldom choose the same address, and a new service seldom
-gets the address of one that was just removed, which clients may still know by the old name.
+Tasks and virtual IPs get their addresses at different moments. Tasks begin at the start of a network's range and
+virtual IPs in its last quarter, so that they seldom choose the same address. A service begins its search at an
+offset that depends on its ID. So two services that are created at once seldom choose the same address, and a new
+service seldom gets the address of one that was just removed, which clients may still know by the old name.
 """
 
 import zlib
@@ -29,8 +29,8 @@ def virtual_ips(view: View, service: Service, mesh_network_id: str = "") -> tupl
     Virtual IPs that the service has already are kept if they are still valid. Raises FailedPrecondition if a
     network other than ``ingress`` has no address left.
 
-    The virtual IP on ``ingress`` only identifies the service for discovery, as no names are resolved there. The
-    service does without it if that network has no address left.
+    The routing mesh does not need the virtual IP on ``ingress``, so the service does without it if that network
+    has no address left.
     """
     if not service.has_vips:
         return ()

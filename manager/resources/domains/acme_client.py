@@ -36,7 +36,8 @@ from pyswarm.manager.resources.domains.backoff import NO_DIRECTORY, TXT_REFUSED,
 from pyswarm.manager.resources.domains.issuers import AcmeServer
 from pyswarm.manager.resources.domains.pem import certified_key, load_key
 
-# Pebble reports every failed validation as "connection", without a record of it. Only its text says more.
+# Pebble, a CA for tests, reports both an unresolved name and a failed connection as "connection", without a record
+# of the validation. Only its text says more.
 _UNRESOLVED = "could not resolve"
 _DIALED_ADDRESS = re.compile(r"dial tcp \[?([0-9a-f.:]+?)\]?:\d+: ")
 
@@ -146,9 +147,9 @@ class AcmeClient:
                     self._client.update_registration(account, messages.Registration(contact=contact))
 
     def new_order(self, current: CertifiedKey | None) -> str:
-        """Creates an order for the name's certificate, and returns the order's URL. If the CA allows it, the order
-        names the ``current`` certificate as the one that it replaces, which exempts a renewal from the CA's rate
-        limits (RFC 9773).
+        """Creates an order for the name's certificate, and returns the order's URL. If the ``current`` certificate
+        is from this CA and the CA allows it, the order names that certificate as the one that it replaces, which
+        may exempt a renewal from the CA's rate limits (RFC 9773).
         """
         is_supported = "renewalInfo" in self._client.directory.to_partial_json()
         if is_supported and current is not None and current.directory == self._server.directory:

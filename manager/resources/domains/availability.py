@@ -5,13 +5,13 @@ an application. The rules:
 
 - A domain is unavailable if, for a minute, none of the tasks that get requests listens on its port.
 - All domains of a service are unavailable if, for a minute, every attempt of the proxies to connect to a task has
-  failed. Without visitors there are no attempts, and so there is no error.
-- They have a warning if most of at least 20 requests in five minutes have ended with a 5xx status, unless a label
-  says that this is intended.
-- A service that was stopped on purpose has no problem.
+  failed. Without visitors there are no attempts, and so no such outage begins.
+- The domains of a service have a warning if most of at least 20 requests in five minutes have ended with a 5xx
+  status, unless a label says that this is intended.
+- These three rules do not concern a domain that only redirects, nor a service that was stopped on purpose.
 - A task that has not opened any port yet, and counts as running only because its node has given up waiting for the
   port, has five minutes to start.
-- A service without a running task gets no new problem here, because the status explains why its tasks do not run.
+- No outage begins here for a service without a running task, because the status explains why its tasks do not run.
 - A failed connection counts once: those of an outage that is over, or of a start, cause no warning afterwards.
 - An outage ends when a task listens or accepts a connection, and not when its tasks are merely replaced. Failed
   connections are forgotten after an hour without visitors.
@@ -48,13 +48,13 @@ _STEP = timedelta(seconds=STEP_S)
 
 @dataclass(frozen=True)
 class TaskPorts:
-    """The ports on which a task listened when its node was last asked. ``listeners`` is None if the node did not
-    answer.
+    """The ports on which a task listened when its node was last asked. ``listeners`` is None if they could not be
+    learned, for example because the node did not answer.
     """
 
     asked_at: datetime
     listeners: Sequence[ListeningPort] | None
-    #: The ports on which the task has listened at any time.
+    #: The ports for domains that this leader's earlier checks of the task have found open.
     ever_open: frozenset[int] = frozenset()
 
     @property
@@ -68,9 +68,9 @@ class TaskPorts:
 class Fault(Enum):
     """The kinds of fault that make requests to a domain fail."""
 
-    #: The task has listened on the port before, or listens on no port at all.
+    #: The task has listened on the port before, or nothing suggests that it uses a wrong port or address.
     NOT_LISTENING = auto()
-    #: The task listens on another port, or on its loopback address.
+    #: The task listens on another port that proxies can reach, or on the right port of its loopback address.
     WRONG_PORT = auto()
     NO_CONNECTION = auto()
     SERVER_ERRORS = auto()
@@ -142,7 +142,7 @@ def judge(
     was_unreachable = earlier.of_requests is not None and earlier.of_requests.fault is Fault.NO_CONNECTION
     last_down_at = now if not tasks or closed_ports or was_unreachable else earlier.last_down_at
     first_task_at = min((task.status.running_since or now for task in tasks), default=now)
-    # The service came up at some time between two judgements, which are less than a step apart.
+    # The service came up at some time between two judgements, which are usually less than a step apart.
     up_since = max(last_down_at + _STEP, first_task_at)
 
     of_requests = _no_connection(

@@ -23,8 +23,8 @@ from pyswarm.manager.resources.domains.issuers import AcmeServer
 
 #: Types of error that the leader finds itself, beside those that a CA reports.
 UNTRUSTED_SERVER, NO_DIRECTORY, UNFINISHED_ORDER = "untrusted server", "no directory", "unfinished order"
-#: The leader's types of error for DNS-01. The last stands for the CA's own types, which are the same as for
-#: HTTP-01.
+#: The leader's types of error for DNS-01. The last replaces the type that the CA gives a failed validation, other
+#: than ``caa``, because the CA's types are the same as for HTTP-01.
 NO_ZONE, TXT_UNPUBLISHED, TXT_REFUSED = "no zone", "unpublished TXT record", "refused TXT record"
 
 _MAX_DETAIL_CHARS = 500
@@ -53,8 +53,8 @@ _WITHOUT_PROXY = _Backoff(5, 2, 60)
 class AcmeError(PyswarmError):
     """The failure of an attempt to get a certificate.
 
-    ``is_refusal`` means that the CA has said no, which may count against its rate limits and is unlikely to change
-    soon. ``ends_order`` means that the next attempt needs a new order.
+    ``is_refusal`` means that the CA has said no or has sent an unusable certificate, which may count against its
+    rate limits and is unlikely to change soon. ``ends_order`` means that the next attempt needs a new order.
     """
 
     def __init__(

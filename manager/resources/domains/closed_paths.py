@@ -41,10 +41,10 @@ def update_closed_paths(tx: Transaction, before: Service | None, after: Service 
     a new service, and ``after`` for a removed one. A closed path is a URL path of a domain that was protected by a
     login or an address list, and that answers 403 because its service no longer serves it.
 
-    A protected path that the service gives up is closed if its host name is still served, unless its requests keep
-    the same protection. A closed path is forgotten when a service has it again, or when neither its host name nor
-    a wildcard for that name has a service left. Nothing changes until all managers can store closed paths. Raises
-    FailedPrecondition if the stack would have too many closed paths.
+    A protected path that the service gives up is closed if its host name is still served, unless another service
+    has that very path or its requests keep the same protection. A closed path is forgotten when a service has it
+    again, or when neither its host name nor a wildcard for that name has a service left. Nothing changes until all
+    managers can store closed paths. Raises FailedPrecondition if the stack would have too many closed paths.
     """
     cluster, service = tx.view.cluster, before or after
     had = before.endpoint.domains if before is not None else ()
@@ -75,8 +75,8 @@ def update_closed_paths(tx: Transaction, before: Service | None, after: Service 
 
 def release_path(tx: Transaction, domain: Domain, user: User | None) -> None:
     """Removes a URL path from the closed paths, the formerly protected paths that answer 403 because their service
-    is gone. Its requests then go to the service of a shorter path. Raises NotFound unless ``domain`` is a closed
-    path that the user may see.
+    no longer serves them. Its requests may then go to the service of a shorter path or of a wildcard. Raises
+    NotFound unless ``domain`` is a closed path that the user may see.
     """
     cluster = tx.view.cluster
     if cluster is None or all(path.domain != domain for path in closed_paths(tx.view, user)):

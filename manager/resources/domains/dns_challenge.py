@@ -2,8 +2,9 @@
 The leader's ``ZoneLoop`` publishes that record.
 
 A name in a DNS zone that the swarm manages tries DNS-01 first, as that needs neither an open port nor A records
-that have propagated. After a failure, a name that is not a wildcard tries HTTP-01 once, since the CA may not see
-this zone.
+that have propagated. If the TXT record was not published or the CA has refused it, the next attempt uses HTTP-01,
+since the CA may not see this zone. HTTP-01 is also used while the zone has an error. But a wildcard always uses
+DNS-01, and so does an order that has a TXT value already.
 """
 
 import asyncio

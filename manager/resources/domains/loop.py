@@ -25,8 +25,8 @@ from pyswarm.manager.resources.domains.plan import CertificateAction, WantedCert
 
 log = get_logger("domains")
 
-#: How many ACME jobs run at once. This keeps the requests for a thousand new names below Let's Encrypt's limits
-#: per second.
+#: How many ACME jobs run at once. This is meant to keep the requests for a thousand new names below Let's
+#: Encrypt's limits per second.
 MAX_ACME_JOBS = 4
 #: How many names one transaction changes. Signing holds up the event loop for about a millisecond for each name.
 _NAMES_PER_TRANSACTION = 20
@@ -56,7 +56,8 @@ class CertificateLoop(StoreLoop):
         self._orders = CertificateOrders(store, clock, http_port)
         self._owner = TaskGroupOwner(self.name)
         self._jobs: dict[str, _Job] = {}
-        #: The wanted certificates by name. None after a change of the store, until they are computed again.
+        #: The wanted certificates by name. None after a change of the store that may affect them, until they are
+        #: computed again.
         self._wanted: dict[str, WantedCertificate] | None = None
         self._check_at_s = 0.0
 

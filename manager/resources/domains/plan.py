@@ -4,14 +4,15 @@
    configured and the name can be in the public DNS. Otherwise the swarm's own CA signs it.
 2. No name waits: until it has another certificate, it gets one from the swarm's CA.
 3. If a new version of a secret is unusable, the last usable certificate stays.
-4. A certificate is renewed after two thirds of its time. An ACME CA may suggest another time, up to 90 % of the
-   lifetime.
-5. The swarm's CA replaces a certificate from ACME only when that has expired, because browsers trust it.
+4. A certificate that is not from a secret is renewed after two thirds of the time that it had left on arrival. An
+   ACME CA may suggest another time, up to 90 % of the lifetime.
+5. The swarm's CA is scheduled to replace a certificate from ACME only when that has expired, because browsers
+   usually trust it.
 6. A failed ACME order is retried after its backoff (``backoff.py``). A user's request to renew skips the backoff,
    but not the CA's ``Retry-After``. Changed ACME settings end the backoff.
 7. An order is given up after a day, or when the CA changes.
 8. The stored record of a name that no service has stays until its ACME certificate, its order and its backoff
-   after a refusal have ended. So removing a service and creating it again orders no new certificate.
+   after a refusal have ended. So removing a service and creating it again causes no additional order.
 """
 
 import enum
@@ -26,7 +27,7 @@ from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertific
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.domains.issuers import AcmeServer, acme_server
 
-#: A certificate is renewed when this share of its time has passed.
+#: By default, a certificate is renewed after this share of the time that it had left on arrival.
 _RENEWAL_SHARE = 2 / 3
 #: A CA may suggest a later renewal, but has to leave some time for retries.
 _LATEST_RENEWAL_SHARE = 0.9
@@ -35,7 +36,8 @@ RENEWAL_INFO_INTERVAL = timedelta(hours=6)
 ORDER_LIFETIME = timedelta(days=1)
 #: The window in which Let's Encrypt counts a name's failed validations.
 _FAILURE_WINDOW = timedelta(hours=1)
-#: How far in the future a stored time may lie. A later time was stored by a leader whose clock was wrong.
+#: By how much a stored time may be later than it should be, as when an order seems to be from the future. A still
+#: later time is put down to a leader whose clock was wrong.
 _MAX_SKEW = timedelta(hours=1)
 
 

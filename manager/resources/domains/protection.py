@@ -1,5 +1,5 @@
-"""Finds where the protection of a domain by passwords or allowed addresses is weakened by other services or by
-unreachable hosts, and words the warnings. Pure.
+"""Finds where the protection of a domain by passwords or allowed addresses is weakened by a change of its service,
+by other services or by unreachable hosts, and words the warnings. Pure.
 """
 
 from collections.abc import Iterator, Set

@@ -1,5 +1,5 @@
-"""Tests ACME's HTTP-01 challenge for a domain name on the hosts' proxies before the CA is asked, so that no
-validation fails only because a proxy has not learned of the name yet.
+"""Tests ACME's HTTP-01 challenge for a domain name on the hosts' proxies before the CA is asked, so that a
+validation seldom fails only because a proxy has not learned of the name yet.
 """
 
 import asyncio
@@ -24,11 +24,12 @@ _TOKEN = "pyswarm-self-check"  # noqa: S105 - any token gets an answer
 
 
 async def wait_for_proxies(view: View, name: str, port: int, clock: Clock) -> None:
-    """Waits until the proxy of every host answers a test of ACME's HTTP-01 challenge for the domain ``name``.
-    After ``WAIT_S``, it is enough that some do, as DNS may not point to the other hosts. A host that the leader
-    cannot reach, as behind a firewall or NAT, counts as answering and is left to the CA.
+    """Waits until the hosts' proxies answer a test of ACME's HTTP-01 challenge for the domain ``name``. It tests
+    every host whose labels allow the proxy, unless the host is down because its agent does not report.
 
-    Raises AcmeError if no proxy answers.
+    After ``WAIT_S``, it is enough that some proxies answer, as DNS may not point to the other hosts. A host that
+    the leader cannot reach, as behind a firewall or NAT, counts as answering and is left to the CA. Raises
+    AcmeError if no proxy answers.
     """
     hosts = [node for node in view.nodes.values() if may_run_proxy(node) and not node.status.is_away]
     if not hosts:

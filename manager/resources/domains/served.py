@@ -13,6 +13,6 @@ def served_pem(record: DomainCertificate) -> bytes:
 
 def acme_thumbprint(view: View) -> str:
     """Returns the thumbprint of the ACME account key, with which proxies answer HTTP-01 challenges. It is empty
-    until the first domain has a certificate.
+    until that key is created, at the latest with the first certificate of a domain.
     """
     return view.cluster.https_keys.acme_thumbprint if view.cluster is not None else ""
