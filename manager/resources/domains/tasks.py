@@ -30,7 +30,9 @@ def is_stopped(view: View, service: Service) -> bool:
 
 
 def serving_tasks(view: View, service: Service) -> list[Task]:
-    """Returns the service's tasks to which the proxies send requests."""
+    """Returns the service's tasks that may get requests from the HTTPS proxies: the tasks that run, are neither
+    unhealthy nor paused, were not told to stop, and whose HTTP port is known.
+    """
     return [task for task in view.tasks.by_service(service.id) if task.is_serving and task.http_port]
 
 

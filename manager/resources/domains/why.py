@@ -20,7 +20,8 @@ from pyswarm.manager.resources.domains.backoff import (
 )
 from pyswarm.manager.resources.domains.issuers import LETS_ENCRYPT, AcmeServer
 
-#: How long before its expiry a user's own certificate causes a warning, as the swarm does not renew it.
+#: How long before its expiry a user's own certificate causes a warning, as the swarm does not renew it. For a
+#: short-lived certificate, the time is at most a quarter of its lifetime.
 _EXPIRY_NOTICE = timedelta(days=14)
 _REPLACE_OWN = "give the secret a new chain and key with 'pyswarm secret update'"
 #: The CA's types of error that mean that it did not get the challenge's answer from the name's address.

@@ -8,5 +8,6 @@ each new version.
 - ``leaving`` records the versions that a service has rolled back from.
 - ``deployed`` tells whether a stack's file has changed since its last deployment.
 
-The orchestrator gives services new versions (``follower``) and removes old versions (``version_retention``).
+In the package ``manager.tasks.orchestrator``, ``follower`` gives services new versions, and ``version_retention``
+decides which old versions are removed.
 """

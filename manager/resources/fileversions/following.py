@@ -59,7 +59,7 @@ def _container(spec: ContainerSpec, versions: Versions) -> ContainerSpec:
 
 def newer_versions(service: Service) -> dict[FileKey, str]:
     """Returns the IDs of the versions of secrets and configs that are newer in the service's present spec than in
-    its previous spec.
+    its previous spec. References that are pinned to a version number, as ``NAME@2`` is, do not count.
     """
     if service.previous_spec is None:
         return {}

@@ -21,10 +21,11 @@ MAX_REASONS = 100
 def leave(
     tx: Transaction, service: Service, template: TaskSpec, why: str = "", only: Collection[FileKey] | None = None
 ) -> str:
-    """Records that the service, by rolling back to the earlier task ``template``, gives up newer versions of
-    secrets and configs. Each such version notes the service with the reason ``why``, so that the service is not
-    updated to it again automatically. If ``only`` is given, just the versions of these secrets and configs get the
-    note.
+    """Records that the service, by rolling back to the earlier task ``template``, gives up newer versions of the
+    secrets and configs that it does not pin to a version number. Each such version notes the service, so that the
+    service is not updated to it again automatically. The note has the reason ``why``, unless the version lists
+    ``MAX_REASONS`` other services already. If ``only`` is given, just the versions of these secrets and configs
+    get the note.
 
     Returns a text for the service's update status that names the older versions to which it returns, such as ``;
     stays with db@1``, or an empty string if it gives up no version.

@@ -2,7 +2,8 @@
 
 - A *record* is the stored ``Volume`` object for one named volume or one host path on one node.
 - A *slot* is a numbered replica of a service, which successive tasks fill. A global service's tasks have slot 0.
-- A *claim* in a record says that a slot keeps data there. It keeps the slot's tasks on that node.
+- A *claim* in a record says that a slot keeps data there. It keeps the slot's tasks on that node, unless the
+  service is global or free.
 - A *free* service has ``--volume-placement free``. Like a global service, it does not follow its data.
 """
 

@@ -1,11 +1,11 @@
 """Maintains the stored records of volumes and their claims. A claim is an entry in a volume's record which says
-that a slot (a numbered replica of a service) keeps data there, and which keeps the slot's tasks on the volume's
-node.
+that a slot (a numbered replica of a service) keeps data there. A claim keeps the slot's tasks on the volume's
+node, unless the service is global or has ``--volume-placement free``.
 
-- A claim is made when a task is placed on a node.
-- A record outlives its tasks and its services, and its node too if a task may want the data back.
-- When a service is removed, its claims stay, without the service's id. ``locations.py`` says what they mean to a
-  later service.
+- This module makes a claim when a task is placed on a node.
+- A record normally outlives its tasks and its services, and its node too if a task may want the data back.
+- When a service is removed, its claims stay, without the service's id. Only those of a service that ``compose
+  run`` has created may be dropped. ``locations.py`` says what such claims mean to a later service.
 """
 
 from msgspec.structs import replace
@@ -52,7 +52,7 @@ def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
     of the service) keeps data in the volume.
 
     A slot has its data in one place, so its claims on volumes of the same names on other nodes are removed. A
-    global service has data on every node.
+    global service keeps its claims on other nodes, as it has separate data on each.
     """
     if not task.service_id:
         return []
@@ -99,8 +99,8 @@ def is_same_slot(other: VolumeClaim, claim: VolumeClaim) -> bool:
 
 def keep(tx: Transaction, task: Task, node_id: str) -> None:
     """Records that a task's slot (its numbered replica of the service) keeps its data in the volumes on
-    ``node_id``, so that the slot's later tasks go to that node too. Call it in the transaction that places the
-    task there.
+    ``node_id``. The slot's later tasks then go to that node too, unless the service has ``--volume-placement
+    free``. Call it in the transaction that places the task there.
 
     It creates or updates the volumes' records, including the settings in the mounts' options, and writes into the
     task what the node's agent has to know about those volumes.
@@ -183,7 +183,8 @@ def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
 
 def note_created(tx: Transaction, task: Task) -> None:
     """Marks the records of a task's volumes as having data. Call it once the task's container exists, because the
-    engine has then created the volumes.
+    engine has then created the volumes. A record is skipped if it has no ``uid`` (lasting identity) yet, or if its
+    restore is still running or has failed.
     """
     for spec in named_volumes(task):
         volume = tx.view.volumes.get(volume_id(task.node_id, spec.name))
@@ -276,9 +277,9 @@ def forget_node(tx: Transaction, node_id: str, removed: RemovedNode | None = Non
 
 
 def outlives_node(view: View, volume: Volume) -> bool:
-    """Returns whether a volume's record is kept after its node is removed. It is kept if the volume has a backup
-    or a standby copy. It is also kept if the volume has data or services have used it, unless all of these
-    services are global or have ``--volume-placement free``.
+    """Returns whether a volume's record is kept after its node is removed. It is kept if the volume has a usable
+    backup or standby copy. It is also kept if the volume has data or services have used it, unless each of these
+    services is global, or still exists and has ``--volume-placement free``.
     """
     is_used = bool(volume.claims) or volume.has_data
     return (is_used and not is_per_node(volume, view.services.get)) or bool(copies_of(view, volume))
@@ -338,7 +339,7 @@ def give_up_volume(tx: Transaction, node_id: str, name: str) -> None:
     volume's record is deleted, or reset to describe an empty volume if a task there still needs one.
 
     The tasks that may still use the volume there are marked as orphaned, if they were told to stop, or if the node
-    is down or removed.
+    was removed or its agent does not report.
     """
     volume = tx.view.volumes.get(volume_id(node_id, name))
     if volume is not None:

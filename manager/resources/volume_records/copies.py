@@ -85,8 +85,9 @@ def copies_of(view: View, volume: Volume, backups: Iterable[Backup] | None = Non
 
 
 def newest_copy(view: View, volume: Volume, without: str = "") -> RecoveryCopy | None:
-    """Returns the volume's newest usable backup or standby (replica on another node) that can be read now, or
-    None. Copies on the node with the id ``without`` are left out, as if that node were lost.
+    """Returns the volume's newest usable backup or standby (replica on another node) that is in S3 or on a node
+    whose agent still reports, or None. Copies on the node with the id ``without`` are left out, as if that node
+    were lost.
     """
     return next(
         (
@@ -137,7 +138,9 @@ def volume_ref(view: View, volume: Volume) -> str:
 
 
 def recovery_command(view: View, volume: Volume, copy: RecoveryCopy) -> str:
-    """Returns the command line that replaces a lost volume with this backup or standby."""
+    """Returns the command line that recovers a lost volume from ``copy``, a backup or a standby. For a backup of a
+    volume whose node is gone, the command is ``backup recover``, which names that node instead of the backup.
+    """
     if copy.backup is None:
         return command_line("pyswarm volume failover", volume_ref(view, volume))
     if is_gone(view, volume.node_id):
@@ -173,8 +176,8 @@ def remedies(view: View, volume: Volume) -> str:
 
 def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
     """Returns the ways in which a volume can get its data back when it is lost, or when another node has a newer
-    copy. Each way is a description, such as "continue from its newest backup", and a command line. The way that
-    may give the newest data comes first.
+    copy. Each way is a description, such as "continue from its newest backup", and a command line. A volume of the
+    same name on another node comes before the standby or backup, because that volume may have the newest data.
     """
     name = volume.spec.name
     if (newer := view.nodes.get(volume.replication.newer_node_id)) is not None:
@@ -231,8 +234,9 @@ def _needs_copy(lost: Volume) -> bool:
 
 
 def node_failover_command(view: View, volume: Volume) -> str:
-    """Returns the ``node failover`` command line for the volume's lost node, which ``status`` also suggests. Empty
-    if the node is not gone, or if that command would not recover this volume.
+    """Returns the ``node failover`` command line for the volume's lost node. Empty if the node is not gone, or if
+    that command is known not to recover this volume, for example because a volume that has to be on one node with
+    it has no copy, or because a manager runs too old a release.
     """
     if not is_gone(view, volume.node_id) or is_unsent(volume):
         return ""

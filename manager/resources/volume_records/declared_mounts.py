@@ -19,7 +19,8 @@ from pyswarm.manager.resources.volume_records.mounts import named_volumes, volum
 
 def record_declared(tx: Transaction, task: Task, declared_paths: Collection[str]) -> None:
     """Notes in the records of a task's volumes which of them the task has mounted writable at a ``VOLUME`` of its
-    image. ``declared_paths`` are the paths of the image's ``VOLUME`` lines.
+    image. ``declared_paths`` are those ``VOLUME`` paths at which the task has mounts, as its node has reported
+    them. Does nothing if a later task of the same service replica has run.
     """
     if _has_successor(tx.view, task):
         return

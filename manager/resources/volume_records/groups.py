@@ -2,12 +2,14 @@
 
 ``common/services/colocation.py`` has the rules. This module finds the links between slots in the swarm's state:
 
-- A slot is linked to the volumes that its next task would mount, and through them to other slots.
+- A slot is linked to the volumes that its next task would mount, and through them to other slots. That does not
+  hold for a service with ``--volume-placement free``.
 - It is linked to the slot with the same number in each service with which it shares a network namespace.
-- It is linked to all slots of a Traefik in front of its service.
+- It is linked to all slots of a Traefik in front of its service, if ``proxies.py`` keeps the two services
+  together.
 
-Groups are not stored. So a volume that is no longer mounted has left its group, although the volume's record still
-lists the slot as a user.
+Global services have no such links. Groups are not stored. So a volume that is no longer mounted has left its
+group, although the volume's record still lists the slot as a user.
 """
 
 from collections.abc import Iterable, Iterator
@@ -69,7 +71,8 @@ class Group(NamedTuple):
     @property
     def beside_first(self) -> list[Volume]:
         """The group's volumes that are on the same node as its first volume. A group's volumes have to be on one
-        node, so these are all of them, unless a new mount has joined two groups on different nodes.
+        node, so these are normally all of them. They are not if, for example, a new mount has joined two groups on
+        different nodes.
         """
         return [volume for volume in self.volumes if volume.node_id == self.volumes[0].node_id]
 

@@ -1,8 +1,8 @@
 """Records the volumes that were made for an image's ``VOLUME`` paths once a task has written to them, and gives
-them to the later tasks of the same service replica (slot).
+them to the later tasks of the same service replica (slot). This is done only in Compose projects.
 
-From then on they are volumes like any other. A volume that was never written to has no record, and so keeps no
-task on its node.
+From then on such a volume keeps its replica on its node, as a named volume does. This module makes no record for a
+volume that was never written to, so that the volume keeps no task on its node.
 """
 
 from collections.abc import Mapping

@@ -239,8 +239,8 @@ class VolumeIndex:
         task, such as moving the volume. ``find`` returns a node by its id.
 
         Empty unless the task's data is usable and on one node that is still in the swarm; ``reason`` has the
-        advice for the other cases. It is also empty for a node that is down, whose advice is worked out elsewhere,
-        and for a volume of release 0.3 that has no ``uid`` yet.
+        advice for the other cases. It is also empty for a node whose agent does not report, and for a volume of
+        release 0.3 that has no ``uid`` yet.
         """
         volumes = self.volumes_for(task)
         if not volumes or not self.nodes_for(task):
@@ -252,7 +252,7 @@ class VolumeIndex:
         """Returns the end of a message about volumes that have to be on one node.
 
         It says what to do about a volume whose node was removed, or else how to bring the volumes together. Empty
-        if they are on one node already.
+        if the volumes are all on the same node, and that node is still in the swarm.
         """
         if (lost := next((volume for volume in volumes if find(volume.node_id) is None), None)) is not None:
             return self._advice(lost)
@@ -314,8 +314,8 @@ def _drop(index: dict[str, dict[str, V]], name: str, node_id: str) -> None:
 
 
 def why_closed(node: Node | None) -> str:
-    """Returns why the node accepts no tasks, as words that follow "which is", such as "drained". Empty if the node
-    accepts tasks.
+    """Returns why the node's state or availability keeps all new tasks away, as words that follow "which is", such
+    as "drained". Empty if the node is ready and active.
     """
     if node is None:
         return "not in the swarm"

@@ -58,7 +58,8 @@ def is_binding(claim: VolumeClaim, find: FindService) -> bool:
 
 def is_per_node(volume: Volume, find: FindService) -> bool:
     """Returns whether services are recorded as users of the volume, and none of them follows its data to a node:
-    each is global, or has ``--volume-placement free``. ``find`` returns a service by its id.
+    each is global, or has ``--volume-placement free``. A removed service that was not global counts as following
+    its data. ``find`` returns a service by its id.
     """
     return bool(volume.claims) and not any(
         claim.slot and (find(claim.service_id) is None or is_binding(claim, find)) for claim in volume.claims
@@ -86,7 +87,7 @@ def locate(task: Task, volumes: Collection[Volume], find: FindService) -> list[V
     """Returns, as a list, the volume that the task has to use among ``volumes``, which all have the same name.
 
     The list is empty if the task may start with any of them, or with a new volume. It has several volumes if a
-    user has to choose: release 0.3 could leave a project with more than one.
+    user has to choose, for example because release 0.3 has left a project with more than one.
     """
     if not follows_data(task, find):
         return []

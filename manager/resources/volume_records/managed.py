@@ -1,8 +1,9 @@
 """Decides which mounts are *managed*: which have volume options, such as ``size`` or ``standby``, that pyswarm
 acts on. Pure.
 
-``size`` is also an option of the engine's own driver, which enforces it on XFS. A mount that a service had before
-all managers were upgraded keeps that meaning, so each service records its managed mounts.
+``size`` is also an option of the engine's own driver, which enforces it on XFS. A mount whose only option is
+``size`` keeps that meaning if a service had the mount before all managers were upgraded. So each service records
+its managed mounts.
 """
 
 from collections.abc import Collection, Iterator
@@ -98,8 +99,8 @@ def for_task(name: str, settings: VolumeSettings, *, has_data: bool) -> TaskVolu
 
 
 def with_mount_settings(volume: Volume, spec: VolumeSpec) -> Volume:
-    """Returns the volume's record with the settings in a mount's options applied. A volume that exists with a size
-    does not shrink, and keeps its file system.
+    """Returns the volume's record with the settings in a mount's options applied, as far as ``changed_options``
+    counts these options as changes. A volume that exists with a size does not shrink, and keeps its file system.
     """
     present = volume.settings
     settings = with_options(present, changed_options(spec, volume))

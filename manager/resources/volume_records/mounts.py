@@ -1,6 +1,6 @@
 """Decides which of a task's volumes keep data on its host. Pure.
 
-- A named volume of the driver ``local`` is a directory of one host, so tasks follow it.
+- A named volume of the driver ``local`` is normally a directory of one host, so tasks follow it.
 - Tasks do not follow data on a file server, which every host reaches, or data in memory, which is gone with the
   container.
 - Tasks do not follow a volume whose name is a template that differs by node or by task.

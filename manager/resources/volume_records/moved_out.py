@@ -44,8 +44,8 @@ from pyswarm.manager.resources.volume_records.outdated import (
 )
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 
-#: For how long a new record is not released. ``compose up`` records data before it creates the services, and
-#: stores its lock on the project within this time.
+#: For how long a new record is not released. ``compose up`` records data before it creates the services, and is
+#: expected to store its lock on the project within this time.
 NEW_RECORD_TIME = timedelta(seconds=10)
 
 

@@ -149,11 +149,12 @@ def is_overwritten(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
 
 
 def remember_removed(tx: Transaction, removed: Volume, *, is_given_up: bool) -> None:
-    """Adds a volume whose record is deleted to the swarm's list of removed volumes, if other nodes have outdated
-    copies of it, or if its services would create a new volume of its name. That new volume must not start with one
-    of the outdated copies.
+    """Adds a volume whose record is deleted to the swarm's list of removed volumes, if nodes have outdated copies
+    of it, or if its services would create a new volume of its name. That new volume must not start with one of the
+    outdated copies.
 
-    ``is_given_up`` says that the volume's node has not answered, and may still have the data.
+    ``is_given_up`` says that the volume's node has not answered, and may still have the data. For a host path,
+    that data is then noted as an outdated copy.
     """
     cluster = tx.view.cluster
     if is_given_up and is_path(removed.spec.name):

@@ -1,10 +1,11 @@
 """Maintains the records of the bind-mounted host paths that Compose projects write to. With a record, the swarm
-keeps a path like a volume: it backs the path up, and keeps tasks on its host. Pure.
+keeps a path like a volume: it can back the path up, and keeps tasks on its host. Pure.
 
 - A service's ``PATHS_LABEL`` names its paths. The records list the services that use them, and so say on which
   host a service's paths are.
-- Nested paths share the record of the outermost path that is written to.
-- If that outer path gets no backups, the written paths inside it have records of their own.
+- Nested paths normally share the record of the outermost path that is written to.
+- If that outer path has its backups turned off, is declared a cache or is too large for backups, the written paths
+  inside it have records of their own.
 """
 
 from collections.abc import Iterable, Mapping
@@ -77,7 +78,9 @@ def with_paths(tx: Transaction, service: Service) -> Service:
     """Returns the service with ``paths`` set to the bind-mounted host paths that the swarm keeps for it like
     volumes, so that its tasks stay with them. They include written paths that are yet to get a record.
 
-    A path stays listed for as long as its record names the service as a user, so that a rollback finds it.
+    A path stays listed for as long as its record names the service as a user, so that a rollback finds it. But
+    ``paths`` is empty until all managers can store it, and for a service that is in no Compose project, is global,
+    has ``--volume-placement free``, or has more replicas than one host may run.
     """
     is_named = PATHS_LABEL in service.spec.labels or bool(service.paths)
     if not (is_named and follows_by_name(service) and tx.can_store(features.HOST_PATHS)):

@@ -1,5 +1,5 @@
-"""Recognizes the update that removes a *pin*: the placement constraint that ``compose up`` of earlier releases
-added for shared volumes and paths. Pure.
+"""Recognizes the update that removes a *pin*: the placement constraint that ``compose up`` adds to keep a service
+with data which the managers cannot follow. Earlier releases also added it for shared volumes and paths. Pure.
 """
 
 from msgspec.structs import replace
@@ -14,6 +14,8 @@ def only_unpins(spec: ServiceSpec, present: ServiceSpec) -> bool:
     it drops the placement constraint that ``compose up`` had added to keep the service with its data, or it lists
     the service's host paths in ``PATHS_LABEL``. The constraint may stay, without the label that marks it as added,
     if the user's file has it too.
+
+    Returns False if ``present`` has no such constraint and has ``PATHS_LABEL`` already.
     """
     added, paths = present.labels.get(HOST_LABEL), spec.labels.get(PATHS_LABEL)
     if added is None and (paths is None or PATHS_LABEL in present.labels):

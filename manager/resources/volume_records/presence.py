@@ -43,8 +43,8 @@ class PresenceWatcher(StoreLoop):
     """The leader's loop that asks nodes which volumes and paths they have, and marks the records as present or
     missing.
 
-    It asks each node with volumes once a minute, and at once when the node comes back, creates a volume or rejects
-    a task.
+    It asks each node with volumes once a minute. It also asks at once after some events, for example when the node
+    comes back, creates a volume, or rejects a task whose volumes should have data.
     """
 
     name = "volume-presence"
@@ -192,7 +192,7 @@ async def ask_about_paths(
     """Asks these nodes about the state of the host paths, such as whether each exists. Returns the answers by the
     ``volume_id`` of node and path.
 
-    Nodes that are down, run too old a release or do not answer are left out.
+    Nodes whose agents do not report, that run too old a release or that do not answer are left out.
     """
     requests = {}
     for node in view.nodes.values():
@@ -208,7 +208,7 @@ async def ask_about_paths(
 async def ask_before_restore(queries: QueryBroker, view: View, volumes: Iterable[Volume]) -> dict[str, PathInfo]:
     """Asks nodes about the state of the host paths among the records ``volumes``, such as whether each exists.
     Returns the answers by the ``volume_id`` of node and path. The paths' own nodes are asked, or all nodes if one
-    of these nodes is down or removed.
+    of these nodes was removed or its agent does not report.
     """
     records = [volume for volume in volumes if is_path(volume.spec.name)]
     node_ids = {record.node_id for record in records}
@@ -218,8 +218,8 @@ async def ask_before_restore(queries: QueryBroker, view: View, volumes: Iterable
 
 
 async def inspect_paths(queries: QueryBroker, node_id: str, paths: Sequence[str]) -> dict[str, PathInfo]:
-    """Asks one node what it has at each path, and returns the answers by path. Raises Unavailable for an invalid
-    response.
+    """Asks one node what it has at each path, and returns the answers by path. Raises the query's error if the
+    query fails, and Unavailable if the number of answers is wrong.
     """
     infos = await queries.ask(node_id, INSPECT_PATHS, list(paths)) if paths else []
     if len(infos) != len(paths):
@@ -242,7 +242,7 @@ def _mount_point(info: PathInfo) -> str:
 
 def as_inspected(volume: Volume, info: PathInfo) -> Volume:
     """Returns a host path's record, updated from its node's report ``info``: whether the path is missing, whether
-    it is a file, and its mount point.
+    it is a file, and its mount point. The record is unchanged if its restore is still running or has failed.
 
     If the report says that nothing may be restored to the path (``refusal``), the record keeps its label for a
     file, because the node may not have seen what kind of path it is.
@@ -280,18 +280,19 @@ def _present(listed: Iterable[VolumeInfo]) -> dict[str, VolumeInfo]:
 
 
 def is_substitute(volume: Volume, listed: VolumeInfo) -> bool:
-    """Returns whether the ``listed`` volume is not the swarm's, but a new volume that somebody has created under
-    its name, as any ``docker run -v`` does.
+    """Returns whether the ``listed`` volume is recognizably not the swarm's, but a new volume that somebody has
+    created under its name, as any ``docker run -v`` does.
 
-    The swarm's label tells them apart. The engine's time of creation cannot: up to Docker 20.10 it changes with
-    the files.
+    That is so if ``listed`` has neither a fixed size nor the swarm's label, and the swarm's volume had that label
+    or is marked as missing. The engine's time of creation cannot tell the two apart: up to Docker 20.10 it changes
+    with the files.
     """
     return (volume.is_missing or volume.is_labelled) and listed.usage is None and VOLUME_LABEL not in listed.labels
 
 
 def _found_on(view: View, volume: Volume, listed: Mapping[str, Collection[str]]) -> tuple[str, ...]:
     """Returns the ids of a few nodes that have an unused volume with the name of this missing volume, its own node
-    first. Empty if the volume is not missing.
+    first. Nodes whose copy is known to be outdated are left out. Empty if the volume is not missing.
 
     ``listed`` has the volume names on the nodes that were just asked. For other nodes, the earlier finding stands.
     """

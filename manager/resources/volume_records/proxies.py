@@ -32,7 +32,9 @@ def proxy_links(services: Collection[Service]) -> dict[str, list[str]]:
 
 def _behind(proxy: Service, services: Collection[Service]) -> Iterator[Service]:
     """Yields the services that have to be on the node of the Traefik service ``proxy``. They share a network with
-    the proxy, and either have Traefik's routing labels or give the proxy its access to the Docker socket.
+    the proxy, and either have Traefik's routing labels, or mount the Docker socket while the proxy does not, and
+    so may give the proxy its access to the engine. Services that cannot be kept on one host with others, such as
+    global services, are left out.
     """
     named = {service.spec.name: service for service in services}
     networks = _networks(proxy, named)

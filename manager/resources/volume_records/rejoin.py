@@ -167,7 +167,8 @@ def _is_genuine(view: View, proof: NodeProof) -> bool:
     """Returns whether a host's proof of its former node identity is for this swarm, and was signed with a key that
     the former node reported or that the swarm certified for it.
 
-    Former root certificates do not count, as a root may have been replaced because somebody has its key.
+    A former root certificate does not count once its rotation has ended, as a root may have been replaced because
+    somebody has its key.
     """
     certificate, cluster = signer_of(proof), view.cluster
     if certificate is None or cluster is None or proof.cluster_id != cluster.id:

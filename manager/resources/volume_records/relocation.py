@@ -45,11 +45,11 @@ def move_record(tx: Transaction, volume: Volume, moved: Volume) -> Volume:
 
 def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: bool) -> None:
     """Makes the service replicas that keep data in ``volume`` use the volume of the same name that the node
-    ``node_id`` has already.
+    ``node_id`` has already. Global services stay with the former volume.
 
-    ``is_same_data`` says that it is the same data, as on a host that has joined again. If the former node is down
-    or removed, the replicas' tasks there are marked as orphaned, so that their replacements need not wait for
-    them.
+    ``is_same_data`` says that it is the same data, as on a host that has joined again. If the former node was
+    removed or its agent does not report, the replicas' tasks there are marked as orphaned, so that their
+    replacements need not wait for them.
     """
     # A host that joins again has the same links. Those of adopted data are recorded when its node reports them.
     moved = replace(relocated(volume, node_id), real_path=volume.real_path if is_same_data else "")
@@ -69,7 +69,7 @@ def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: 
 
 def with_other_data(tx: Transaction, volume: Volume) -> Volume:
     """Returns the volume's record with the note that its data was replaced now. Its earlier backups stay, but no
-    recovery chooses them any more.
+    recovery chooses them any more. The record is unchanged until all managers can store that note.
     """
     can_mark = tx.can_store(features.REPLACED_VOLUMES)
     return replace(volume, replacement=Replacement(at=tx.now)) if can_mark else volume

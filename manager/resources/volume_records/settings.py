@@ -61,7 +61,8 @@ def _check_backups(view: View, name: str, settings: VolumeSettings, present: Vol
 
 def check_mounts(view: View, service: Service, present: Service | None) -> None:
     """Raises InvalidArgument if a mount that is new in the service has volume settings that cannot take effect.
-    ``present`` is the stored service, or None for a new service.
+    Raises FailedPrecondition if such a mount has the setting ``cache`` while a node runs too old a release for
+    that. ``present`` is the stored service, or None for a new service.
     """
     known = present.spec.task_template.container_spec.mounts if present is not None else ()
     for mount in service.spec.task_template.container_spec.mounts:

@@ -24,8 +24,9 @@ def same_stack(labels: dict[str, str], other: Service) -> bool:
 
 
 def why_no_owner(owner: ServiceSpec, sidecar: ServiceSpec) -> str:
-    """Returns why the service ``sidecar`` cannot run in the network namespace of the service ``owner``, which is
-    in the same stack. Empty if it can.
+    """Returns why the service ``owner``, which is in the same stack, cannot share its network namespace with the
+    service ``sidecar``, for example because the owner is a job. Empty if the owner is suitable. Of the sidecar's
+    own settings, only its mode is checked.
     """
     if owner.mode.is_job:
         return f"{owner.name} is a job"

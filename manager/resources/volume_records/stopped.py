@@ -28,8 +28,9 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
     """Returns the volumes on which no task may run, each with the message that says why, such as a move or restore
     that is under way, or a newer copy on another node.
 
-    The result also has leftover data on nodes, as records that have only a spec and a node: data that is outdated
-    since a failover, and the standby copies of removed volumes.
+    The result also has leftover data on nodes that are not gone, as records that have only a spec and a node: host
+    paths that are outdated since a failover, outdated volumes that can be renamed now, and the synchronous standby
+    copies of removed volumes.
     """
     stops = ((view.volumes.get(volume_id), op) for op in view.operations.values() for volume_id in op.stops)
     found = [(v, f"{HELD}{op.spec.kind} of volume {v.spec.name}") for v, op in stops if v is not None]

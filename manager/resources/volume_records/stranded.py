@@ -1,4 +1,4 @@
-"""Finds the volumes whose node is gone: it is down, has left, or was removed. Pure."""
+"""Finds the volumes whose node is gone: the node was removed, or its agent does not report. Pure."""
 
 from datetime import datetime, timedelta
 
@@ -6,8 +6,8 @@ from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.node import RECOVERED_MESSAGE, RESTORED_MESSAGE
 from pyswarm.manager.consensus.state import View
 
-#: How long after its host has left a node may still count as seen. Managers that were not told of the leave wait
-#: 15 s for the node, and the clocks of two hosts differ.
+#: How long after its host has left a node may still count as seen. Managers that were not told of the leave
+#: usually wait about 15 s for the node, and the clocks of two hosts differ.
 LEAVE_TOLERANCE = timedelta(seconds=30)
 
 
@@ -18,8 +18,8 @@ def is_gone(view: View, node_id: str) -> bool:
 
 
 def stranded_volumes(view: View) -> list[Volume]:
-    """Returns the volumes with data whose node was removed or does not report. Volumes that only global services
-    have used are left out.
+    """Returns the volumes whose node was removed or does not report, and that have data or are recorded as used by
+    a service replica. Volumes that only global services have used are left out.
     """
     stranded = []
     for volume in view.volumes.values():

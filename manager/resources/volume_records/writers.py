@@ -1,5 +1,5 @@
-"""Finds the volumes that the same task writes to. Their backups are of use only if they show the same moment.
-Pure.
+"""Finds the volumes that the same task writes to. Their backups may fit together only if they show the same
+moment. Pure.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator

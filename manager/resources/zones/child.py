@@ -2,11 +2,14 @@
 
 These rules hold for every provider:
 
-- A record set is changed only if it still has the values that the leader has read.
+- The process reads the zone first, and changes a record set only if it still has the values that the leader has
+  read.
 - Changes that remove a value begin first, as the value may be the address of a dead host.
-- If a record set both loses and gains values, the removal is a change of its own. So a quota that refuses the new
-  values does not keep the old ones. A set is never emptied for that.
-- A change that fails does not stop the other changes.
+- If a record set loses some of its values and gains others, the removal is a change of its own. So a quota that
+  refuses the new values does not keep the old ones. A set that loses all its values gets the new ones in the same
+  change.
+- A change that fails does not stop the changes of other record sets, unless its error concerns the whole zone, as
+  a rate limit does.
 """
 
 from collections.abc import Sequence

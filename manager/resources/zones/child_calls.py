@@ -18,8 +18,10 @@ _CHANGE_TIMEOUT_S = 120.0
 
 async def ask_provider(request: ZoneRequest) -> ZoneReply:
     """Has a child process read a DNS zone at its provider and make the request's changes. Returns the zone's
-    records from before the changes, and the changes that have failed. Raises Unavailable if the zone cannot be
-    read, or if the provider takes no changes at all.
+    records from before the changes, and the changes that have failed.
+
+    Raises Unavailable if the call fails as a whole, for example because the zone cannot be read, a rate limit is
+    reached, or the child process takes too long. Some changes may have been made by then.
     """
     timeout_s = _CHANGE_TIMEOUT_S if request.changes else READ_TIMEOUT_S
     reply = await call_child("pyswarm.manager.resources.zones.child", request, ZoneReply, timeout_s=timeout_s)

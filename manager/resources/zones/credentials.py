@@ -1,5 +1,5 @@
-"""Parses the credentials for a DNS provider, an API token or a TSIG key, from the content of a secret, however an
-editor or a shell has saved it. Pure.
+"""Parses the credentials for a DNS provider, an API token or a TSIG key, from the content of a secret. The common
+forms in which editors and shells save them are accepted. Pure.
 
 Errors have nothing of the secret's content.
 """

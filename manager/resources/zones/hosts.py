@@ -1,10 +1,12 @@
 """Decides which hosts' addresses are published in DNS. Pure.
 
-1. A host is published only if it may run the proxy, is neither drained nor rebooting, and lacks the label
+1. A host is chosen only if it may run the proxy, is neither drained nor rebooting, and lacks the label
    ``pyswarm.dns=false``.
 2. A published host is dropped after it has been down, or its proxy has been failing, for 20 s.
-3. A host is added after it has been healthy for a minute, or at once if no published host works.
-4. A name gets at most 20 addresses. Published hosts come first, and then older nodes.
+3. A host is added after it has been healthy for a minute, or as soon as it is healthy if no published host works.
+4. At most 20 addresses are chosen. Published hosts come first, and then older nodes.
+
+If these rules leave no host, ``plan.py`` lets each name keep the addresses that it has.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -16,12 +18,13 @@ from pyswarm.common.nodes.reboots import is_rebooting
 from pyswarm.common.types import Node, NodeAvailability, NodeState
 from pyswarm.common.types.zone import Zone
 
-#: For how long a host must be broken before its address is dropped. A daemon that restarts keeps its records, as
-#: its proxy goes on serving.
+#: For how long a host must be broken before its address is dropped. So a daemon that restarts quickly keeps its
+#: records, while its proxy goes on serving.
 DROP_AFTER_S = 20.0
 #: For how long a host must be healthy before its address is added, so that a flapping host stays out.
 ADD_AFTER_S = 60.0
-#: The most addresses that a name gets. So many fit into a DNS answer of 512 bytes.
+#: The most addresses of hosts that a name gets. So many fit into a DNS answer of 512 bytes, unless the name is
+#: very long.
 MAX_ADDRS = 20
 
 

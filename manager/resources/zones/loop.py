@@ -56,10 +56,11 @@ class _Progress:
 
 
 class ZoneLoop(StoreLoop):
-    """The leader's loop that keeps the DNS records of each zone up to date at its provider.
+    """The leader's loop that keeps the DNS records of each zone up to date at its provider. Zones that are paused,
+    as after a restore of the swarm, are left alone.
 
-    Each zone is updated in its own asyncio task, a few zones at a time, so that one provider that hangs delays no
-    other zone. Waiting times restart with each leader, and so depend on no wall clock.
+    Each zone is updated in its own asyncio task, up to four zones at a time, so that one update that hangs does
+    not hold up the other zones. Waiting times restart with each leader, and so depend on no wall clock.
     """
 
     name = "zones"

@@ -1,12 +1,15 @@
 """Decides which DNS records of a zone to change, given the wanted records and those that the provider has. Pure.
 
 - The swarm owns values, not names: it removes only what it has published, and the addresses of its own hosts.
-- A name that points only at the swarm's hosts is adopted: the swarm keeps it up to date from then on. A name that
-  points elsewhere is left alone, and reported as a conflict.
+- A name whose A records point only at the swarm's hosts is adopted: the swarm keeps it up to date from then on.
+- A name that points elsewhere is reported as a conflict. The name is left alone, unless it also has addresses that
+  the swarm has published. The swarm then goes on updating its own addresses there.
 - A name in use keeps its addresses if there is no host to publish.
-- An adopted name that is no longer used gets back those of its original addresses that still belong to hosts.
-- No change takes a name out of the provider's proxy, such as Cloudflare's. Under a proxied wildcard, a new name
-  gets proxied records. If that wildcard sends the name elsewhere, as into a tunnel, the name is left alone.
+- An adopted name that is no longer used gets back those of its original addresses that still belong to hosts,
+  unless a user has removed all of the swarm's addresses from it.
+- The addresses that are added to a name behind the provider's proxy, such as Cloudflare's, are proxied too. Under
+  a proxied wildcard, a new name gets proxied records. If that wildcard sends the name elsewhere, as into a tunnel,
+  the name is left alone.
 - Unproxied records that the swarm has created under a proxied wildcard are reported, and stay unproxied: the site
   may depend on that by now.
 """
@@ -68,7 +71,8 @@ class _Planner:
 
     def plan_used_name(self, name: str) -> None:
         """Plans the A records of a name that is in use: it gets the wanted addresses. If the name points
-        elsewhere, a conflict is noted.
+        elsewhere, a conflict is noted. A name that has a CNAME, or lies under a delegation or a DNAME, gets no A
+        records.
         """
         records, wanted = self._records, self._wanted
         if detour := records.detour(name):
@@ -93,7 +97,7 @@ class _Planner:
     def plan_unused_name(self, name: str) -> None:
         """Plans to remove the swarm's addresses from the A records of a name that no service uses any more. If the
         name had A records before the swarm took it over, it gets back those of its original addresses that still
-        belong to hosts.
+        belong to hosts. A name that has none of the swarm's addresses any more is left alone.
         """
         present = set(self._records.values(name, "A"))
         if present.isdisjoint(self._zone.addrs[name]):
@@ -104,7 +108,8 @@ class _Planner:
 
     def plan_challenge(self, name: str) -> None:
         """Plans the TXT records of a name for ACME's DNS-01 challenges: adds the wanted answers, and removes the
-        swarm's earlier answers.
+        swarm's earlier answers. If a CNAME, a DNAME or a delegation sends resolvers elsewhere for the name,
+        nothing is changed, and a wanted answer is noted as a conflict.
         """
         if detour := self._records.detour(name):
             if name in self._wanted.challenges:

@@ -3,7 +3,8 @@
 import msgspec
 
 DNS_PORT = 53
-#: The TTL of the swarm's records. It is the lowest that Cloudflare and Hetzner accept.
+#: The TTL of the swarm's records, except for those behind a provider's proxy. It is the lowest that both
+#: Cloudflare and Hetzner accept.
 TTL_S = 60
 
 
@@ -19,7 +20,9 @@ class ProviderCredentials(msgspec.Struct, frozen=True):
 
 
 class RecordSet(msgspec.Struct, frozen=True):
-    """The records of one name and type. Names, also as values, are fully qualified, without a trailing dot."""
+    """The records of one name and type. The name, and the values of CNAME, DNAME and NS records, are fully
+    qualified, without a trailing dot.
+    """
 
     name: str
     type: str

@@ -7,7 +7,7 @@ from pyswarm.manager.resources.zones.protocol import RecordSet
 
 #: The types that decide where a visitor of a name is sent.
 _ADDRESS_TYPES = ("CNAME", "A", "AAAA")
-#: The longest chain of aliases that is followed. Resolvers give up on longer chains too.
+#: The longest chain of aliases that is followed. Resolvers limit such chains too.
 _MAX_CHAIN = 16
 
 
@@ -67,9 +67,9 @@ class ZoneRecords:
         return self.get(name, "CNAME")
 
     def final_name(self, name: str, planned: Collection[str]) -> str:
-        """Returns the name whose addresses a visitor of ``name`` gets, after all aliases and wildcards. The
-        ``planned`` names count as having addresses. Returns an empty string if the aliases form a loop, or if a
-        delegation or a DNAME is in the way.
+        """Returns the name whose addresses a visitor of ``name`` gets, after all aliases and wildcards of this
+        zone. The ``planned`` names count as having addresses. Returns an empty string if a delegation or a DNAME
+        is in the way, or if the search ends at a CNAME, as in a loop or a very long chain.
         """
         last = self._chain(name, planned)[-1]
         return "" if self.detour(last) else last
@@ -89,8 +89,10 @@ class ZoneRecords:
         return ""
 
     def reaches(self, wildcard: str, name: str) -> bool:
-        """Returns whether the wildcard would answer for the name without the records that the swarm has created.
-        A record of any type ends a wildcard, for the record's name and for all names below it."""
+        """Returns whether the wildcard would answer for the name without the records that the swarm has created. A
+        record of any type ends a wildcard, for the record's name and for all names below it. Only the records of
+        the name itself, and of the names between it and the wildcard's parent, are considered.
+        """
         for owner in name_and_parents(name):
             if owner == wildcard.removeprefix("*."):
                 return True

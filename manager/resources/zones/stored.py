@@ -1,7 +1,7 @@
 """What the swarm stores about a zone before and after it changes the zone's records. Pure.
 
-A value is stored before it is published, and forgotten only after its removal was confirmed. So whichever leader
-follows knows what it may remove.
+A value is stored before it is published. A value that the swarm removes stays stored until the provider has
+confirmed the removal. So whichever leader follows knows what it may remove.
 """
 
 from collections.abc import Sequence

@@ -88,9 +88,9 @@ class _Cloudflare:
             self._call("POST", self._records_path, json=record)
 
     def _value(self, record: Any) -> str:
-        """Returns the value of one of Cloudflare's DNS records in the provider-independent form: a target name is
-        in lower case, fully qualified and without a trailing dot, and a plain TXT value has no quotes. Cloudflare
-        writes a target in full, but without the trailing dot.
+        """Returns the value of one of Cloudflare's DNS records in the provider-independent form: the target of a
+        CNAME or NS record is in lower case, fully qualified and without a trailing dot, and a plain TXT value has
+        no quotes. Cloudflare writes a target in full, but without the trailing dot.
         """
         content = record.get("content") or ""
         if record["type"] in ("CNAME", "NS") and content != "@":

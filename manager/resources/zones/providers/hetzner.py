@@ -1,8 +1,9 @@
 """The zones of Hetzner's Cloud API, through Hetzner's own library.
 
-Hetzner answers a change with an action, which takes 2 to 20 s and may still fail. A project may make 3,600
+Hetzner answers a change with an action, which usually takes 2 to 20 s and may still fail. A project may make 3,600
 requests in an hour, which is one a second. So all changes are started together, and only the oldest unfinished
-action is polled. A change then costs two requests, and the wait one request every two seconds.
+action is polled. An action then costs two requests, and the wait one request every two seconds. A change of both
+values and TTL takes two actions.
 """
 
 import time

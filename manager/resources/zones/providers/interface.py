@@ -22,7 +22,7 @@ class ZoneError(Exception):
 
 
 class ZoneContent(NamedTuple):
-    """All record sets of a zone, each with sorted values, and the names of the zone's authoritative servers."""
+    """The record sets of a zone, each with sorted values, and the names of the zone's authoritative servers."""
 
     records: tuple[RecordSet, ...]
     nameservers: tuple[str, ...]
@@ -34,20 +34,22 @@ class Provider(Protocol):
     """
 
     def read(self) -> ZoneContent:
-        """Returns the records of all types. Raises an exception unless the whole zone was read."""
+        """Returns the records of all types, except that DNSSEC's signatures and NSEC records may be left out.
+        Raises an exception unless the whole zone was read.
+        """
 
     def write(self, changes: Sequence[RecordChange]) -> list[Failure]:
         """Begins the changes of DNS records in their order, waits until they are made, and returns those that have
         failed. A changed record set gets the TTL ``TTL_S``, unless it is behind the provider's proxy, and keeps
-        its other settings. Raises ZoneError for an error that every further request would meet too, such as a rate
-        limit.
+        its other settings. Raises ZoneError if it recognizes an error as one that every further request would meet
+        too, such as a rate limit.
         """
 
 
 def write_each(write_one: Callable[[RecordChange], None], changes: Sequence[RecordChange]) -> list[Failure]:
     """Calls ``write_one`` for each change of DNS records, in a few threads, and returns a failure for each call
     that has raised an exception. A ZoneError, which every further request would meet too, is raised to the caller
-    instead, and the changes that have not begun by then are left out.
+    instead, and some of the later changes may then not have been tried.
     """
 
     def attempt(change: RecordChange) -> Failure | None:
@@ -69,9 +71,10 @@ def reason_of(exc: Exception) -> str:
 
 
 def value_of(record_type: str, text: str, origin: str) -> str:
-    """Converts a DNS record's value from the notation of zone files to the provider-independent form. A target
-    name becomes fully qualified, without a trailing dot: one that lacks the dot is relative to ``origin``, and
-    ``@`` is the origin itself. A plain TXT value loses its quotes, and other values are put in lower case.
+    """Converts a DNS record's value from the notation of zone files to the provider-independent form. The target
+    of a CNAME, DNAME or NS record becomes fully qualified, without a trailing dot: one that lacks the dot is
+    relative to ``origin``, and ``@`` is the origin itself. A plain TXT value loses its quotes. Values of all types
+    but TXT are put in lower case.
     """
     if record_type == "TXT":
         quoted = _ONE_QUOTED_STRING.fullmatch(text)
