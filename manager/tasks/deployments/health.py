@@ -2,12 +2,13 @@
 healthy. Pure.
 
 - Only a deployment that is starting or has failed can change its state here. A healthy deployment stays healthy.
-- The services that the deployment records as stopped do not count.
+- The services that the deployment records as stopped do not count. A deployment without any other service does not
+  become healthy.
 - A deployment has failed if the update of one of its services is paused, or has been rolled back since the
   deployment began.
-- A deployment is healthy once each of its services exists with the recorded task template and image, is not being
-  updated, and has enough tasks that have run for a while (``common/services/readiness.py``). A job service must
-  have completed instead, unless it has a schedule.
+- Otherwise a deployment is healthy once each of its services exists with the recorded task template and image, is
+  neither stopped nor being updated, and has enough tasks that have run for a while
+  (``common/services/readiness.py``). A job service must have completed instead, unless it has a schedule.
 """
 
 import math
@@ -67,8 +68,8 @@ def has_completed(view: View, job: Service) -> bool:
 
 
 def _has_failed(service: Service, since: datetime) -> bool:
-    """Returns whether the service's update or rollback is paused, or an update that began at or after ``since`` is
-    being or was rolled back.
+    """Returns whether the service's update or rollback is paused, or its latest change is a rollback that began at
+    or after ``since``.
     """
     status = service.update_status
     if status is None or status.state in (UPDATING, COMPLETED):

@@ -6,11 +6,12 @@ deployments, and the *protected* ones however old they are:
 
 - the present deployment,
 - the last healthy deployment before the present one,
-- the target of a rollback that is not healthy yet, and
-- the target of a rollback that has left the volumes' data as it is, as a rollback of the data may follow.
+- the target of the present deployment, if that is a rollback which is not healthy yet, and
+- the deployment whose volume data a further rollback may restore, if the present deployment is a rollback that has
+  left the data as it is (``awaiting_data``).
 
-A deployment in the history keeps the volume backups that were taken when the next deployment began. The images of
-protected deployments stay on the hosts even when disk space is low.
+A deployment in the history keeps the volume backups that were taken when the next deployment began. The leader's
+cleanup of replaced images spares the images of protected deployments even when disk space is low.
 """
 
 from collections.abc import Iterator, Sequence
@@ -122,8 +123,9 @@ def protected(history: Sequence[Deployment]) -> list[Deployment]:
     """Returns the deployments of a Compose project that are kept with their images, however old they are and
     however low disk space is.
 
-    These are the newest deployment, the last healthy one before it, and the target of the newest deployment if
-    that is a rollback which is not healthy yet or has not restored the volumes' data.
+    These are the newest deployment and the last healthy one before it. If the newest deployment is a rollback,
+    they also include its target while the rollback is not healthy, and the deployment whose volume data may still
+    have to be restored (``awaiting_data``), which is usually the same target.
     """
     if not history:
         return []

@@ -1,9 +1,10 @@
 """Merges into a service's spec from an earlier deployment what a rollback of its Compose project must keep of the
 service's present spec. Pure.
 
-- A rollback never lets in more clients, so the passwords of domains and the allowed client networks stay.
-- Secrets that were rotated stay, and so do the volumes that the service has now, unless the data is rolled back
-  too.
+- A rollback must not lift an access restriction, so the present passwords of domains and the allowed client
+  networks stay.
+- The secrets that the user has rotated stay, and so do the volumes that the service has now. Both go back only if
+  the data is rolled back too.
 - The host on which clients expect the service's ports stays.
 """
 
@@ -33,8 +34,8 @@ def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
     ``present`` spec.
 
     These are the labels that set the password of the service's domains, the client networks allowed for its
-    domains and ports, and the limits of its ports to IPv4 or IPv6. A restriction that only ``spec`` has stays too,
-    because a rollback never lets in more clients.
+    domains and ports, and the limits of its ports to IPv4 or IPv6. A restriction that only ``spec`` has stays too.
+    If both specs have a password or a list of allowed networks, the value in ``present`` counts.
     """
     kept = {}
     for label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL):

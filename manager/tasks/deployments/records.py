@@ -52,9 +52,10 @@ def record(tx: Transaction, now: DeploymentSnapshot, state: DeploymentState) -> 
     """Stores a Compose project's current specs (``now``) and ``state`` in its newest deployment, and deletes the
     old deployments that the history no longer keeps.
 
-    A deployment that has not touched the volumes' data is deleted instead if it has left no services, or has
-    changed no spec. The previous deployment then becomes the newest one again. The exception is a deployment that
-    changes no spec after an unsuccessful rollback, and does not repeat that rollback: it is recorded.
+    A deployment that has not touched the volumes' data is deleted instead if it has left no services, or if
+    ``now`` equals what the previous deployment has recorded. The previous deployment then becomes the newest one
+    again. But a deployment with equal specs is recorded if it follows an unsuccessful rollback, and does not
+    repeat that rollback.
     """
     *earlier, present = history_of(tx.view, now.spec.name)
     previous = earlier[-1] if earlier else None

@@ -1,15 +1,17 @@
-"""Plans the return of a Compose project to an earlier deployment (a recorded run of ``compose up``). Pure.
+"""Plans the return of a Compose project to an earlier deployment (a recorded run of ``compose up``, or an earlier
+rollback). Pure.
 
 - The plan compares the swarm's state with the recorded deployment, so an interrupted rollback continues with what
   is left.
 - Each service gets its recorded spec, except for the access restrictions, data mounts and other parts of the
   present spec that ``kept.py`` keeps.
-- Secrets and configs get their recorded content. The certificates and passwords of domains keep their present
-  content, and so do the secrets that the user has declared, unless the volumes' data goes back too.
+- The project's own secrets and configs get their recorded content, with two exceptions if they still exist. The
+  certificates and passwords of domains always keep their present content. The secrets that the user has declared
+  keep it unless the volumes' data goes back too.
 - Services that were added since are removed last, or first if another service needs their ports, domains or
   volumes.
-- A rollback is refused if it needs a name that is taken outside the project, or if a service would start without
-  data that has gone to a renamed service.
+- A rollback is refused if it needs the name of a service, secret or config that exists outside the project. A
+  rollback without data is also refused if it would create a service whose data has gone to a renamed service.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -47,11 +49,12 @@ def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> 
     """Returns the steps that take a Compose project back to its deployment ``number``. ``with_data`` says that the
     volumes' data goes back too.
 
-    Number 0 stands for the last healthy deployment, or for the target of a rollback that has not succeeded. With
-    ``with_data`` after a rollback without data, 0 stands for the target of that rollback.
+    Number 0 usually stands for the last healthy deployment before the newest one. After an unsuccessful rollback
+    to a healthy deployment, 0 stands for that deployment again. With ``with_data`` after a rollback without data,
+    0 stands for the deployment to which that rollback has returned (``awaiting_data``).
 
     Raises NotFound if the project has no such deployment, and FailedPrecondition if the rollback is impossible,
-    for example because it needs a name that is taken outside the project.
+    for example because it needs the name of a service that exists outside the project.
     """
     history = history_of(view, project)
     if with_data and not number:

@@ -55,10 +55,12 @@ def is_outdated(copies: Sequence[ImageCopy], key: str, managers: Collection[str]
 
 
 def is_newer_than_tasks(copies: Sequence[ImageCopy], tasks: Iterable[Task]) -> bool:
-    """Returns whether the first of ``copies``, the nodes' images of one name in order of preference, was built
-    after one of the running and healthy ``tasks`` had started.
+    """Returns whether the first of ``copies``, the nodes' images of one name in order of preference, was built or
+    last tagged after one of the running and healthy ``tasks`` had started. If several nodes have that content, the
+    earliest of their times counts.
 
-    This tells a new build from the running build, for a service whose image was on no node when it was created.
+    This tells a new build from the running build, for a service whose image is not pinned to a content yet, for
+    example because no node had the image when the service was created.
     """
     changed_s = min(copy.changed_s for copy in copies if copy.key == copies[0].key)
     starts = (task.status.running_since for task in tasks if task.is_serving)

@@ -2,10 +2,10 @@
 image's layers and configuration.
 
 - An image with a registry's digest needs no key.
-- A service gets a key when it is created, when its image's name changes, and when its update is forced.
-  ``choice.py`` decides which node's image counts.
+- A service gets a key when it is created, when its image's name changes, and when its update is forced, provided
+  that a node has the image. ``choice.py`` decides which node's image counts.
 - An update that names the same image again takes a new build of it, but not a leftover older build.
-- Any other update keeps the key. It may warn that the user's host has a new build.
+- Any other update, except a rollback, keeps the key. It may warn that the user's host has a new build.
 - No key is stored while a manager's pyswarm release is too old to read it.
 """
 
@@ -33,15 +33,16 @@ from pyswarm.proto.queries import FIND_IMAGE, GIVE_IMAGE
 #: How long to wait for all managers to say which format they read. Without their answers, services are stored
 #: without an image key, as in the first release.
 READERS_S = 0.3
-#: The most nodes that are all asked at once. In a larger swarm, workers are asked only for an image that no
-#: manager has.
+#: The most nodes that ``ImageCopies.everywhere`` asks all at once. In a larger swarm, it asks workers only for an
+#: image that no manager has.
 MOST_ASKED = 50
 _STAYS = "the service keeps the build of {name} that it has, as {why}; 'pyswarm service update --force' {remedy}"
 _STAYS_ON_WORKERS = (
     "only workers have the image {}, and other nodes do not get it, as a manager is down or of the first release; "
     "run 'pyswarm service update --force' for this service when that has changed"
 )
-#: For how long a user waits for nodes that do not answer.
+#: For how long a query waits for a node's answer when a service's image is looked up for a user. The manager that
+#: the user talks to is then asked again, with the full timeout.
 SETTLE_S = 1.0
 
 
@@ -56,9 +57,10 @@ class ResolvedSpec(NamedTuple):
 
 class SearchResult(NamedTuple):
     """The result of searching the nodes for an image name. ``copies`` describes the image of each node that has
-    one, with the image to use first.
+    reported one, with the image to use first.
 
-    ``problem`` says why a node's image may be missing from the list, and is otherwise empty.
+    ``problem`` is a message for the user if the manager that the user talks to has not answered, or if the only
+    images found are incomplete. Otherwise it is empty, even if other nodes have not answered.
     """
 
     copies: list[ImageCopy]
@@ -176,11 +178,12 @@ class ImageCopies:
 
     async def everywhere(self, name: str, typed_at: str) -> SearchResult:
         """Asks the nodes for their images of this name. Returns the images found, with the one that a service
-        should use first, and a text if a node's image may be missing from the list.
+        should use first. The result also has a message if the manager that the user talks to has not answered, or
+        if the only images found are incomplete.
 
-        ``typed_at`` is the ID of the manager that the user talks to. Nodes that are reconnecting are waited for
-        until the answers so far settle the choice (``is_decided``). In a large swarm, workers are asked only if no
-        manager has the image.
+        ``typed_at`` is the ID of that manager. Nodes that are reconnecting are waited for until the answers so far
+        settle the choice (``is_decided``), or no further node is expected. In a large swarm, workers are asked
+        only if no manager has the image.
         """
         search = _Search(self._store, self._queries, name, SETTLE_S)
         while True:

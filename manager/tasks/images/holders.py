@@ -1,4 +1,6 @@
-"""Tells which images of services are not from a registry, and which nodes have them. Pure."""
+"""Tells which images of services are pinned to a node's copy instead of a registry's digest, and which nodes have
+them. Pure.
+"""
 
 from collections.abc import Iterable
 

@@ -1,7 +1,7 @@
 """The on-disk cache of the image layers that this manager relays.
 
-The layers are copies of what nodes have, so removing them loses nothing. They are removed after a while without
-use, when other layers need the room, and when the manager restarts.
+The layers are copies of what nodes or backup stores have, so the cache may remove them at any time. They are
+removed after a while without use, when other layers need the room, and when the manager restarts.
 """
 
 import asyncio
@@ -36,7 +36,9 @@ class LayerCacheLimits(msgspec.Struct, frozen=True):
 
 
 class CachedImage(msgspec.Struct, frozen=True):
-    """An image whose layers are all in the layer cache. ``giver`` is the name of the host that sent it."""
+    """An image whose layers are all in the layer cache. ``giver`` names the host or the backup store from which
+    the image came.
+    """
 
     key: str
     configuration: bytes

@@ -24,9 +24,10 @@ LIST_TIMEOUT_S = 20.0
 
 
 def needs_in(view: View, now: datetime) -> Iterator[NeededImage]:
-    """Yields the images without a registry's digest that services use, or would need for a rollback.
+    """Yields the images without a registry's digest that services use, or would need for a likely rollback.
 
-    That includes the rollback of an update that may still fail, and the rollback of a Compose project.
+    A likely rollback is that of a service's update that may still fail, or that of a Compose project to a
+    deployment which its history keeps however old it is, such as the last healthy one.
     """
     for service in view.services.values():
         specs = [service.spec]
@@ -79,10 +80,12 @@ class ImageNeeds:
         return spared(images, [*needs_in(view, timestamp(self._clock.now())), *reserves_in(view)])
 
     async def last_copy_of(self, node_id: str, image: ImageInfo) -> str:
-        """Returns the name of a service that needs the image if no other node is known to have a copy that the
-        swarm could pass on, and otherwise an empty string.
+        """Returns the name of a service that needs the image if this node's copy is the last known one that the
+        swarm could pass on, and otherwise an empty string. Of an image that is not pinned to a content hash, the
+        swarm passes on only the copies of managers. Images that services name with a registry's digest do not
+        count as needed.
 
-        An empty result allows the node to remove the image. Its copy then no longer counts for other nodes'
+        An empty result allows the node to remove the image. A needed copy then no longer counts for other nodes'
         requests for ``REMOVING_S``.
         """
         view = self._store.view

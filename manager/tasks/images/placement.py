@@ -1,13 +1,15 @@
-"""Decides which nodes get a copy of an image, and which images a node may remove. Pure.
+"""Decides which nodes get a copy of an image, and which images the leader tells a node to remove. Pure.
 
 - A node with a standby (a copy of a volume that is ready to take over) gets the images of the services that would
   fail over to it.
-- An image that no registry has is kept on ``COPIES`` nodes. The image on a standby's node counts.
+- An image that is pinned to a node's copy, and so may be in no registry, is kept on at least ``COPIES`` nodes if
+  enough are suitable. The image on a standby's node counts.
 - A manager keeps a spare copy of a Compose project's registry image, so that the image survives the loss of any
   host with a task.
 - Such a second or spare copy goes to a node of a suitable architecture. The preferred nodes have a task of the
-  service, meet its constraints, are active, and have an earlier build, in that order.
-- A node may remove an image only if a newer image has taken its name, and nothing needs it.
+  service, meet its constraints, are active, and have an earlier build, in that order. But a spare copy never goes
+  to a node with a task of the service.
+- A node is told to remove an image only if a newer image has taken its name, and nothing needs it.
 """
 
 import zlib
@@ -24,7 +26,7 @@ from pyswarm.manager.tasks.images.builds import architecture_of
 from pyswarm.manager.tasks.images.holders import holders, needs_reserve
 from pyswarm.manager.tasks.scheduler import constraints
 
-#: On how many nodes an image is kept that no registry has.
+#: On how many nodes an image should be at least, if it is pinned to a node's copy and so may be in no registry.
 COPIES = 2
 
 
@@ -129,8 +131,8 @@ def plan_copies(
     """Returns the plan of which nodes should fetch which images, so that the image of each service in ``demands``
     is on enough nodes for a failover.
 
-    Only nodes that have sent their list of images (``inventories``) are told to fetch one. Copies that are on
-    their way count, so a second call orders nothing more.
+    Only nodes that have sent their list of images (``inventories``) are told to fetch one. A copy that these lists
+    report as on its way is not ordered again.
     """
     planner = _Planner(nodes, inventories)
     demands = list(demands)
@@ -180,9 +182,9 @@ class _Planner:
 
     def supply_standbys(self, demand: Demand) -> None:
         """Plans a fetch of the service's image on each node that keeps a standby copy of the service's volumes,
-        lacks the image, and has sent its list of images.
+        lacks the image, and has sent its list of images. A fetch that is under way or has failed is only reported.
 
-        An image that is in no registry is skipped while no node has it.
+        An image that is pinned to a node's copy is skipped while no node has it.
         """
         image = demand.image
         having = self._holder_ids(image)

@@ -23,8 +23,8 @@ from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import images_pb2 as pb
 from pyswarm.proto.v1 import images_pb2_grpc
 
-#: How many layers a manager sends at once, how many readers a leader admits, and how many layers one node may read
-#: at once. Further nodes are told to ask another manager, or wait for their turn.
+#: How many layers a manager sends at once, how many readers the leader admits if there are other managers, and how
+#: many layers one node may read at once. Further nodes are told that this manager is busy, or wait for their turn.
 MOST_READERS, MOST_OF_A_LEADER, MOST_OF_A_NODE = 8, 2, 2
 #: How long a node counts as a reader after it has got an image's description, before it reads the first layer.
 BEGINS_S = 2.0

@@ -1,7 +1,7 @@
 """Fetches images from the nodes that have them, for other nodes that ask this manager.
 
-Each layer is transferred once, and stays in the ``layer_cache`` for a while. The leader says which nodes have an
-image, and tells one of them to send it. If that fails, the next node is tried.
+Each layer stays in the ``layer_cache`` for a while, and is not transferred again meanwhile. The leader says which
+nodes have an image, and tells one of them to send it. If that fails, the next node is tried.
 """
 
 import asyncio

@@ -73,10 +73,11 @@ class ImageUpkeep:
         return (await self.copy(await self.inventories(), service_names)).arrivals
 
     async def inventories(self) -> Mapping[str, ImageInventory]:
-        """Asks the ready nodes for their lists of images, and returns the answers by node ID.
+        """Asks the ready nodes for their lists of images, and returns the answers by node ID. A node whose pyswarm
+        release is too old for the query is not asked.
 
-        It also stores with each node which of the services' images that are in no registry the node has. The
-        result is empty while not all managers support that.
+        Services and recorded deployments may be pinned to the content of an image. The method also stores with
+        each node which of these images the node has. The result is empty while not all managers support that.
         """
         if not self._store.can_store(features.IMAGE_COPIES):
             return {}
@@ -160,7 +161,8 @@ class ImageLoop(StoreLoop):
         super().__init__(store, clock)
         self._upkeep = ImageUpkeep(store, queries)
         self._due_s = 0.0
-        #: The keys of the services' images that no node had in the last round.
+        #: The content hashes of the pinned images of services and recorded deployments that no node had in the
+        #: last round.
         self.missing: frozenset[str] = frozenset()
 
     async def begin(self, view: View) -> None:
@@ -211,8 +213,8 @@ def _can_be_asked(node: Node) -> bool:
 
 
 def _local_keys(view: View) -> set[str]:
-    """Returns the content hashes of the images that are not from a registry, for all services and for the recorded
-    deployments of Compose projects.
+    """Returns the content hashes of the images that are pinned to a node's copy instead of a registry's digest,
+    for all services and for the recorded deployments of Compose projects.
     """
     specs = (*(service.spec for service in view.services.values()), *recorded_specs(view))
     return {spec.pyswarm.image_key for spec in specs if is_local(spec)}
@@ -222,8 +224,8 @@ def _demands(view: View) -> Iterator[Demand]:
     """Yields a ``Demand`` (an image, with the nodes of its service's tasks and standby volumes) for each service
     whose image the swarm copies to further nodes.
 
-    These are the services whose image is in no registry, those with a standby copy of a volume, and the services
-    of Compose projects for which a manager keeps a spare copy of the registry image.
+    These are the services whose image is pinned to a node's copy, those with a standby copy of a volume, and the
+    services of Compose projects for which a manager keeps a spare copy of the registry image.
     """
     groups, standbys = Groups(view.services.values(), view.volumes.values()), dict[str, set[str]]()
     for volume in view.volumes.values():

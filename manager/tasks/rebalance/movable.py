@@ -48,9 +48,9 @@ def why_stays(service: Service, wanted: Sequence[Task], node: Node | None, partn
 def _runs_alone(service: Service, task: Task) -> bool:
     """Returns whether the task may have to run alone, so that its replacement must not start beside it.
 
-    That is assumed for a Compose service that updates stop-first, and for a single replica that neither is updated
-    start-first nor takes requests (on a domain, a declared port, or an exposed port with a health check). Outside
-    Compose projects, stop-first is the default and so says nothing about the service.
+    That is assumed for a Compose service whose update order is explicitly stop-first, and for a single replica
+    that neither is updated start-first nor takes requests (on a domain, a declared port, or an exposed port with a
+    health check). Outside Compose projects, stop-first is the default and so says nothing about the service.
     """
     order = update_order(service.spec)
     if order == STOP_FIRST and PROJECT_LABEL in service.spec.labels:

@@ -21,9 +21,11 @@ from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 
 async def planned_moves(view: View, slices: Slices) -> AsyncIterator[TaskMove]:
     """Yields the moves of tasks that would even out the number of tasks on the nodes, without starting them.
+
     ``slices`` gives way to the event loop meanwhile.
 
-    Raises FailedPrecondition while a node that is not down runs a pyswarm release that is too old for rebalancing.
+    Raises FailedPrecondition while a node whose state is neither ``down`` nor ``unknown`` runs a pyswarm release
+    that is too old for rebalancing.
     """
     _require_upgraded(view)
     snapshot = await take_snapshot(view, view, slices)

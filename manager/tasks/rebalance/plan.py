@@ -2,10 +2,10 @@
 
 - Each move takes a task from the busiest node that can give one to the idlest node that can take it.
 - The target must have at least two tasks fewer than the source. So each move lowers the sum of the squared numbers
-  of tasks, the plan ends, and the next plan is empty.
+  of tasks, and the plan ends.
 - The target must pass the scheduler's filters, and have fewer tasks of the same service than the source.
 - No move makes the spread over a service's placement preferences less even.
-- Like the scheduler, the plan counts tasks and not their size.
+- Like the scheduler's ranking of nodes, the plan counts tasks and not their size.
 """
 
 from collections import Counter

@@ -53,7 +53,7 @@ class IndexChooser(Chooser):
 
     While a service has tasks on few nodes, it uses the ranking that all services with the same requirements share,
     because the best node without a task of the service is the best of all. The service gets a ranking of its own
-    when no such node is left, or when it has tasks on many nodes.
+    when no such node is left, or when its nodes and the batch's ``tasks`` together number more than ``FEW``.
     """
 
     #: The shared order is used while at most this many nodes with the service's tasks have to be skipped.

@@ -1,8 +1,8 @@
 """Parses and evaluates placement constraints: ``KEY == VALUE``, ``KEY != VALUE`` and ``KEY in (VALUE, VALUE)``.
 Pure.
 
-The grammar, the keys and the comparison are Docker's, and ``in`` is pyswarm's addition. A constraint that Docker
-would store and then never match, such as one with an unknown key, is refused.
+The grammar and the keys are Docker's, and ``in`` is pyswarm's addition. Values are compared without regard to
+case. Some constraints that Docker would store and then never match are refused, such as one with an unknown key.
 """
 
 import ipaddress
@@ -77,8 +77,8 @@ def _parse_all(texts: tuple[str, ...]) -> tuple[Constraint, ...]:
 
 
 def require_satisfiable(constraints: Iterable[Constraint]) -> None:
-    """Raises InvalidArgument if the placement constraints contradict each other or name an unknown role, so that
-    no node can match. Constraints on ``node.ip`` are not checked.
+    """Raises InvalidArgument if the placement constraints name an unknown role, or if those on one key contradict
+    each other so that no node can match. Constraints on ``node.ip`` are not checked.
     """
     by_key: dict[str, list[Constraint]] = {}
     for constraint in constraints:

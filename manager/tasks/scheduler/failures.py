@@ -26,7 +26,7 @@ class Failures:
         self._at_s: dict[Key, dict[str, deque[float]]] = {}
 
     def note(self, task: Task, at_s: float) -> None:
-        """Records that a task failed on its node."""
+        """Records that a task failed on its node. A task without a service is ignored."""
         if not task.service_id:
             return
         by_node = self._at_s.setdefault((task.service_id, task.spec_version), {})

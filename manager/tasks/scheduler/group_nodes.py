@@ -24,7 +24,8 @@ class GroupNodes:
     """Chooses and remembers the node of each group, which is a set of slots (replicas of services) that must be on
     one node, for example because they share a volume.
 
-    An instance lasts for one round of scheduling. After that round, the group's volumes say where the group is.
+    An instance lasts for one round of scheduling. After that round, the group's volumes, if it has any, say where
+    the group is.
     """
 
     def __init__(

@@ -13,8 +13,8 @@ from pyswarm.manager.tasks.scheduler.failures import Failures
 from pyswarm.manager.tasks.scheduler.generic import GenericStock
 from pyswarm.manager.tasks.scheduler.requirements import host_ports
 
-#: The least number of node changes that are remembered. A ``NodeOrder`` that is further behind checks every node
-#: again.
+#: The least number of node changes that are remembered. A ``NodeOrder`` that has missed a forgotten change checks
+#: every node again.
 MAX_TOUCHED = 20_000
 
 
@@ -53,7 +53,7 @@ class NodeLoad:
         self.volumes: dict[str, tuple[TaskVolume, ...]] = {}
 
     def rank(self, service_id: str) -> Rank:
-        """Returns the node's sort key for placing a task of the service. The node with the lowest key is chosen.
+        """Returns the node's sort key for placing a task of the service. A node with a lower key is preferred.
 
         The key is the number of the service's tasks, the number of all tasks, and the node's ID, so no two nodes
         have the same key. Adding tasks to a node must never lower its key, because the cached rankings

@@ -43,7 +43,8 @@ class Owners:
         """Returns the task whose network namespace the sidecar's task must join, or a text that says why there is
         none.
 
-        The text is empty if such a task is about to be placed.
+        The text is empty if such a task exists and has no error but cannot be joined now, for example because it
+        is about to be placed.
         """
         name = sidecar.spec.pyswarm.network_service
         owner, service = self._services.by_name(name), self._services.get(sidecar.service_id)

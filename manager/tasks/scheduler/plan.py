@@ -1,19 +1,20 @@
 """Assigns a node to each pending task.
 
 1. A task gets only a node that passes all its filters (``filters.py``). A task whose volumes have data gets only
-   the node with that data.
+   the node with that data, unless its service is global or has ``--volume-placement free``.
 2. Tasks of one spec are placed one after the other, each on the node that ranks first. The ranking considers the
    spread over labels, if the service asks for it, then the fewest tasks of the service, then the fewest tasks.
-   Nodes on which the service keeps failing come last, as far as the spread allows.
+   Nodes on which the service keeps failing come last, as far as the spread allows. Some nodes are tried before the
+   ranking, such as a node that has an unused volume of a name that the task mounts.
 3. A task of a global service, or a task that ``swarm rebalance`` has created, has its node already, and is only
    confirmed there.
 4. A group is a set of slots (replicas) that must be on one node, for example because they share volumes. Groups
-   are placed before other tasks. A group's first task gets a node that can run the whole group, and the other
-   tasks follow it.
-5. A sidecar follows the task whose network namespace it uses. If the sidecar cannot run there, but the group can
-   run elsewhere, that task is stopped.
+   are placed before the other tasks that need a node. If neither volumes nor ports tie a group to a node yet, its
+   first task gets a node that can run the whole group, and the other tasks follow it.
+5. A sidecar follows the task whose network namespace it uses. If the sidecar cannot run on that task's node
+   although the node takes tasks, and the group can run elsewhere, that task is stopped.
 6. A Traefik proxy forms a group with the services behind it, which may already be running. Their tasks on other
-   nodes are replaced so that they follow, unless data keeps them there.
+   nodes are replaced so that they follow, unless data keeps them there or they cannot run on the group's node.
 7. A task that is to take over from a running task, and fits on no node beside it, goes to that task's node if it
    fits once that task has ended.
 """

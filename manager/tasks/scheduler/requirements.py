@@ -48,7 +48,8 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     permissions: tuple[str, ...] = ()
     #: The format of tasks that the node's agent has to be able to read.
     format: int = 1
-    #: The nodes that have the data of its volumes; None when it may go to any node.
+    #: The nodes to which the task is tied, for example by the data of its volumes; None when it may go to any
+    #: node.
     data_nodes: frozenset[str] | None = None
     #: The volumes with a size that the node has to create unless it has them.
     new_volumes: tuple[TaskVolume, ...] = ()
@@ -113,7 +114,8 @@ def platforms_of(spec: TaskSpec, build_architecture: str) -> tuple[Platform, ...
     """Returns the platforms on which a task's image runs, or an empty tuple if any platform will do.
 
     That is ``build_architecture``, which is set for an image that ``pyswarm compose`` has built, or else the
-    platforms in the spec's placement, which come from the image's registry.
+    platforms in the spec's placement, which the client that deploys the service usually takes from the image's
+    registry.
     """
     return (Platform(architecture=build_architecture),) if build_architecture else spec.placement.platforms
 

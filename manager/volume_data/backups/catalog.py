@@ -85,7 +85,8 @@ class BackupCatalog(StoreLoop):
 
     It reads each backup store when this manager begins to lead, and when the store appears or returns. S3 stores,
     and disks that have backups, are also read every hour. In between, it writes a record file for each changed
-    backup to the backup's store, from which a restored swarm can learn of the backup.
+    backup to the backup's store, from which a restored swarm can learn of the backup. The disk of a node whose
+    pyswarm release is too old for record files gets none.
     """
 
     name = "backup-catalog"
@@ -108,7 +109,7 @@ class BackupCatalog(StoreLoop):
 
     async def wait_until_read(self, lost_id: str = "") -> None:
         """Waits until each backup store has been scanned for backups, has failed or has stopped answering, so that
-        no recovery picks an older backup than exists.
+        a recovery does not miss a newer backup in a store that can be read.
 
         ``lost_id`` is a node whose volumes are being failed over to other nodes, and whose disk is not waited for.
         If the newest copy of each of its volumes is a standby and not a backup, this returns at once. Raises

@@ -93,8 +93,8 @@ def next_step(view: View, op: Operation) -> Run:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Returns no cleanup jobs for a failed operation that copied backups, as the next attempt continues with the
-    data that the failed one has written.
+    """Returns no cleanup jobs for a failed operation that copied backups. The data that the operation has written
+    stays in the target repository until a later attempt uses it or a pruning frees it.
     """
     return ()
 

@@ -3,9 +3,10 @@
 Each check takes these steps:
 
 1. All copies of a backup get the latest time at which its volume was found unchanged.
-2. Damaged copies, and copies on more than two hosts, are deleted (``redundancy.py``).
+2. Of a backup that is good on two hosts that are up, the damaged copies and the copies on further hosts are
+   deleted (``redundancy.py``).
 3. Copies of backups that another host has too are deleted if a new backup needs their disk space (``room.py``).
-4. The next batch of backups is copied to a second host (``redundancy.py``).
+4. If a batch of backups is due, its copy to a second host is started (``redundancy.py``).
 """
 
 from collections.abc import Iterator

@@ -3,8 +3,10 @@
 1. It chooses a restic repository for each volume.
 2. Only for the backups of a Compose project, the node captures the volumes (takes a local snapshot or temporary
    copy of each) in a step of its own, so that a deployment need not wait for the rest.
-3. The node writes the data to the repositories, and the managers store a ``Backup`` object for each backup.
-4. The operation waits until ``catalog.py`` has written a file with that object to the backup store.
+3. The node writes the data to the repositories, and the managers store a ``Backup`` object for each new backup.
+4. If there is a new backup and no volume has failed, the operation waits until ``catalog.py`` has written a file
+   with that object to the backup store, or has failed to. Of a set, only the store of the first new backup is
+   waited for.
 """
 
 from collections.abc import Iterator, Sequence
@@ -82,7 +84,7 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     #: The ID that the backup will get. It is set only for the backups of a project, whose client is told the IDs
     #: before the backups are stored.
     backup_id: str = ""
-    #: The size of the data; 0 for a manual backup, before which nothing is measured.
+    #: The size of the data; 0 if it was not measured, as for a manual backup of a single volume.
     size_bytes: int = 0
     #: The node refuses data that has grown beyond this since it was measured; 0 is no limit.
     max_size_bytes: int = 0
@@ -152,8 +154,8 @@ def begin(
 
 
 def begin_set(tx: Transaction, members: Sequence[sets.SetMember], max_pause_s: float) -> Operation:
-    """Starts the operation that makes the scheduled backups of several volumes of one node at one moment. If one
-    volume fails, the other volumes still get their backups.
+    """Starts the operation that makes the scheduled backups of several volumes of one node at one moment. A volume
+    that fails drops out of the set, and the operation goes on with the other volumes.
     """
     first, *others = (
         replace(_data_for_member(tx, member, max_pause_s), survey=member.survey if member.is_default else None)
