@@ -1,8 +1,8 @@
 """The operation that drains a node together with its data. Pure.
 
-It moves the node's volumes away, one group (volumes that must be on one node) after the other, copies the backups
-that only this node has, and then sets the node's availability to drain. Until then the node stays active, so that
-a task whose move fails can start there again.
+It moves away the volumes that keep service replicas on the node, one group (volumes that must be on one node)
+after the other, copies the backups that only this node has, and then sets the node's availability to drain. Until
+then the availability is unchanged, so that a task whose move fails can start there again.
 """
 
 from collections.abc import Sequence
@@ -38,8 +38,12 @@ class Drain(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def begin(tx: Transaction, node: Node) -> Operation:
-    """Starts the operation that moves a node's volumes and backups away and then drains the node. Raises
-    FailedPrecondition, before anything changes, if some data has nowhere to go.
+    """Starts the operation that moves away the volumes which keep service replicas on a node, copies the backups
+    that only this node has, and then drains the node.
+
+    Raises FailedPrecondition, before anything changes, if for example one of these volumes cannot move to any
+    node, or none of these backups can be copied. Each group of volumes is checked alone, so the drain can still
+    run out of room later.
     """
     # The node's id locks the node as a volume's id does the volume.
     steps.require_idle(tx.view, node.id)
@@ -112,8 +116,8 @@ def _take_backups(tx: Transaction, op: Operation, drain: Drain) -> Operation:
 
 
 def _next_batch(view: View, node_id: str) -> redundancy.Batch | None:
-    """Returns the backups to copy next from the node, or None if none are left. Raises FailedPrecondition if only
-    this node has backups that cannot be copied.
+    """Returns the backups to copy next from the node, or None if none are left. Raises FailedPrecondition if there
+    are backups that only this node has, and none of them can be copied.
     """
     backups, name = redundancy.only_on(view, node_id), view.nodes.display_name(node_id)
     if is_gone(view, node_id):

@@ -80,8 +80,8 @@ class MoveOutLoop(StoreLoop):
                 )
 
     async def _disown(self, data: NodeData) -> bool:
-        """Has a node delete the epoch (a counter of the volume's failovers) that it has saved for data that Docker
-        Compose has taken back, or it would report that data as outdated again.
+        """Has a node delete the replication state that it has saved for data that Docker Compose has taken back,
+        or it would report that data as outdated again.
 
         This concerns only the former copy of a volume that has a file system of its own and is now on another
         node. Nothing is done for other data. Returns False if the node's job has failed, and else True.

@@ -29,7 +29,8 @@ FIRST_CHECK_AFTER, CHECK_EVERY = timedelta(minutes=10), timedelta(days=1)
 RETRY_AFTER = timedelta(hours=1)
 #: A part is at most this large, unless that takes more parts than the limit.
 PART_BYTES, MAX_PARTS = 256 * 1024**2, 32
-#: A routine check waits until the swarm has rested this many times as long as an earlier check took.
+#: After a background verification, routine checks wait this many times as long as it took, but at most
+#: ``RETRY_AFTER``.
 _IDLE_FACTOR = 9
 
 
@@ -92,7 +93,7 @@ def attempts(view: View) -> dict[str, Operation]:
 
 def doubted_by(view: View, op: Operation) -> Backup | None:
     """Returns the backup to verify because the operation has just failed with an error that points to damage, or
-    None.
+    None. A failed verification gives None.
 
     It is the backup that the operation read, or else the newest good backup in the operation's repository.
     """

@@ -38,8 +38,8 @@ def swarm_interval_s(view: View) -> int:
 
 def has_own_interval(volume: Volume) -> bool:
     """Returns whether a user has set the volume's backup interval, even to 0, or has marked the volume as a cache
-    (disposable data). An interval of 0 that a service's mount has set is found in the options of the volume's
-    spec, where release 0.3 has stored it.
+    (disposable data). A ``backup-every`` among the options of the volume's spec counts too, as the settings do not
+    show an interval of 0 that a service's mount has set.
     """
     settings = volume.settings
     is_off = settings.backups_off or settings.is_cache
@@ -91,10 +91,11 @@ def obstacle_of(volume: Volume) -> Obstacle:
 
 def after_survey(view: View, volume: Volume, size_bytes: int, previous: Backup | None) -> Volume:
     """Returns the volume with ``unprotected`` set to the reason, if any, why the swarm's default schedule cannot
-    back it up at its newly measured size.
+    back it up at its newly measured size. If the size is no obstacle, an earlier reason ``BUSY`` (copying needs
+    too long a pause of its tasks) usually stays.
 
     If a pause of its tasks was once too short to copy its files, and these have shrunk to less than half since,
-    that failure is forgotten, so that pauses are tried again.
+    that failure and ``BUSY`` are forgotten, so that pauses are tried again.
     """
     if size_bytes < volume.exceeded_pause.size_bytes / 2:
         volume = replace(volume, exceeded_pause=ExceededPause(), unprotected=Obstacle.NONE)

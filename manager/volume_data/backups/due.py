@@ -1,22 +1,25 @@
 """Decides which volumes to survey, to skip and to back up on their schedule. Pure.
 
-A *survey* is a node's measurement of a volume: its size, and a fingerprint that changes with any file. A *set* is
-a number of volumes that are backed up at one moment (``sets.py``). A *turn* is the single volume, or the members
-of a set, that one backup takes.
+A *survey* is a node's measurement of a volume: its size, and a fingerprint of its files' metadata. A *set* is a
+number of volumes that are backed up at one moment (``sets.py``). A *turn* is the single volume, or the members of
+a set, that one backup takes.
 
-1. A volume is due one interval after its latest scheduled backup. A new volume is due soon after its tasks are
-   healthy. After a failure it waits for a whole interval. It is retried sooner only if snapshots make that cheap,
-   if a node has come or gone, or if the backup gave way to other work.
-2. The size of the data is found before a backup starts, if the node's release can survey. A survey tells the size
-   before each backup by the swarm's default schedule, each set, and the first backup of any other schedule.
-   Otherwise the latest backup tells it.
-3. A volume whose survey shows no change since its latest backup is skipped.
-4. The volumes of a set take one turn, when the first of them is due.
-5. A node makes one backup at a time, except as in 6. First backups go first, the smallest first, and then the
-   longest overdue.
-6. Large data, such as a media library, delays no first backup of other data. That backup leaves the large members
-   of its set for later, and the members whose survey is slow. It also runs beside a backup of large data.
-7. A first backup waits while second copies of other backups are deleted to free disk space for it (``room.py``).
+1. A volume is usually due one interval after its latest scheduled backup, or after it was last found unchanged. A
+   new volume is due soon after its tasks are healthy.
+2. After a failed attempt, a volume is not due for a whole interval. It is due sooner if snapshots make a retry
+   cheap, if a node has come or gone, or if the backup gave way to other work.
+3. If the node's release can survey, a survey tells the size of the data before each backup by the swarm's default
+   schedule, each set, and the first backup of any other schedule. Otherwise the latest backup, if there is one,
+   tells it.
+4. A volume whose survey shows no change since its latest backup is skipped. But if no member of a set has changed,
+   and their backups are not from one moment, the smallest member gets a backup.
+5. The volumes of a set take one turn, when the first of them is due. Members that need a long pause of their tasks
+   join only when one of these is due.
+6. No scheduled backup starts on a node that is making a backup, except as in 7. First backups that include no
+   large data (above ``MAX_DEFAULT_BACKUP_BYTES``) go first, the smallest first, and then the longest overdue.
+7. Large data, such as a media library, should delay no first backup of other data. That backup leaves the large
+   members of its set for later, and the members whose survey is slow. It also runs beside a backup of large data.
+8. A first backup waits while second copies of other backups are deleted to free disk space for it (``room.py``).
 """
 
 from collections.abc import Iterator, Mapping, Sequence, Set
@@ -94,7 +97,7 @@ class BackupPlan:
     #: The volumes to survey, by node ID.
     surveys: dict[str, list[Volume]] = field(default_factory=dict)
     updates: list[Volume | Backup] = field(default_factory=list)
-    #: The backup to start, by node ID, as each node makes one backup at a time.
+    #: The backup to start on each node, by node ID.
     starts: dict[str, Start | SetStart] = field(default_factory=dict)
     next_at: datetime | None = None
 
@@ -201,7 +204,7 @@ def _with_surveys(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -
 
 def _busy_nodes(view: View) -> tuple[set[str], set[str]]:
     """Returns two sets of node IDs: the nodes that are making a backup, and those among them with a running backup
-    in which no volume is above ``MAX_DEFAULT_BACKUP_BYTES``.
+    in which no volume is known to be above ``MAX_DEFAULT_BACKUP_BYTES``.
     """
     busy, large = set(), set()
     running = list(create.running_backups(view))
@@ -248,9 +251,9 @@ def _without_large(turn: list[_Scheduled], slow: Set[str]) -> list[_Scheduled]:
 def _next_start(
     view: View, turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan
 ) -> Start | SetStart | None:
-    """Returns the backup to start for the volumes of a turn (those that are backed up together), or None if they
-    need none or it cannot begin yet. The measurements of volumes and the changes of stored objects that have to
-    come first are added to ``plan``.
+    """Returns the backup to start for the volumes of a turn (those that are backed up together) once they are due,
+    which the caller checks. Returns None if they need none or it cannot begin yet. The measurements of volumes and
+    the changes of stored objects that have to come first are added to ``plan``.
     """
     first = turn[0]
     needs_survey = first.is_default or len(turn) > 1 or (first.latest is None and first.can_survey)

@@ -1,12 +1,13 @@
 """Decides which backups are deleted on a host whose disk fills up, and reports their loss. Pure.
 
-1. A full host first loses the older half of the backups that another host has too.
+1. A full host first loses the older half of the backups that another host has too, other than their volume's own
+   host.
 2. If it has no such backups, it loses the older half of the *spare* backups: those that the swarm's default
    schedule has made, and that their volumes can do without.
 3. A *set* is the backups of several volumes from one moment. The spare backups that belong only to sets which have
-   thus lost a member go too.
-4. Backups share their data, so only restic's pruning shows how much that frees. The host loses nothing more until
-   it has been pruned, and has had time to report its free space.
+   thus lost a member go too, on any host.
+4. Backups share their data, so only restic's pruning shows how much that frees. Rules 1 and 2 do not apply to the
+   host again until it has been pruned, and has had time to report its free space.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -36,12 +37,13 @@ REPORT_WITHIN = timedelta(minutes=1)
 
 
 def evicted_backups(view: View, now: datetime) -> list[Backup]:
-    """Returns the backups to delete because their nodes' disks are full.
+    """Returns the backups to delete because their nodes' disks are full. A node is skipped while it is down, or
+    while earlier deletions may still free space there.
 
-    On each full node, these are the older half of the backups that another host has too, or else of the spare
-    backups: those that the swarm's default schedule has made and their volumes can do without. Spare backups of
-    other volumes go too if they were made at the same moment as a deleted backup, and then belong to no complete
-    set of such backups.
+    On each other full node, these are the older half of the backups that another host than their volume's has too,
+    or else of the spare backups: those that the swarm's default schedule has made and their volumes can do
+    without. Spare backups of other volumes go too if they were in one set (backups of several volumes from one
+    moment) with a deleted backup, and then belong to no complete set.
     """
     full_node_ids = [node.id for node in view.nodes.values() if free_bytes(view, node.id) <= FULL_BYTES]
     if not full_node_ids:

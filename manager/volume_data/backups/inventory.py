@@ -79,7 +79,8 @@ class StoreInventory:
 
     async def write_records(self) -> None:
         """Writes to the backup store the missing record files, each of which describes one of its backups, and
-        then deletes the outdated files. Call ``scan`` first.
+        then deletes the outdated files. Does nothing on the disk of a node whose release keeps no record files.
+        Call ``scan`` first.
         """
         if not self._keeps_records():
             return

@@ -1,5 +1,5 @@
-"""Keeps the last backups of a volume from expiring when the swarm forgets the volume although nobody has deleted
-its data. Pure.
+"""Keeps the last backups of a volume from expiring when the swarm forgets the volume because it is damaged or out
+of reach, or because Docker Compose has taken it back. Pure.
 """
 
 from msgspec.structs import replace
@@ -11,7 +11,9 @@ from pyswarm.manager.volume_data.backups.sets import SetIndex
 
 
 def keep_last_backups(tx: Transaction, volume_id: str) -> None:
-    """Keeps the volume's newest backup from expiring a week after the volume's removal, as automatic backups do.
+    """Keeps the volume's newest usable backup from expiring a week after the volume's removal, as backups by the
+    swarm's default schedule and backups from before deployments do.
+
     It also keeps the volume's backup in the newest set (backups of several volumes from one moment), which alone
     fits the backups of the other members.
     """

@@ -25,15 +25,15 @@ from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 
 log = get_logger("backups")
 
-#: The longest time between two checks. No event starts a check for changes of tasks or free space, or for how long
-#: a node is down.
+#: The longest time between two checks while the swarm has volumes or backups. No event starts a check for changes
+#: of tasks or free space, or for how long a node is down.
 CHECK_INTERVAL_S = 60.0
 _RETRY_S = 10.0
 
 
 class BackupLoop(StoreLoop):
-    """Starts the scheduled backups that are due, removes the backups that have expired or whose host's disk is
-    full, and starts restic's pruning of their data. ``node_id`` is the leader's own node.
+    """Starts the scheduled backups that are due, removes expired backups and some of the backups on full disks
+    (``eviction.py``), and starts restic's pruning of their data. ``node_id`` is the leader's own node.
     """
 
     name = "backups"

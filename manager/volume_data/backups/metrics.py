@@ -16,8 +16,8 @@ from pyswarm.manager.volume_data.backups.protection import of_present_data
 
 
 class BackupMetrics(Collector):
-    """The Prometheus collector for the backups of all volumes that have a backup or a schedule. Prometheus may
-    call it on another thread, so it iterates over copies of the swarm's lists of objects.
+    """The Prometheus collector for the backups of all volumes that have a good backup or a schedule. Prometheus
+    may call it on another thread, so it iterates over copies of the swarm's lists of objects.
     """
 
     def __init__(self, store: Store, clock: Clock, collectors: CollectorRegistry) -> None:
@@ -31,8 +31,9 @@ class BackupMetrics(Collector):
 
 
 def backup_metrics(view: View, now_s: float) -> Iterable[GaugeMetricFamily]:
-    """Returns three gauges for the volumes that have a good backup or a backup schedule: the age of the latest
-    backup (or else of the volume), the schedule's interval, and whether the latest attempt failed.
+    """Returns three gauges for the volumes that have a good backup or a backup schedule: the time since the
+    volume's data is last known to have been in a backup (or else the volume's age), the schedule's interval if
+    there is a schedule, and whether the latest attempt failed.
     """
     labels = ("host", "volume")
     age = GaugeMetricFamily(

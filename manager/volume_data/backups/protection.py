@@ -27,9 +27,10 @@ OBSTACLES = {
 
 
 def protection_of(view: View, volume: Volume, backups: Sequence[Backup]) -> Protection:
-    """Returns which kinds of copies (``backup``, ``standby``) the volume has outside its host, its backup
-    interval, and the reason, if there is one, why it gets no such copy or no newer one. ``backups`` are the
-    volume's good backups (``records.existing``).
+    """Returns which kinds of copies (``backup``, ``standby``) the volume has outside its host, and its backup
+    interval. It adds a ``problem`` if one of this module's lasting reasons keeps the volume from getting such a
+    copy or a newer one, for example that there is no other host. A failed attempt is not among these reasons.
+    ``backups`` are the volume's good backups (``records.existing``).
     """
     every_s = defaults.interval_s(view, volume, backups)
     current = of_present_data(volume, backups)
@@ -76,7 +77,7 @@ def _has_standby(view: View, volume: Volume) -> bool:
 
 
 def of_present_data(volume: Volume, backups: Sequence[Backup]) -> list[Backup]:
-    """Returns the volume's backups that a recovery may choose, which excludes the backups of data that was
-    replaced since.
+    """Returns the volume's ``backups`` without the backups of data that was replaced since, for example by
+    ``restore --replace``.
     """
     return [backup for backup in backups if not volume.is_superseded(backup.fresh_at, backup.original_id)]

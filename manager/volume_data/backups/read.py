@@ -48,7 +48,7 @@ def _require_path(path: str) -> None:
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the step of a backup's download: a node's job that sends the archive, or a wait while the volume's
-    backups are pruned. A download of the whole backup also counts as its verification.
+    backups are pruned. A download of the whole backup also sets the backup's ``verified_at``.
     """
     data = steps.data_of(op, _Data)
     order = ReadOrder(

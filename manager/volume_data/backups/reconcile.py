@@ -1,12 +1,15 @@
 """Decides how the managers' list of backups changes once a backup store has been read. Pure.
 
-The backup store has a restic snapshot for each backup, and a *record*: a file that describes the backup.
+The backup store has a restic snapshot for each backup, and a *record*: a file that describes the backup. The disk
+of a node with an earlier release may keep no records.
 
 1. An unknown backup whose record and snapshot are in the store is added.
-2. A known backup with neither record nor snapshot, in a repository that exists, was removed, and is forgotten.
-3. Any other known backup without its snapshot is missing. If the snapshot returns, the backup is suspect until it
-   has been verified.
-4. A record that is newer than the managers' entry updates that entry, as the swarm may have been restored.
+2. If the store keeps records, a known backup with neither record nor snapshot, in a repository that exists, was
+   deleted, and is forgotten.
+3. Any other known backup without its snapshot is marked as missing, once all managers can store that. If the
+   snapshot returns, the backup is suspect until it has been verified.
+4. A backup that is marked as removed is left to the pruning, so rules 2 and 3 do not apply to it.
+5. A record that is newer than the managers' entry updates that entry, as the swarm may have been restored.
 """
 
 from collections.abc import Mapping, Sequence, Set
@@ -68,7 +71,7 @@ def changes(view: View, known: Sequence[Backup], contents: StoreContents, now: d
 def _updated(backup: Backup, contents: StoreContents, now: datetime, *, can_mark: bool) -> Backup | None:
     """Returns a known backup as a scan of its backup store (``contents``) shows it to be, or None if it was
     deleted from that store. A backup whose snapshot is absent for another reason gets the state ``MISSING`` if
-    ``can_mark``.
+    ``can_mark``. Neither happens to a backup that is marked as removed.
     """
     record = (contents.records or {}).get(backup.id)
     if record is not None:

@@ -20,14 +20,14 @@ from pyswarm.manager.volume_data.operations.steps import WaitForChange, complete
 #: The kinds of operations that use repositories of backups.
 KINDS = ("backup", "restore", "replacement", "verification", "download", "pruning", "copy")
 BACKUP, RESTORE, REPLACE, VERIFY, DOWNLOAD, PRUNE, COPY = KINDS
-#: The first step of a copy to a host that has none of the volume's backups.
+#: The first step of a copy to a repository that has no backups yet.
 CREATING = "creating a repository"
 _MAX_NAMES = 5
 
 
 class RepositoryUser(msgspec.Struct, frozen=True, kw_only=True):
     """The fields that name the repositories which an operation uses. The stored data of each operation of
-    ``KINDS`` has them.
+    ``KINDS`` has them. For an operation that copies backups, they name only the source.
     """
 
     repository: Repository = Repository()
@@ -205,7 +205,9 @@ def uids_of(operations: Iterable[Operation]) -> set[str]:
 
 
 def repositories_of(operations: Iterable[Operation]) -> list[Repository]:
-    """Returns the repositories that these unfinished operations use."""
+    """Returns the repositories that these unfinished operations use. Of an operation that copies backups, only the
+    source is included.
+    """
     users = (data_of(op, RepositoryUser) for op in operations if op.spec.kind in KINDS)
     return [member.repository for user in users for member in (user, *user.others)]
 

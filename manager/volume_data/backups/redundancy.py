@@ -1,9 +1,10 @@
 """Decides which backups on the disks of nodes are copied to a second host, and which copies are deleted. Pure.
 
-1. Each backup that is not in an S3 store is kept on two hosts. A host that only reboots still counts.
-2. The swarm runs one copy operation at a time. The leader's loop starts none while a node is being drained, or for
-   a volume whose backups an operation uses.
-3. A copy operation waits a little, so that it takes several backups of a volume together.
+1. Each backup that is not in an S3 store is kept on two hosts, if a second host has room. A host that has been
+   down only for as long as a reboot takes still counts.
+2. The swarm runs one copy operation at a time. The leader's loop starts none while an operation drains a node, or
+   for a volume whose backups an operation uses.
+3. Except in a drain, a copy operation waits a little, so that it takes several backups of a volume together.
 4. It leaves the disk space that new backups need (``room.py``), unless it saves backups from a node that is
    drained.
 5. Once a backup is good on two hosts that are up, its damaged copies and those on further hosts are deleted.
@@ -91,8 +92,8 @@ def _copy_due_at(backup: Backup, *, may_wait: bool) -> datetime:
 
 
 def on_one_host(view: View, now: datetime) -> list[Backup]:
-    """Returns one readable copy of each backup that only a single host has, and that would be lost with that
-    host.
+    """Returns the copy of each backup that only a single host has, and that would be lost with that host. A backup
+    is left out unless that copy is good and its node is up.
     """
     found: list[Backup] = []
     for copies in _on_disks(view):

@@ -1,9 +1,10 @@
 """The operation that gives an existing volume other data, such as that of a backup. Pure.
 
-It restores the new data beside the volume, stops the tasks, swaps the two, and starts the tasks.
-``replacement_plan.py`` decides beforehand whether that is possible, and on which node.
+It restores the new data beside the volume (unless the data is another volume's), stops the tasks, swaps the two,
+and starts the tasks. ``replacement_plan.py`` decides beforehand whether that is possible, and on which node.
 
-1. The ``Volume`` object keeps its ``uid`` and settings. The replaced data becomes a volume of its own.
+1. The ``Volume`` object keeps its ``uid`` and settings, except that it takes the size of a larger volume that is
+   swapped in. The replaced data, if the node has any, becomes a volume of its own.
 2. If the volume's node is down or removed, another node gets the data and the volume.
 3. As a *part* of a Compose project's restore, the operation waits before the stop, before the swap and after it,
    so that all volumes take these steps together.
@@ -184,8 +185,9 @@ def continued(op: Operation) -> Operation:
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
-    """Returns the job that removes the new data after a volume's replacement has failed. Returns no job if that
-    data has not been written yet, or has become the volume's data.
+    """Returns the job that removes any data which was restored for a volume's failed replacement. Returns no job
+    if the operation has failed at its first step, before any data is written, or after the swap has made that data
+    the volume's.
     """
     data = steps.data_of(op, _Data)
     return [] if op.step in (PREPARING, CLEARING, STARTING) else [_order(data, actions.DISCARD_REPLACEMENT)]
@@ -274,9 +276,9 @@ def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | Wait
 
 
 def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) -> Operation:
-    """Stores the volume with its new data, and the volume that keeps the replaced data, once the node has swapped
-    the two. Returns the operation at its next step. ``former`` says in what state the node has found the replaced
-    data.
+    """Stores the volume with its new data, and the volume that keeps the replaced data if the node had any, once
+    the node has swapped the two. Returns the operation at its next step. ``former`` says in what state the node
+    has found the replaced data.
     """
     before, name = _volume(tx.view, data), data.swap.name
     volume = replace(
@@ -374,8 +376,9 @@ def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | N
 
 
 def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Run:
-    """Returns the step that deletes a volume's standby copy after the volume's data was replaced, to make room for
-    a new standby. If it may be the last copy of the replaced data, it is kept as an ordinary volume instead.
+    """Returns the step that deletes a volume's asynchronous standby copy after the volume's data was replaced, to
+    make room for a new standby. If it may be the last copy of the replaced data, it is kept as an ordinary volume
+    instead.
 
     If the standby's node does not answer, ``standby.decisions`` deals with the copy later.
     """

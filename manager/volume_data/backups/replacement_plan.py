@@ -146,7 +146,7 @@ def _standby_in_the_way(view: View, volume: Volume) -> str:
 
 
 def require_name_free(view: View, name: str, node_id: str) -> None:
-    """Raises FailedPrecondition if the node has a volume of that name."""
+    """Raises FailedPrecondition if the swarm stores a ``Volume`` object of that name for the node."""
     if volume_id(node_id, name) in view.volumes:
         raise FailedPrecondition(f"{view.nodes.display_name(node_id)} has a volume {name} of its own")
 

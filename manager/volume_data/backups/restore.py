@@ -106,9 +106,12 @@ def begin_recovery(tx: Transaction, lost: Volume, backup_id: str, node_id: str) 
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
-    """Returns the next step of a restore: a node's job that creates the volume, or a wait while the backup's
-    repository is pruned. If the node still has old data under that name, from before a failover or from a volume
-    that was removed while the node was down, a job that renames this data comes first.
+    """Returns the next step of a restore: a node's job that creates the volume, or a wait while the volume's
+    backups are pruned.
+
+    In two cases, a job that renames old data of that name on the node comes first. One is a host path that was
+    left there when the path went to another node. The other is the recovery of a lost volume to a node that still
+    has a volume which was removed while the node did not answer.
     """
     data = steps.data_of(op, _Data)
     volume = data.volume
@@ -145,8 +148,8 @@ def job(view: View, op: Operation, node_id: str, order: RestoreOrder, source: Ba
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
-    """Returns the job that removes the volume of a failed or cancelled restore from its node, if this operation
-    has made it.
+    """Returns the job that cleans up the node after a failed or cancelled restore. It removes a named volume if
+    this operation has made it. Of a host path, it removes only new data that is not in place yet.
     """
     volume = steps.data_of(op, _Data).volume
     return [Order.of(volume.node_id, actions.DISCARD_RESTORE, volume.spec.name)]

@@ -2,15 +2,17 @@
 
 1. A volume's keep rules (``backup_keep``, such as ``7d,4w``) apply to its scheduled backups, and only while it has
    a schedule.
-2. A worse backup never pushes out a better backup. So the rules also apply to the good backups alone, and the
-   newest backup on another host stays.
+2. A lost or damaged backup never pushes out a good backup, as the rules also apply to the good backups alone. The
+   newest good scheduled backup outside the volume's host stays too.
 3. The rules also apply to the sets (backups of several volumes from one moment) that two volumes share, so that
    such backups stay together.
-4. The backups that a deployment in a Compose project's history names stay. Other backups from before deployments
-   expire, unless they are a volume's newest, are in its newest set, or it was restored from them.
-5. A gap in a volume's backups may mean that the clock has jumped, so its retention waits for a day.
+4. The backups that a deployment in a Compose project's history names stay, except as in 6. Other backups from
+   before deployments expire, unless they are a volume's newest good backup, are in its newest set, or it was
+   restored from them.
+5. A gap in a volume's backups may mean that the clock has jumped, so its keep rules wait for a day, unless it has
+   ``_MAX_HELD`` scheduled backups or more.
 6. Backups by the swarm's default schedule, and those from before deployments, expire a week after their volume was
-   removed.
+   removed, unless ``last_backups.py`` has exempted them.
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence
@@ -50,9 +52,10 @@ def _under_retention(view: View) -> Iterator[tuple[Volume, list[Backup], int]]:
 
 
 def after_gaps(view: View, now: datetime) -> Iterator[Volume]:
-    """Yields the volumes whose ``retention_waits_until`` has to change, each with the new value. No scheduled
-    backup of a volume expires before that time. It is set to a day ahead if the volume's next backup is more than
-    an hour overdue, and is cleared once it has passed.
+    """Yields the volumes whose ``retention_waits_until`` has to change, each with the new value. Until that time,
+    the volume's keep rules remove none of its scheduled backups, unless it has ``_MAX_HELD`` or more. The time is
+    set to a day ahead if the volume's next backup is more than an hour overdue. Once it has passed, it is set
+    again if the gap continues, and is otherwise cleared.
 
     Such a gap may mean that the clock has jumped. The volume's next backup then only seems to be of a new day or
     week, and must not push out an older backup.
@@ -68,9 +71,10 @@ def after_gaps(view: View, now: datetime) -> Iterator[Volume]:
 
 
 def expired_backups(view: View) -> list[Backup]:
-    """Returns the scheduled backups that their volumes' keep rules (such as ``7d,4w``) no longer keep, except
-    those that a deployment in a project's history names. The backups of a volume that was removed, or has no
-    schedule, stay.
+    """Returns the scheduled backups that their volumes' keep rules (such as ``7d,4w``) no longer keep. Some
+    backups stay beyond these rules, for example those that a deployment in a project's history names, and those of
+    a volume whose retention waits after a gap in its backups. The backups of a volume that was removed, or has no
+    schedule, are not returned.
     """
     expired, index = [], SetIndex(records.existing(view, view.backups.values()))
     replaced_at = {}
@@ -87,11 +91,11 @@ def expired_backups(view: View) -> list[Backup]:
 
 
 def past_deployments(view: View, now: datetime) -> list[Backup]:
-    """Returns the backups that were made before deployments of Compose projects and have expired, as no deployment
-    in a project's history names them.
+    """Returns the backups that were made before deployments of Compose projects and have expired, as they are
+    older than a few minutes and no deployment in a project's history names them.
 
-    A volume's newest backup stays, as do the backup that it was restored from and the members of its newest set
-    (backups of several volumes from one moment).
+    A volume's newest good backup stays, as do the backup that it was restored from and the members of its newest
+    set (backups of several volumes from one moment).
     """
     made = [backup for backup in records.listed(view) if backup.is_for_deployment]
     if not made:
@@ -105,10 +109,11 @@ def past_deployments(view: View, now: datetime) -> list[Backup]:
 
 
 def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
-    """Returns the IDs of the backups that the volume's keep rules (such as ``7d,4w``) keep.
+    """Returns the IDs of the ``backups`` that the volume's keep rules (such as ``7d,4w``) keep.
 
-    A lost or damaged backup does not push out a good backup, and the newest good backup on another host always
-    stays. After a restore, the restored backup and the earlier history stay until two newer backups exist.
+    A lost or damaged backup does not push out a good backup, and the newest good backup outside the volume's host
+    stays. After a restore, the restored backup stays until two newer good backups exist, and so do the earlier
+    backups that the rules would keep without the newer ones.
     """
     good, keep = records.existing(view, backups), volume.settings.backup_keep
     kept = _kept_by_rules(backups, keep)

@@ -3,14 +3,16 @@
 Data that has no backup can be lost with one host. Data whose backup has no copy on a second host needs the loss of
 two. So:
 
-1. A backup *needs room* if it is a volume's first, or if the swarm's default schedule has found no room for it. It
-   needs the volume's size on another host. For a *plain* volume, which has no file system of its own, it needs as
-   much on the volume's own host, for the temporary copy.
+1. A backup *needs room* if its volume has no usable scheduled backup, or if the swarm's default schedule has found
+   no room for it. Unless it goes to an S3 store, it needs the volume's size on the host that gets it, or only the
+   growth if that host has the previous backup. For a *plain* volume, which has no file system of its own, it also
+   needs the volume's size on the volume's own host, for the temporary copy.
 2. If a host lacks that room, it loses second copies: whole restic repositories, as the backups in a repository
    share their data, and only repositories all of whose backups are good on another host.
-3. No copy is dropped unless the backup then fits on both hosts.
+3. No copy is dropped unless the backup is then expected to fit on each host where it needs room.
 4. A new second copy leaves free what these backups need, what running first backups need, and what the temporary
-   copy of the host's largest plain volume needs. So a dropped copy does not return only to be dropped again.
+   copy for a scheduled backup of the host's largest plain volume needs. That keeps a dropped copy from returning
+   only to be dropped again.
 """
 
 from collections.abc import Mapping, Sequence

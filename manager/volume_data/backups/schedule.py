@@ -28,10 +28,12 @@ def latest_operations(view: View, kind: str) -> dict[str, Operation]:
 
 
 def due_prunings(view: View, now: datetime) -> list[list[Backup]]:
-    """Returns the removed backups whose data is to be deleted now, with one list for each repository.
+    """Returns the removed backups whose data is to be deleted now, with one list for each repository, and at most
+    one repository of each volume.
 
-    A repository waits while an operation uses its volume's backups, and for a while after a failed pruning. It
-    also waits while its node is down, as restores from other hosts would wait for that pruning.
+    A repository waits while an operation uses its volume's backups. After a failed or cancelled pruning it waits
+    for a while, unless a further backup was removed since. It also waits while its node is down, as restores from
+    other hosts would wait for that pruning.
     """
     removed: dict[Repository, list[Backup]] = {}
     for backup in view.backups.values():
@@ -67,8 +69,9 @@ def must_stay(view: View, volume: Volume) -> bool:
     """Returns whether the ``Volume`` object of a failed restore must be kept, so that it keeps tasks from
     starting.
 
-    It must if the cleanup left warnings, as a task could otherwise start on partial data, or if a task waits for
-    the volume, which would otherwise get an empty volume.
+    It must if the restore has left warnings, as a failed cleanup does, because a task could otherwise start on
+    partial data. It also must if a task of a replicated service waits for the volume, and would otherwise get an
+    empty volume.
     """
     attempt, name = latest_operations(view, records.RESTORE).get(volume.id), volume.spec.name
     if attempt is not None and attempt.warnings:

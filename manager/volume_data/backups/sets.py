@@ -1,13 +1,13 @@
 """Backup sets: which volumes are backed up at one moment, and which backups show one moment. Pure.
 
 1. Volumes on one node form a set if one task writes them, or if they are in one group (which moves and fails over
-   together).
+   together). A Traefik proxy in front of several services does not make them one group here.
 2. A volume joins scheduled sets only if its schedule allows a pause of its tasks, or if snapshots make a pause
    unnecessary.
 3. A task whose volumes need a long pause has a set of its own, so that the rest of its group is not paused for so
    long.
 4. A set has no record of its own. Each new backup names all members in ``Backup.backup_set``.
-5. An unchanged volume gets no new backup. Its earlier backup is then a member of several sets.
+5. An unchanged volume usually gets no new backup. Its earlier backup is then a member of several sets.
 """
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
@@ -81,7 +81,7 @@ def by_writers(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]:
 def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
     """Yields the volumes divided into backup sets, lists of at most ``MAX_MEMBERS`` volumes that are backed up at
     one moment. Volumes on one node are together if one task writes them, or if they are in one group (volumes that
-    move and fail over together).
+    move and fail over together) for another reason than a Traefik proxy in front of their services.
 
     A task that needs a long pause for its volumes to be copied has its own set, so that the rest of its group is
     not paused for so long.
@@ -136,9 +136,10 @@ def after_pause(member: SetMember, limit_s: float, result: BackupResult) -> Volu
     """Returns the member's volume as it is to be stored after a backup of several volumes that paused their tasks
     for at most ``limit_s``.
 
-    A pause that was too short to copy the volume is noted in ``exceeded_pause``. If the swarm's default schedule
-    has no longer pause left to try, the volume also gets the obstacle ``BUSY``. ``exceeded_pause`` is cleared once
-    a pause of less than half its length was enough.
+    A pause that was too short to copy the volume is noted in ``exceeded_pause``, unless a longer one is noted
+    already or the volume has snapshots. If the volume is on the swarm's default schedule, and that has no longer
+    pause left to try, the volume also gets the obstacle ``BUSY``. ``exceeded_pause`` is cleared once a pause of
+    less than half its length was enough.
     """
     volume = member.volume
     if result.snapshot is not None:

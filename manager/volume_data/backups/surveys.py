@@ -4,8 +4,8 @@ is known before a backup starts.
 - Each volume has a job of its own on the node, so that its result waits for no other volume. The job belongs to no
   stored operation, so that an unchanged volume adds nothing to the list of operations.
 - A node begins a few surveys at a time. A survey that takes long, as that of a media library does, counts as slow.
-  It goes on, but nothing waits for it any more.
-- Nothing is stored. A new leader asks again.
+  It goes on, but the node's other surveys and the callers of ``measure`` no longer wait for it.
+- The results are kept only in memory. A new leader asks again.
 """
 
 import asyncio
@@ -69,9 +69,12 @@ class Surveys:
                 self._tasks.spawn(self._survey(volume), "survey")
 
     async def measure(self, volumes: Sequence[Volume]) -> dict[str, int]:
-        """Returns the size of each volume in bytes, by volume ID, as its node has measured it now or in the last
-        few seconds. It waits a few seconds at most, and leaves out the volumes whose measurement has failed or has
-        not ended by then.
+        """Returns the size of each volume in bytes, by volume ID, as its node has reported it now or in the last
+        few seconds. It waits a few seconds at most, and leaves out the volumes whose job has failed or has not
+        ended by then.
+
+        The size is 0 for a volume that is missing or damaged on its node. For a host path above
+        ``MAX_DEFAULT_BACKUP_BYTES``, it is only some number above that limit, and may be a day old.
         """
         now = timestamp(self._clock.now())
 

@@ -44,8 +44,9 @@ class Buckets:
         return await run_in_own_thread(call, "s3")
 
     async def check_versioning(self, store: BackupStore) -> None:
-        """Checks whether the bucket has kept the object that this manager deleted last as an old version, and sets
-        or clears the text that ``warning`` returns for this backup store.
+        """Checks whether the bucket has kept the object that this manager deleted last as an old version, with no
+        known lifecycle rule to remove it. Sets or clears the text that ``warning`` returns for this backup store
+        accordingly.
         """
         keeps = await self.run(store, lambda bucket: bucket.keeps_deleted_objects())
         self._warnings[store.url] = _KEEPS_VERSIONS if keeps else ""

@@ -31,8 +31,10 @@ def require_store(view: View, name: str) -> BackupStore:
 
 class StoreChoice(NamedTuple):
     """The restic repository that was chosen for a backup, with a ``warning`` for the user or an empty text.
-    ``has_room`` says whether the place has as much free space as the files need. If not, it is still the best
-    place, as a backup may be smaller than its files.
+
+    ``has_room`` says whether the chosen node has as much free space as the backup is expected to add, and is
+    always True for an S3 store. A node without room is still the best place, as a backup may be smaller than its
+    files.
     """
 
     repository: Repository
@@ -113,7 +115,9 @@ def other_hosts(view: View, volume_node_id: str) -> Iterator[Node]:
 
 
 def keeps_backups(node: Node) -> bool:
-    """Returns whether the node can take backups onto its disk now."""
+    """Returns whether the node's state and release let it take backups onto its disk now. Its free space is not
+    considered.
+    """
     # After an election nodes are disconnected for a moment, which is no reason to begin a full copy elsewhere.
     return (
         node.status.state in (NodeState.READY, NodeState.DISCONNECTED)

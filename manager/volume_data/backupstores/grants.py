@@ -42,7 +42,7 @@ def grant(
     view: View, repository: Repository, node_id: str, access: RepositoryAccess, operation_id: str = ""
 ) -> RepositoryGrant:
     """Returns the signed grant, with restic's password, that lets a node use a repository of backups. A worker's
-    grant is valid only while the operation ``operation_id`` runs, and never for deleting.
+    grant is valid only until the operation ``operation_id`` has ended, and never for deleting backups.
     """
     key = recovery_key_of(view)
     # Nodes know no generations: to them, each generation is a repository of its own.

@@ -47,7 +47,8 @@ from pyswarm.manager.volume_data.backupstores.grants import check_grant, recover
 from pyswarm.proto.queries import REQUEST_REPOSITORY
 from pyswarm.proto.streams import PIECE_BYTES, ByteStream
 
-#: How many requests run at once, in all and for one node. Each holds a file in memory, so further requests wait.
+#: How many requests of nodes run at once, in all and for one node. Each holds a file in memory, so further
+#: requests wait.
 MAX_REQUESTS, MAX_REQUESTS_PER_NODE = 8, 3
 #: How long the transfer of a file may make no progress. The whole transfer may take any time.
 STALL_TIMEOUT_S = 120.0

@@ -3,15 +3,18 @@ volumes, and gives the group to their node. Pure.
 
 A *group* is the volumes and the service replicas that must be on one node. The rules:
 
-1. The volumes of a group fail over together, so all their standbys must be on one node that is up.
+1. The volumes of a group fail over together, so all their standbys must be on one node that is up. But if the
+   volume's node is up and only its data is missing or outdated there, the volumes without a copy on the target
+   stay.
 2. Synchronous (DRBD) standbys go first, and ``manager.volume_data.synchronous`` hands their volumes over. The
    other copies are promoted one by one, and their volumes change their node in one transaction.
-3. The former node is not asked, as it is usually down. ``manager.volume_data.standby`` sets its data aside once it
-   answers.
+3. The former node is not asked before these other copies are promoted, as it is usually down.
+   ``manager.volume_data.standby`` deals with its outdated data once it answers.
 4. If the former node works and all standbys have every write, the group is moved instead, which loses no write.
 5. If a volume's own host is up and waits in vain for its synchronous standby, the failover lets that host
    continue.
-6. A failover interrupts other operations on its volumes, and cannot be cancelled.
+6. A failover cannot be cancelled, and interrupts the operations on its volumes, except another failover to a
+   standby. The move of rule 4 is an ordinary move.
 """
 
 import math
@@ -99,7 +102,8 @@ def _waiting_for_standby(view: View, volume: Volume, now: datetime) -> list[Volu
 
 def token_of(volume: Volume, target_id: str, current_ids: Iterable[str] = ()) -> str:
     """Returns the token by which a user's confirmation names one failover. It consists of the volume's ``uid``,
-    its epoch (a counter of its failovers), the target node, and the volumes that lose no write (``current_ids``).
+    its epoch (a counter that rises with each failover, among other events), the target node, and the volumes that
+    lose no write (``current_ids``).
     """
     return "/".join((volume.uid, str(volume.replication.epoch), target_id, *sorted(current_ids)))
 

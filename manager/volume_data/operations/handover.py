@@ -1,4 +1,6 @@
-"""The end of every failover and recovery: a copy on another node becomes the volume. Pure."""
+"""Gives a volume to another node at the end of a failover or a recovery, or once its synchronous standby (its DRBD
+replica) has taken over. Pure.
+"""
 
 from msgspec.structs import replace
 

@@ -16,7 +16,7 @@ from pyswarm.manager.volume_data.operations.numbering import NUMBERS_PER_ERA, co
 from pyswarm.manager.volume_data.operations.steps import Order, require_upgraded
 from pyswarm.proto.queries import RUN_JOB
 
-#: How long a node may be unreachable, as during a reboot, before its job is given up.
+#: How long a node may be unreachable by default, as during a reboot, before its job is given up.
 UNREACHABLE_S = 300.0
 RETRY_S = 0.5
 #: How long to wait for the other jobs after one has failed. When a stream breaks, the node at its other end may
@@ -48,8 +48,8 @@ class JobRunner:
 
     def next_sequence(self) -> int:
         """Returns a sequence number for jobs that belong to no stored operation, by which a node tells a new job
-        from an older one. It is above this manager's earlier numbers, and above those of earlier leaders
-        (``numbering.py``).
+        from an older one. It is above this manager's earlier numbers, and usually above those of earlier leaders
+        (``numbering.py``). ``skip_ahead`` is for the exceptions.
         """
         if self._skipped_eras or self._store.can_store(features.COUNTED_ORDERS):
             counted = counted_number(self._queries.term, self._store.view.index)
@@ -60,9 +60,11 @@ class JobRunner:
         return self._sequence
 
     def skip_ahead(self, refused_sequence: int) -> None:
-        """Makes the sequence numbers of future jobs for nodes (``next_sequence``) much higher. Call it when a node
-        refuses a job because it has seen a higher number that nothing accounts for: from a clock that was ahead,
-        or from an earlier restore of the same backup of the swarm.
+        """Makes the sequence numbers of future jobs for nodes (``next_sequence``) much higher, unless
+        ``refused_sequence`` is from before the last skip, or the limit on skips is reached.
+
+        Call it when a node refuses the job with that number because it has seen a higher number that nothing
+        accounts for: from a clock that was ahead, or from an earlier restore of the same backup of the swarm.
         """
         # Several orders may be refused at once, and one skip answers them all.
         if refused_sequence > self._sequence_at_skip and self._skipped_eras < _MAX_SKIPPED_ERAS:

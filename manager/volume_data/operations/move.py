@@ -55,7 +55,8 @@ SWITCHING: Final = "switching to the copy"
 STARTING: Final = "starting on the target"
 REMOVING: Final = "removing the source"
 
-#: The tasks are stopped once a round has sent less than this, or has stopped getting smaller.
+#: The tasks are stopped once a round has sent at most this much or more than half as much as the round before, or
+#: after ``MAX_ROUNDS``.
 SMALL_ROUND_BYTES = 32 * 2**20
 MAX_ROUNDS = 6
 
@@ -150,8 +151,9 @@ def cleanup(view: View, op: Operation) -> Sequence[Order]:
 
 
 def needs_another_round(rounds: Sequence[int]) -> bool:
-    """Returns whether another round of copying while the tasks run would shorten their downtime. ``rounds`` has
-    the bytes that each round has sent.
+    """Returns whether another round of copying while the tasks run is worth it, to shorten their downtime. It is
+    if the last round was large, was the first or sent at most half as much as the round before, and ``MAX_ROUNDS``
+    is not reached. ``rounds`` has the bytes that each round has sent.
     """
     is_shrinking = len(rounds) < 2 or rounds[-1] <= rounds[-2] // 2
     return rounds[-1] > SMALL_ROUND_BYTES and is_shrinking and len(rounds) < MAX_ROUNDS
@@ -331,9 +333,9 @@ def _install(view: View, op: Operation, move: VolumeMove) -> Run:
 
 
 def _switch(tx: Transaction, volume: Volume, target_id: str, epoch: int) -> None:
-    """Stores that a moved volume is now on the node ``target_id``. ``epoch`` is the new value of its counter of
-    failovers if a btrfs copy has taken over, and else 0. Raises FailedPrecondition if a task has started on the
-    volume since its last copy.
+    """Stores that a moved volume is now on the node ``target_id``. If a btrfs copy has taken over, ``epoch`` is
+    the new value of the counter that tells which copy is the valid one, and otherwise it is 0. Raises
+    FailedPrecondition if a task has started on the volume since its last copy.
     """
     if tasks_using(tx.view, volume):
         raise FailedPrecondition(f"a task has started on volume {volume.spec.name} after the last copy")
@@ -347,8 +349,9 @@ def _switch(tx: Transaction, volume: Volume, target_id: str, epoch: int) -> None
 
 def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | WaitForChange:
     """Returns a wait until the tasks of the moved volumes have started on the target, and then the step that leads
-    to the removal of the source. A task that cannot start only causes a warning. If no task has started, the
-    target first checks that it has the copies, and the move fails if it does not.
+    to the removal of the source. A task that cannot start only causes a warning. If no task has started and the
+    target is up, the target first checks that it has the volumes that were copied, and the move fails if it does
+    not.
     """
     copies = (view.volumes.get(volume_id(move.target_id, name)) for name in move.names)
     warnings, has_started = [], False
@@ -401,8 +404,8 @@ def _why_not_started(task: Task) -> str:
 
 
 def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
-    """Returns the last step of a move, which removes the named volumes from the source. If it cannot, the move
-    completes with a warning.
+    """Returns the last step of a move, which removes the named volumes that were copied from the source. If it
+    cannot, the move completes with a warning.
     """
     source, target = view.nodes.display_name(move.source_id), view.nodes.display_name(move.target_id)
     removed = replace(move, volumes=tuple(moved for moved in move.volumes if not is_path(moved.name)))

@@ -18,7 +18,7 @@ _NUMBERS_PER_INDEX = 16
 
 def counted_number(term: int, index: int) -> int:
     """Returns a sequence number for the leader's instructions to nodes, computed from Raft's term and log index.
-    It is above the numbers of earlier terms and of lower indexes.
+    It rises whenever one of the two rises and the other does not fall.
     """
     return NUMBERS_PER_ERA + term * _NUMBERS_PER_TERM + index * _NUMBERS_PER_INDEX
 

@@ -1,5 +1,5 @@
-"""Cancels an operation on a volume that no user has asked for, such as an automatic backup, to make way for work
-that is not an operation itself, such as the volume's removal.
+"""Cancels a preemptible operation on a volume, such as a backup by the swarm's default schedule, to make way for
+work that is not an operation itself, such as the volume's removal.
 """
 
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
@@ -13,9 +13,9 @@ _POLL_S = 0.1
 
 
 async def preempt(store: Store, clock: Clock, volume_id: str) -> None:
-    """Cancels the volume's preemptible operation (one that no user has asked for, such as an automatic backup),
-    and waits ``_MAX_WAIT_S`` at most until its node has stopped using the files. An operation that is too far
-    along to be cancelled is left alone.
+    """Cancels the volume's preemptible operation (one that no user has asked for, such as a backup by the swarm's
+    default schedule), and waits ``_MAX_WAIT_S`` at most until its node has stopped using the files. An operation
+    that is too far along to be cancelled is left alone.
     """
 
     def cancel(tx: Transaction) -> None:

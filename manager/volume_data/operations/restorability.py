@@ -1,15 +1,15 @@
 """Answers "can this backup be restored there?" for a host path of a node. Pure.
 
-``compose up``, ``status``, the plans of restores and failovers, and the commands that carry them out all ask
-``why_not_restorable``, so none of them promises what another refuses. A path is *recorded* on a node if the swarm
-stores a ``Volume`` object for it there. The rules:
+``status``, the checks of a deployment's paths, and the plans of restores and failovers all ask
+``why_not_restorable``, so that they judge by the same rules. A path is *recorded* on a node if the swarm stores a
+``Volume`` object for it there. The rules:
 
 1. A node that has not answered is unknown, and never counts as able.
 2. The swarm's policy has to allow bind mounts on the node, and the path must not contain another recorded one.
-3. Where the path is recorded, it is restored in place. Its symbolic links have to lead where the swarm has
-   recorded, and no link may make it contain the data of another path.
-4. On any other node it must have no links. It may have data only if that was left behind when the path went to
-   another node, or if the user has asked to replace it.
+3. A path that is recorded on the node and is to be replaced is restored in place. Its symbolic links have to lead
+   where the swarm has recorded, and no link may make it contain another path in which services keep data.
+4. In any other case the path must have no links. It may have data only if that was left behind when the path went
+   to another node, or if the user has asked to replace it.
 5. The disk needs room for the backup beside the present data.
 
 The node checks the path again before it writes, as the answer may be outdated by then.
@@ -183,9 +183,9 @@ def _gets_backups(view: View, record: Volume) -> bool:
 def room_for(source: object, *, has_other_places: bool = False) -> int:
     """Returns the bytes of disk space that a restore from this source needs; 0 unless it is a backup.
 
-    A backup of release 0.5 knows only the length of its files, which is far more than sparse files need. That
-    length counts if ``has_other_places``, so that a failover prefers another node. Otherwise the result is 0, as
-    it must not rule out the only place of a restore.
+    A backup of release 0.5 or earlier knows only the length of its files, which is far more than sparse files
+    need. That length counts if ``has_other_places``, so that a failover prefers another node. Otherwise the result
+    for such a backup is 0, as the length must not rule out the only place of a restore.
     """
     if not isinstance(source, Backup):
         return 0

@@ -74,8 +74,8 @@ class WaitForChange(NamedTuple):
 
 
 class Kind(Protocol):
-    """The interface of a module that decides the steps of one kind of operation. A PyswarmError from it fails the
-    operation, after some retries if the error is retryable.
+    """The interface of a module that decides the steps of one kind of operation. A PyswarmError from ``next_step``
+    fails the operation, after some retries if the error is retryable.
     """
 
     def next_step(self, view: View, op: Operation) -> Run | WaitForChange:
@@ -102,8 +102,8 @@ def begin(
     step.
 
     Raises FailedPrecondition if another operation uses one of the volumes in ``spec``. With ``preempt``, that
-    operation fails instead. A preemptible operation, such as an automatic backup, always gives way. Raises
-    LimitReached if ``MAX_RUNNING`` operations are unfinished.
+    operation fails instead. A preemptible operation, such as a backup by the swarm's default schedule, always
+    gives way. Raises LimitReached if ``MAX_RUNNING`` operations are unfinished.
     """
     for volume_id in spec.volumes:
         while preempt and (other := running_on(tx.view, volume_id)) is not None:
@@ -127,7 +127,7 @@ def unfinished(view: View) -> list[Operation]:
 
 def running_on(view: View, volume_id: str) -> Operation | None:
     """Returns the unfinished operation that has locked the volume, or None. Preemptible operations, such as
-    automatic backups, do not count.
+    backups by the swarm's default schedule, do not count.
     """
     return next(
         (op for op in unfinished(view) if volume_id in op.spec.volumes and not op.spec.is_preemptible), None
@@ -142,8 +142,8 @@ def preemptible_on(view: View, volume_id: str) -> Operation | None:
 
 
 def require_idle(view: View, volume_id: str) -> None:
-    """Raises FailedPrecondition while an operation uses the volume, unless that operation is preemptible, as an
-    automatic backup is.
+    """Raises FailedPrecondition while an operation uses the volume, unless that operation is preemptible, as a
+    backup by the swarm's default schedule is.
     """
     if (op := running_on(view, volume_id)) is not None:
         raise FailedPrecondition(

@@ -115,7 +115,8 @@ def wait_until_current(
 
 def request(tx: Transaction, volume: Volume, intent: Intent) -> None:
     """Stores in the volume what a user wants of its two DRBD hosts, for example that the primary unmounts it
-    (``DEMOTE``) or that the standby takes over (``TAKE_OVER``).
+    (``DEMOTE``) or that the standby takes over (``TAKE_OVER``). After a restore of the swarm, only ``FORCE`` is
+    stored until the hosts have confirmed their roles.
     """
     _store(tx, volume, decisions.requested(state_of(volume), intent))
 
