@@ -29,8 +29,8 @@ class OtherNamespace(NamedTuple):
 
 
 class AddressWatcher:
-    """Runs a thread that calls ``on_added`` whenever an interface in another network namespace gets an IPv4
-    address.
+    """Runs a thread that calls ``on_added`` when the kernel reports that an interface in another network
+    namespace, such as a container's, has got an IPv4 address.
 
     This lets the caller set up a container before its first process runs, and only saves time. If the call is
     missed or fails, the caller does the same work once the container runs.

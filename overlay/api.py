@@ -202,7 +202,8 @@ class Overlay:
 
     def configure_proxy(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
         """Gives the HTTPS proxy its settings, and the certificate (PEM) for each domain name. With None as
-        settings, the proxy ends once its running requests have finished.
+        settings, the proxy is stopped once the tasks that were taken out of load balancing have finished their
+        requests.
         """
         if self._parts.proxy is not None:
             self._parts.proxy.configure(settings, certificates)
@@ -279,7 +280,8 @@ class Overlay:
 
     async def limit(self, client_id: str, pid: int, limits: BandwidthLimits) -> None:
         """Limits the bandwidth of the container that has the process ``pid``, over all its interfaces together.
-        Returns once the limits are applied. Raises OverlayError.
+        Returns once the limits are applied, and raises OverlayError if that fails. Does nothing if the process has
+        ended, or is in the host's network namespace.
         """
         await self._parts.shaping.limit(client_id, pid, limits)
 
@@ -295,7 +297,8 @@ class Overlay:
 
     async def check(self, network_ids: Iterable[str] = ()) -> NodeReport:
         """Runs ``network check`` on this host: compares and repairs the data plane, probes other hosts and their
-        containers, and returns the report. ``network_ids`` limits the report to these networks; empty means all.
+        containers, and returns the report. ``network_ids`` limits the findings about networks to these networks;
+        empty means all.
         """
         return await self._parts.selfcheck.check(network_ids)
 
@@ -313,7 +316,7 @@ class Overlay:
         or a prefix of its ID.
 
         Raises NotFound for an unknown network, InvalidArgument for an ambiguous ``ref``, and OverlayError if the
-        host's data-path interface cannot be read.
+        host's data-path interface cannot be read or the host has not received the cluster's networks yet.
         """
         device = await self._parts.forwarding.underlay_device()
         here = {network.network_id for network in self._parts.forwarding.attached}

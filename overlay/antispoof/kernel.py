@@ -43,7 +43,9 @@ def link_reports(data: bytes) -> Iterator[LinkReport | None]:
 
 
 def read_bridges(route: RouteSocket) -> dict[int, Bridge]:
-    """Returns the host's bridges that tasks use, by interface index."""
+    """Returns the host's bridges that tasks may use, such as those of overlay networks and ``docker0``, by
+    interface index.
+    """
     held = list(route.held_addresses(socket.AF_INET))
     found = {}
     for index, _, attrs in route.links("bridge"):

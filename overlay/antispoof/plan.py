@@ -1,7 +1,7 @@
 """Decides which source addresses each port of the tasks' bridges may use, and builds the nftables table that
 enforces this. Pure.
 
-- A checked port may send only with its container's own MAC and IP addresses.
+- A checked port may send only with its container's own MAC and IPv4 addresses. IPv6 addresses are not checked.
 - The port of a container with NET_ADMIN is not checked, as the container may be a router. It still may not claim
   the MAC address of a checked port on the cluster's bridges, nor its IP address in ARP.
 - The rules name ports and never bridges, as many kernels cannot match a port's bridge (``nft_meta_bridge``). So
@@ -106,8 +106,8 @@ class Bridge(msgspec.Struct, frozen=True):
 class BridgePort(msgspec.Struct, frozen=True):
     """A port of a bridge that is the host's end of a container's interface.
 
-    ``mac`` is the MAC address of the container's end. ``addrs`` are the addresses of all the container's
-    interfaces, as Linux may send from any of them on each interface.
+    ``mac`` is the MAC address of the container's end. ``addrs`` are the IPv4 addresses of all the container's
+    interfaces, except loopback addresses, as Linux may send from any of them on each interface.
     """
 
     name: str

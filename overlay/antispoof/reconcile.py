@@ -65,7 +65,8 @@ class PortReconciler:
 
     def admit(self, number: int) -> None:
         """Adds the ports of a starting container to the anti-spoofing table, so that it can send. ``number`` is
-        the ID of its network namespace, in which an interface was just given an address.
+        the ID of its network namespace, in which an interface was just given an address. Does nothing before the
+        table was first loaded, or after `close`.
         """
         with self._turn() as route:
             if self._is_closed or self._loaded is None:
@@ -86,7 +87,7 @@ class PortReconciler:
 
     def renew_lease(self) -> None:
         """Renews the lease, an expiring set element in the anti-spoofing nftables table. The rules then go on
-        blocking containers' bridge ports that are not in the table for another `plan.LEASE_S` seconds.
+        blocking the ports on the cluster's bridges that are not in the table, for another `plan.LEASE_S` seconds.
         """
         with self._lock:
             if not self._is_closed:

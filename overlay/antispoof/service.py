@@ -1,8 +1,8 @@
 """Keeps containers from sending with the addresses of other containers or of the host, by means of an nftables
 table for their bridge ports.
 
-- A bridge port is blocked until it is in that table. It is added when the kernel reports the container's address,
-  which nearly always happens before the container's first process runs.
+- A container's port on one of the cluster's bridges is blocked until it is in that table. It is added when the
+  kernel reports the container's address, which nearly always happens before the container's first process runs.
 - A background loop handles everything else: what the agent says of containers, ports and bridges that come and go,
   and changes by other programs. It reads the kernel only to compare the table, or if something may have changed
   that is not known yet.

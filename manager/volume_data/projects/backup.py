@@ -1,13 +1,13 @@
 """Starts the backups of all data of a Compose project: one operation for each set of volumes that are backed up at
 one moment. Pure.
 
-A backup that the user has asked for takes all data, whatever its size. These rules are for an *automatic* backup,
-which ``compose up`` takes before a deployment or after taking a project over from Docker Compose:
+A backup that the user has asked for has no size limit. These rules are for an *automatic* backup, which ``compose
+up`` takes before a deployment or after taking a project over from Docker Compose:
 
 1. It takes only data whose size is known: from a *survey* (a node's measurement of the volume) that has just
-   ended, from the volume's size limit, or, if the survey is slow, from the latest backup.
-2. It leaves out data above the size limit of the swarm's default backup schedule. The exception is data with a
-   schedule of its own that has had its first backup, which may take hours.
+   ended, from the volume's size limit, or, if no survey has a result yet, from the latest backup.
+2. It leaves out data above the size limit of the swarm's default backup schedule. Data that has a schedule of its
+   own and has had its first backup is exempt from this rule and the first.
 3. The other data does not wait for a slow survey. If there is no other data, the client is told to ask again.
 """
 
@@ -126,7 +126,9 @@ def _candidates(view: View, volumes: Sequence[Volume], request: ProjectBackupReq
 
 
 def _host_obstacle(view: View, volume: Volume) -> str:
-    """Returns why a volume's host cannot back it up, or an empty text."""
+    """Returns a phrase if a volume cannot be backed up because its host is down or removed, no longer has the
+    volume, or runs a release that is too old. Otherwise returns an empty text.
+    """
     if is_lost(view, volume):
         return "it is missing on its host" if volume.is_missing else "its host is down"
     if read_by(view.nodes.find(volume.node_id).description) < features.PROJECT_BACKUPS:
@@ -171,7 +173,10 @@ def _size_bytes(candidate: _Candidate, measurements: Measurements) -> int | None
 def _why_left_out(
     view: View, candidate: _Candidate, request: ProjectBackupRequest, measurements: Measurements
 ) -> str:
-    """Returns why the requested backup of a project does not take this volume, or an empty text if it does."""
+    """Returns why the requested backup of a project leaves out this volume because of its host, its size or an
+    obstacle to the default backup schedule, or else an empty text. Running operations on the volume are not
+    checked here.
+    """
     volume = candidate.volume
     if (reason := _host_obstacle(view, volume)) or not request.is_automatic:
         return reason

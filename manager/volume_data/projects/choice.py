@@ -40,11 +40,12 @@ def choose(
     view: View, project: str, request: ProjectRestoreRequest, withheld_ids: Container[str] = ()
 ) -> RestoreChoice:
     """Chooses what each volume of a project gets in a restore: a backup or, with ``request.replaced``, the data
-    that an earlier restore has set aside. Volumes whose data the caller may not touch (``withheld_ids``) are left
-    out. If a running backup has to end first, nothing is chosen, and the plan's ``waits_for`` names it.
+    that an earlier restore has set aside. The plan lists the volumes that are left out, such as those without a
+    backup, and those whose data the caller may not touch (``withheld_ids``). If a running backup has to end first,
+    nothing is chosen, and the plan's ``waits_for`` names it.
 
-    Raises NotFound if a backup that was asked for cannot be used, as the other volumes' data would not fit
-    together without it.
+    Raises NotFound if a backup that was asked for is unknown, damaged or out of reach, as the other volumes' data
+    would not fit together without it.
     """
     volumes = data.volumes_of(view, project)
     if running := data.running_backup(view, volumes):

@@ -73,8 +73,8 @@ def shown(view: View, volume: Volume) -> str:
 
 
 def with_newest_backup(view: View, volume: Volume, reason: str = "") -> Part:
-    """Returns the volume's entry for a reply about a project's data, with its newest backup if it has any. A
-    ``reason`` says why the volume is left out.
+    """Returns the volume's entry for a reply about a project's data, with the newest good backup of its present
+    data if there is one. A ``reason`` says why the volume is left out.
     """
     backup = next((copy.backup for copy in copies_of(view, volume) if copy.backup is not None), None)
     if backup is None:

@@ -2,8 +2,9 @@
 
 Its *parts* are operations that each replace one volume's data (``backups/replacement.py``), and it keeps them in
 step: all restore their new data beside the old, the services stop, all swap old and new, and the services start. A
-host path that is a mount point is restored after the stop. A failure before the first swap starts the services on
-their old data. A later failure leaves them stopped, as some volumes may have been swapped and others not.
+host path that is a mount point is restored after the stop. A failure before the step of swapping leaves the old
+data in place, and starts the services that were stopped for it. A failure in that step leaves them stopped, as
+some volumes may have been swapped and others not.
 
 The operation also restores volumes together that belong to no single project. It then stops no services, but only
 keeps the volumes' tasks from running during the swap.
@@ -59,7 +60,7 @@ def begin(
     stays_stopped: bool,
 ) -> Operation:
     """Starts the restore of a project, with an operation that replaces one volume's data for each of the
-    ``plans``.
+    ``plans``. A volume is skipped if a failed earlier attempt has already given it the planned data.
 
     The former data is kept under names that end in a timestamp, which is the operation's result. If the plans
     bring such data back, ``replaced`` is its timestamp, and else empty. With ``stays_stopped``, the services are
@@ -148,7 +149,7 @@ def _has_planned_data(view: View, planned: ReplacementPlan, op: Operation, repla
 
 
 def done_since(view: View, project: str, since: datetime, backup_ids: Collection[str]) -> str:
-    """Returns the timestamp in the names of the data that the project's last restore has set aside, if that
+    """Returns the timestamp in the names of the data that the project's last ended restore has set aside, if that
     restore began at or after ``since``, has completed, and has put only backups from ``backup_ids`` in place.
     Otherwise returns an empty text.
     """
@@ -240,8 +241,9 @@ def _stop(view: View, op: Operation, state: _State) -> Run | WaitForChange:
 
 
 def _is_restarted(service: Service) -> bool:
-    """Returns whether a service is started again after its project's restore: any service but a job service
-    without a schedule. Such a job, like a migration, must not run again on the restored data.
+    """Returns whether a service that its project's restore stops is of a kind that is started again afterwards:
+    any service but a job service without a schedule. Such a job, like a migration, must not run again on the
+    restored data.
     """
     return not service.spec.mode.is_job or service.schedule is not None
 

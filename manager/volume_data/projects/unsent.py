@@ -128,7 +128,8 @@ def spared_paths(view: View, copy: UnsentCopy) -> tuple[str, ...]:
 
 def why_not_returnable(view: View, unsent: UnsentSet) -> str:
     """Returns why the data that failovers have left on a node cannot be brought back into all the volumes that one
-    task writes, whichever of its copies are chosen. Returns an empty text if it can.
+    task writes, whichever of its copies are chosen. Returns an empty text if it finds no such reason; the restore
+    makes further checks.
     """
     node_id = unsent.copies[0].source.node_id
     hostname = view.nodes.display_name(node_id)

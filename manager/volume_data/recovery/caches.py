@@ -40,8 +40,8 @@ def start_empty(tx: Transaction, lost: Volume, node_id: str) -> None:
     """Hands a lost cache volume (one whose data may be discarded) over to another node without its data. The next
     task there creates the volume empty.
 
-    If the former node returns, it sets its data aside as after any failover. Raises FailedPrecondition if the
-    volume is no longer a cache, or the new node was removed or has a volume of that name.
+    The data on the former node counts as outdated, as after any failover. Raises FailedPrecondition if the volume
+    is no longer a cache, or the new node was removed or has a volume of that name.
     """
     name = lost.spec.name
     if not lost.settings.is_cache:

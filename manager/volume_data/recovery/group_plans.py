@@ -9,7 +9,8 @@ task, a volume or a network namespace. The rules:
   take over where it is, so it decides the group's node. So does a restore that has begun, and a volume of the
   group that is not lost.
 - If the standby's node is full or unfit, the plan names that obstacle. It does not fall back to an older backup.
-- A node is refused if it takes no new tasks, lacks room, or has other data under the name of one of the volumes.
+- A node is refused if, for example, it takes no new tasks, lacks room, or has other data under the name of one of
+  the volumes.
 - Among the remaining nodes, the plan avoids a node on which a restore of these volumes has failed. It then prefers
   the node that gets the same slot's other volumes, a node with the lost host's name, and the node with the fewest
   volumes.
@@ -319,9 +320,9 @@ class GroupPlanner:
         """Returns the node on which the ``lost`` volumes of a group (what must be on one node) should continue, or
         the obstacle if no node can take them.
 
-        The node must be that of the group's other volumes, and have the ID ``only`` if that is given. Otherwise a
-        node with the lost host's name, or with the fewest volumes, is preferred. With ``may_wait``, a node without
-        room for the tasks is returned if no other node can take the volumes.
+        The node must be that of the group's volumes that are not lost, if there are any, and have the ID ``only``
+        if that is given. Otherwise a node with the lost host's name, or with the fewest volumes, is preferred.
+        With ``may_wait``, a node without room for the tasks is returned if no other node can take the volumes.
         """
         required = ({volume.node_id for volume in group.volumes} & self._present_ids) | ({only} - {""})
         if len(required) > 1:
@@ -470,8 +471,8 @@ class GroupPlanner:
         return not (is_restored and given_up_on(self._view, node.id, name))
 
     def _name_in_use(self, node: Node, name: str) -> LossObstacle:
-        """Returns the obstacle that the node already has a volume of this name. A recovery never overwrites or
-        deletes a volume.
+        """Returns the obstacle that the node already has a volume of this name. A recovery does not overwrite that
+        volume.
         """
         hostname, other = node.description.hostname, self._view.volumes.get(volume_id(node.id, name))
         is_placed = any(volume.spec.name == name for volume in self._placed.get(node.id, ()))
@@ -486,7 +487,7 @@ class GroupPlanner:
 
     def _lack_of_space(self, node: Node, lost: Sequence[Volume]) -> LossObstacle | None:
         """Returns the obstacle if a node lacks the disk space or the file system for the lost volumes and the
-        volumes already planned for it, and None otherwise.
+        volumes already planned for it. Returns None otherwise, and if the node has not reported its space.
 
         Only volumes with a file system of their own, of a fixed size, are counted. A volume whose standby is on
         the node has its space already.

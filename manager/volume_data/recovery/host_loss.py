@@ -7,10 +7,11 @@ The rules:
 - The plan follows the order of a real loss. The scheduler first places the tasks without data. The groups of
   volumes that must be on one node then get the room that is left (``group_plans.py``), beginning with groups that
   have a standby. Services that stay on the host only for their ports come last.
-- A service with volumes continues by itself only if they all fail over automatically, to synchronous standbys that
-  have every write. Otherwise it needs ``node failover``.
-- A service cannot continue if a volume that is not a cache has no usable copy, or if no other host has room and
-  the image, paths and devices that the service needs.
+- A service whose volumes have to move with it continues by itself only if they all fail over automatically, to
+  synchronous standbys that have every write. Otherwise it needs ``node failover``.
+- A service cannot continue if a volume that is not a cache has no usable copy, or, for example, if no other host
+  has room and the image, paths and devices that the service needs. But a service without such volumes that also
+  runs on other hosts goes on with fewer tasks.
 - Global services, and services with ``--volume-placement free``, do not take their data along.
 - If the loss costs the managers' quorum, nothing moves. Only the tasks on other hosts go on.
 """
@@ -50,8 +51,9 @@ class HostLossFacts(NamedTuple):
     """The inputs of a plan for the loss of a host that are not in the swarm's stored state, gathered from the
     nodes and DNS.
 
-    Whatever is not mentioned is taken to be in order, except that a host path without a report in ``path_infos``
-    cannot be restored on that node.
+    Most things that are not mentioned are taken to be in order. But a host path without a report in ``path_infos``
+    cannot be restored on that node, and the plan for a host that is up counts on a store only for the images in
+    ``stored_images``.
     """
 
     #: By a node's id, the sources of bind mounts and the devices that it lacks.
@@ -387,7 +389,7 @@ class LossPlanner:
 
     def _why_unfit(self, service: Service, node_id: str) -> LossObstacle | None:
         """Returns why the service's task would fail on a node that the scheduler accepts: its image is lost, or
-        the node lacks a path or device. Returns None if the task would start.
+        the node lacks a path or device. Returns None if neither is known to be so.
         """
         if self._loses_image(service) and not self._is_image_stored(service):
             image = service.spec.image

@@ -68,8 +68,8 @@ class StoredImages:
         self._known_until_s: dict[tuple[BackupStore, str], float] = {}
 
     def known_keys(self) -> frozenset[str]:
-        """Returns the keys (content hashes) of the container images that this manager has seen in one of the
-        swarm's present backup stores.
+        """Returns the keys (content hashes) of the container images that this manager remembers having seen in one
+        of the swarm's present backup stores.
         """
         stores = stores_of(self._store.view).stores
         return frozenset(key for store, key in self._known_until_s if store in stores)

@@ -30,8 +30,8 @@ _OTHER_STACK = LossObstacle(cause="it shares a volume with another stack", remed
 class Advice(NamedTuple):
     """The advice for a host that is down and gone for good: a text, and the commands that it refers to.
 
-    The text continues a sentence, may add further sentences, and has no final full stop.
-    ``advice_for`` gives no ``commands`` if no copy can replace the host's data.
+    The text continues a sentence, may add further sentences, and has no final full stop. ``commands`` is empty if
+    the text only names problems that no command solves, such as services that cannot continue.
     """
 
     text: str
@@ -189,7 +189,7 @@ def _lost_writes(volume: VolumePlan) -> str:
 
 def _if_cut_off(volume: VolumePlan) -> str:
     """Returns a sentence that warns of the further writes that are lost if the host is only cut off and still
-    running. The plan counts the loss only until the host's last heartbeat.
+    running. The plan counts the loss only until the host was last known to run.
 
     Returns an empty string for a volume whose copy has no time.
     """
@@ -272,8 +272,8 @@ def _waiting_services_sentence(plans: Sequence[HostLossPlan]) -> str:
 
 def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
     """Returns one line that says whether the swarm could lose any one of the hosts that are up, and at what cost.
-    While services wait for data on a host that is down, the line says that instead of promising anything. Returns
-    an empty string if there are no plans.
+    If the swarm could, but services wait for data on a host that is down, the line names these services instead.
+    Returns an empty string if there are no plans.
     """
     up = [plan for plan in plans if not plan.is_down]
     fatal = sorted((plan for plan in up if not plan.is_survivable), key=lambda plan: plan.hostname)
@@ -292,7 +292,7 @@ def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
 
 def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
     """Returns the advice for a host that is down, in case it is gone for good: what a failover would continue and
-    lose, and the commands. Returns None if nothing waits for the host.
+    lose, and the commands. Returns None if there is neither a command to suggest nor a problem to name.
     """
     ref = view.nodes.ref_of(plan.node_id)
     caveats = "; ".join(_caveats(plan))
@@ -358,7 +358,7 @@ def _commands_before_upgrade(ref: str, groups: Sequence[GroupPlan]) -> tuple[str
     0.3.
 
     These are ``volume failover`` for the groups of volumes that all have standbys (``_MAX_NAMED`` at most), or
-    else ``backup recover``, which is refused while a standby is left.
+    else ``backup recover``, which does not restore a volume whose standby is newer than its backups.
     """
     standbys = [group.volumes[0] for group in groups if {volume.source for volume in group.volumes} == {"standby"}]
     failovers = tuple(

@@ -5,8 +5,10 @@ A database does not start from a data directory and a log of different moments. 
 
 - If their newest copies show one moment, the volumes continue from those copies.
 - Otherwise they continue from backups that were made together, or from standbys that were copied together. The
-  choice that covers the most volumes wins, and then the newest.
-- That choice must not discard a newer standby, unless the user asks for it with ``--consistent``.
+  choice that covers the most volumes wins, and then the newest. A volume that is not covered continues from its
+  newest copy.
+- That choice must not discard a newer standby, unless the user asks for it with ``--consistent``. No such choice
+  is made if one of the volumes is known to be outdated by a copy on another node, such as a promoted standby.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence

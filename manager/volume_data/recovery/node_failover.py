@@ -5,8 +5,10 @@ volumes. Pure.
   run at once.
 - Within a group, the backups are restored first, one after the other. Then the cache volumes start empty, and the
   standbys take over together.
-- If the lost node returns before any volume of a group has moved, the group stays on that node.
-- If a group's new node is lost too, the group is given up, because the user must confirm another copy.
+- If the lost node returns before any volume of a group has moved, the group stays on that node, unless its running
+  part can no longer be cancelled.
+- If a group's new node is lost too while a part runs, the group is given up, because the user must confirm another
+  copy.
 - A part that has completed is never undone. Running the failover again does the rest.
 """
 
@@ -159,8 +161,8 @@ def _service_names(view: View, plan: HostLossPlan) -> list[str]:
 
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
-    """Returns the next step of a node's failover. In this order, it marks the node's tasks without data as
-    orphaned, advances the first group of volumes that can go on, waits for a running restore or failover of a
+    """Returns the next step of a node's failover. In this order, it marks the node's replicated tasks without data
+    as orphaned, advances the first group of volumes that can go on, waits for a running restore or failover of a
     volume, or ends the operation.
     """
     state = steps.data_of(op, _State)
@@ -193,8 +195,8 @@ def _lost_tasks(view: View, state: _State) -> list[Task]:
     them, such as the next run of a job. These are the tasks without named volumes of the replicated services that
     continue without the node's data. Returns none if the node is back.
 
-    Tasks with volumes end only when their volumes are handed over. If the node returned before that, their
-    successors would start beside them.
+    The failover ends tasks with volumes only when their volumes are handed over. If the node returned before that,
+    their successors would start beside them.
     """
     if not is_gone(view, state.node_id):
         return []

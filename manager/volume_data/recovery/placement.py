@@ -35,9 +35,10 @@ def plan_recovery(
     is restored.
 
     ``refs`` name lost nodes by ID or host name, and no ``refs`` mean all lost nodes. The volumes of a group (which
-    must be on one node) go to ``target_ref`` if it is given, or else to a node with room, preferably with the lost
-    host's name or the fewest volumes. A volume whose standby is newer than its backups is left to a failover, and
-    the rest of its group goes to the standby's node.
+    must be on one node) go to ``target_ref`` if it is given, or else to a node that can take them, preferably one
+    with room for their tasks, and then one with the lost host's name or the fewest volumes. If volumes of the
+    group are not lost, only their node is possible. A volume whose best copy is its standby is left to a failover,
+    and the rest of its group goes to the standby's node.
 
     Raises NotFound if a ref names no lost node or ``target_ref`` no ready node, and InvalidArgument if
     ``target_ref`` is ambiguous.

@@ -89,8 +89,8 @@ class StoreSync(StoreLoop):
             await self._stop(set(self._targets))
 
     def statuses(self) -> list[BackupStoreStatus]:
-        """Returns for each backup store whether it is up to date, and its last error. The default store comes
-        first.
+        """Returns for each backup store whether it is up to date, and the error if the latest attempt to save has
+        failed. The default store comes first.
         """
         statuses = []
         for number, store in enumerate(stores_of(self.store.view).stores):

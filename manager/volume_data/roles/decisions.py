@@ -4,19 +4,22 @@ DRBD replicates such a volume from its *primary* host to a *standby* host. The m
 which role, whether the standby is *current* (has every write), and which change of roles is being prepared (the
 *intent*).
 
-There are never two writers, and no acknowledged write is lost unless a user has accepted that. The rules:
+The aim is that two hosts never both write, and that no acknowledged write is lost, unless a user forces a change
+of roles and so accepts that risk. The rules:
 
 1. The record's counter rises with each granted request, new intent and new roles. A host's report counts only if
    it names that counter, so reports may be of any age.
 2. A primary writes without its standby, and a host connects, only once the record says that the standby is not
    current (``fence``). Only the primary's report makes the standby current again.
 3. A standby takes over only if it is current, has disconnected, and its disk has stayed intact. A user may force
-   the promotion of any whole copy while the primary is lost.
-4. A failover begins by itself if a primary has lost its disk, or if its node is down and no standby is still
-   connected to it.
+   the promotion of a standby with a whole copy, even an older one, while the primary is lost.
+4. A failover begins by itself only if the standbys are current and intact. In addition, either a primary must have
+   lost its disk, or its node must be down with no standby still connected to it.
 5. All volumes of a group, which must be on one node, change their primary together, or none does.
-6. A standby is given up only after the primary has disconnected with every write.
-7. A swarm that was restored from a backup grants nothing until the hosts have confirmed their roles.
+6. A standby is given up only after the primary has disconnected with every write, unless a user has replaced the
+   volume's data or has chosen the copy that counts.
+7. A swarm that was restored from a backup grants nothing until the hosts have confirmed their roles, or a user has
+   chosen the copy that counts.
 
 The caller reads the records and stores the results in one transaction. If a result names another primary, the
 volume changes its node in that transaction. See docs/design/failover.md.
@@ -126,8 +129,8 @@ def advance(members: Sequence[GroupMember], *, may_fail_over: bool = True) -> li
     """Returns the next records of DRBD roles for volumes that fail over together, in the order of ``members``.
     Call it whenever a record, a host's report or a node has changed.
 
-    ``may_fail_over`` is false if their tasks also need volumes without a synchronous standby, or cannot run on the
-    standby's node. Then no failover begins by itself.
+    Without ``may_fail_over``, no failover begins by itself. That is needed, for example, if the volumes' tasks
+    also use volumes without a synchronous standby, or cannot run on the standby's node.
     """
     states = [_confirmed(member) if member.state.is_restored else _observed(member) for member in members]
     if states != [member.state for member in members] or any(state.is_restored for state in states):
@@ -445,8 +448,9 @@ def _is_ready(standby: DrbdCopy) -> bool:
 
 
 def _separated(member: GroupMember, *, is_wanted: bool) -> Synchronous:
-    """Returns the managers' next record of a volume whose two DRBD hosts are meant to be connected. The primary
-    disconnects from its standby if that ``is_wanted`` or the standby is lost.
+    """Returns the managers' next record of a volume whose two DRBD hosts are meant to be connected. The primary is
+    told to disconnect from its standby if that ``is_wanted`` or the standby is lost, provided that the primary's
+    report shows that it is able to.
 
     The primary continues alone only when it has every write, and cannot connect any more.
     """

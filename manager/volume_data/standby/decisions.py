@@ -2,17 +2,18 @@
 copies that a node reports. Pure.
 
 A *round* sends a volume's changes to its standby. A *received copy* is the result of rounds, and tasks cannot
-mount it. The *epoch* counts a volume's failovers, so of two copies the higher epoch is the newer. The rules:
+mount it. The *epoch* is a counter that rises with a volume's failovers and with changes such as recoveries, so of
+two copies the higher epoch is the newer. The rules:
 
-1. Volumes that one task writes share their rounds, so that their standbys show one moment.
+1. Volumes that one task writes usually share their rounds, so that their standbys show one moment.
 2. The standbys of volumes that must be on one node are on one node too, which meets the constraints of their
-   services. They stay there while that node reboots.
+   services. They stay there while that node is down for less than ``REPLACE_AFTER``, as in a reboot.
 3. A mountable copy of an earlier epoch on another node is set aside under another name. A copy of a later epoch is
    reported to the user, unless it is an unused leftover of a failed move or failover.
 4. A received copy with data is deleted only while the volume, and any standby that it should have, can be reached,
    or after a user has removed the volume.
-5. A copy that may be the last, or may have writes that the volume lacks, is *released*: it becomes an ordinary
-   volume.
+5. A received copy that may be the last, or may have writes that the volume lacks, is not deleted. Unless it is
+   kept as it is, for example as the standby, it is *released*: it becomes an ordinary volume.
 6. The copies of a volume are left alone while an operation uses it.
 """
 
@@ -75,9 +76,9 @@ def choose_target(
     """Returns the ID of the node that the volume's changes are sent to next, as its asynchronous standby, or an
     empty text if no node can have that.
 
-    Volumes that must be on one node get the same target, which meets their services' constraints and, if possible,
-    has room for their tasks. ``targets`` has the nodes that were chosen before, by the volumes' uids, and
-    ``refused`` the nodes to leave out.
+    Volumes that must be on one node get the same target, which meets their services' constraints. If a new target
+    is needed, a node with room for their tasks is preferred. ``targets`` has the nodes that were chosen before, by
+    the volumes' uids, and ``refused`` the nodes to leave out.
     """
     group = group_of(view, volume)
     volumes = sorted(group.volumes, key=lambda member: member.id)
@@ -237,9 +238,9 @@ def _for_restored_copy(node_id: str, replica: Replica, volume: Volume) -> list[R
 
 
 def _for_own_copy(replica: Replica, volume: Volume, wanted_ids: Container[str]) -> list[ReplicaStep]:
-    """Returns the steps for the volume itself, as its own node reports it: to store the node's epoch (the counter
-    of the volume's failovers) if that is higher than the managers', and to delete the snapshots that it keeps for
-    standbys on other nodes than ``wanted_ids``.
+    """Returns the steps for the volume itself, as its own node reports it: to store the node's epoch (a counter
+    that rises with failovers and recoveries) if that is higher than the managers', and to delete the snapshots
+    that it keeps for standbys on other nodes than ``wanted_ids``.
     """
     steps = []
     if replica.epoch > volume.replication.epoch:

@@ -73,8 +73,8 @@ class ReplicaInventory:
         remember(self._removed, uid, None, _MAX_REMOVED)
 
     async def check(self, node_id: str) -> None:
-        """Asks the node for its copies of volumes, and carries out what is decided for each. An error with one
-        copy is raised only after the other copies were tried.
+        """Asks the node for its copies of volumes, and carries out what is decided for each. An error in carrying
+        out the decision for one copy is raised only after the other copies were tried.
         """
         newer: set[str] = set()
         errors: list[PyswarmError] = []
@@ -201,7 +201,7 @@ class ReplicaInventory:
 
 def _is_unwanted_copy(replica: Replica, volume: Volume | None) -> bool:
     """Returns whether the replica is a standby copy with data, of a volume that should have no asynchronous
-    standby. That happens in a swarm that was restored from before the standby was set.
+    standby. That happens, for example, in a swarm that was restored from before the standby was set.
     """
     return (
         volume is not None

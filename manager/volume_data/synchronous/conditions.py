@@ -158,8 +158,8 @@ def _is_not_set_up(volume: Volume, member: GroupMember) -> bool:
 
 
 def _obstacle_of_other_volumes(group: Group) -> str:
-    """Returns a text that names a volume which must fail over together with the group's first volume, but cannot.
-    Returns an empty text if there is none.
+    """Returns a text that names a volume which must fail over together with the group's first volume, but whose
+    stored status says that it waits for its other host or for a user. Returns an empty text if there is none.
     """
     for volume in group.volumes[1:]:
         if _is_in_doubt(volume):

@@ -4,8 +4,8 @@ its standby. Pure.
 1. The synchronous volumes of a group, which must be on one node, have their standbys on one node too.
 2. That node must be able to run DRBD and the group's services, must not be drained except for a reboot, and must
    have no other volume of the same name. For a new standby it also needs room.
-3. A standby stays where it is, even while its node reboots. The next choice is the node of an asynchronous
-   standby.
+3. A standby stays where it is while its node is suitable and its copy has not failed, even if the node is down for
+   less than ``REPLACE_AFTER``, as in a reboot. The next choice is the node of an asynchronous standby.
 4. Otherwise a node with capacity for the group's tasks is preferred, then a node that the managers' quorum does
    not need, and then the node with the fewest standbys.
 """
@@ -147,7 +147,8 @@ def _name_taken(view: View, node: Node, volumes: Sequence[Volume]) -> str:
 
 def failover_obstacle(view: View, group: Group) -> str:
     """Returns why a group (volumes and service replicas that must be on one node) could not fail over by itself
-    even if its first volume's DRBD standby has every write, or an empty text if it could.
+    even if its volumes' DRBD standbys have every write, for example because its tasks could not run on the
+    standby's node. Returns an empty text if it finds no such reason.
     """
     first = group.volumes[0]
     for volume in group.volumes:

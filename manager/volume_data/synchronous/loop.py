@@ -48,7 +48,8 @@ class SynchronousLoop(StoreLoop):
     decides and stores which is the primary, answers a host's requests to write without its peer or to connect, and
     tells the hosts their roles.
 
-    It does nothing while the swarm has no such volume and no node reports a copy.
+    It does nothing while the swarm has no such volume, no standby of a removed volume is left to delete, and no
+    node reports a copy.
     """
 
     name = "synchronous"

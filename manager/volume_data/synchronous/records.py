@@ -94,7 +94,8 @@ def continue_as(tx: Transaction, predecessor: Volume, report: SyncReport) -> Non
 
 def rediscover(tx: Transaction, volume: Volume, node_id: str, report: SyncReport) -> None:
     """Updates a volume from a node's report with what a swarm that was restored from a backup has forgotten: later
-    DRBD roles that the node has saved, or else a larger size.
+    DRBD roles that the node has saved, or else a larger size. Roles are believed only from the volume's own node,
+    or while the stored roles are unconfirmed, and a size only from the volume's own node.
     """
     state, saved = volume.replication.synchronous, report.copy.roles
     known = state or Synchronous()
@@ -125,7 +126,8 @@ def _displaces(view: View, volume: Volume, roles: Roles) -> bool:
 def adopt(tx: Transaction, volume: Volume, reports: NodeReports, term: int) -> None:
     """Stores the volume's node as its DRBD primary, if that is due: because the volume is to get a synchronous
     standby, or because the volume is on another node than its stored primary. That is so after a user has put it
-    there, or its host has joined again as a new node. ``term`` is the leader's Raft term.
+    there, or its host has joined again as a new node. Nothing is stored while the volume has to wait, for example
+    for the end of a move. ``term`` is the leader's Raft term.
     """
     former = volume.replication.synchronous
     if former is not None and (former.is_restored or volume.is_on_drbd):

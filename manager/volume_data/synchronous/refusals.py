@@ -29,7 +29,8 @@ _REMEDY = "prepare or add a node, or leave out the standby"
 
 def check_service(view: View, service: Service, present: Service | None, now: datetime) -> None:
     """Raises if a mount that is new in the service asks for a synchronous standby (a DRBD replica of the volume)
-    that it cannot get. ``present`` is the service before the update, or None for a new service.
+    that it cannot get. Only the volumes of the first replica are checked. ``present`` is the service before the
+    update, or None for a new service.
     """
     known = present.spec.task_template.container_spec.mounts if present is not None else ()
     mounts = service.spec.task_template.container_spec.mounts

@@ -28,8 +28,8 @@ _ID = re.compile("[A-Za-z0-9]{0,64}")
 
 class SynchronousServicer(synchronous_pb2_grpc.SynchronousVolumesServicer):
     """Serves the gRPC calls with which nodes report their DRBD copies of volumes, and ask whether they may write
-    without their peer or connect to it. Every manager serves them, but a manager that does not lead answers with
-    the leader's address.
+    without their peer or connect to it. Every manager serves them, but a manager that does not lead refuses them,
+    with the leader's address if it knows that.
     """
 
     def __init__(self, loop: SynchronousLoop) -> None:

@@ -30,7 +30,8 @@ def warnings_for(view: View, volume: Volume) -> Iterator[str]:
 
 def service_warnings(view: View, service: Service, former: Service | None) -> Iterator[str]:
     """Yields the warnings about the synchronous standbys of a service that was just created, or updated from
-    ``former``: why its volumes cannot fail over, and which mounts are not applied.
+    ``former``: some reasons why its volumes cannot fail over, such as its constraints, and which mounts are not
+    applied.
     """
     if not service.spec.task_template.container_spec.mounts or (former and _layout(former) == _layout(service)):
         return
